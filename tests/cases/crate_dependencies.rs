@@ -33,22 +33,24 @@ const ALLOWED: &str = "
     auth: config http-client oci pem
     events: config http-client oci storage-driver
     repository: machine oci storage-driver
-    garbage: machine oci repository storage-driver
     tag-rules: config oci
     upstream: config http-client oci
     verify: config oci repository storage-driver
-    content: auth cache config disk-cache events garbage http-server metadata-client oci redirects sharing repository storage-driver tag-rules telemetry verify
+    content: auth cache config disk-cache events http-server metadata-client oci redirects repository sharing storage-driver tag-rules telemetry verify
     last-known: cache config content disk-cache metadata-client oci repository storage-driver telemetry
     logins: auth config metadata-client oci storage-driver telemetry
-    mirror: config content garbage http-server metadata-client oci repository storage-driver telemetry upstream
-    replication: auth config content garbage http-server logins metadata-client mirror oci repository storage-driver tag-rules telemetry upstream verify
+    mirror: config content http-server metadata-client oci repository storage-driver telemetry upstream
+    replication: auth config content http-server logins metadata-client mirror oci repository storage-driver tag-rules upstream verify
     archive: config content http-server oci repository storage-driver tag-rules
-    jobs: archive config content events garbage metadata-client mirror oci replication repository storage-driver tag-rules telemetry verify
-    ui: content garbage oci replication repository storage-driver tag-rules
-    api: admission auth config content events garbage http-server jobs last-known logins metadata-client mirror oci replication sharing repository storage-driver telemetry ui
-    server: acme api auth cache clouds config content disk-cache events gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify
+    admin: archive config content metadata-client mirror oci repository storage-driver verify
+    gc: admin config content events machine metadata-client mirror oci repository storage-driver telemetry
+    retention: admin config content metadata-client oci replication repository storage-driver tag-rules telemetry
+    jobs: admin archive content gc metadata-client mirror oci replication retention storage-driver telemetry verify
+    ui: content oci replication repository storage-driver tag-rules
+    api: admin admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication repository retention sharing storage-driver telemetry ui
+    server: acme admin api auth cache clouds config content disk-cache events gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
-    roadstead: api archive auth check config content garbage http-client jobs last-known listen logins metadata-client mirror objects oci replication repository server storage-driver tag-rules telemetry verify
+    roadstead: admin api archive auth check config content gc http-client jobs last-known listen logins metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
@@ -82,7 +84,7 @@ const ONLY_IN: &str = "
     jsonwebtoken: auth
     ureq:
     rustls-native-certs: http-client
-    rustix: check disk-cache http-server jobs listen metadata-client pem roadstead server storage-driver telemetry
+    rustix: check disk-cache gc http-server listen metadata-client pem roadstead server storage-driver telemetry
     rustls: acme auth check gateway http-client listen metadata-client pem server
     tokio-rustls: gateway listen metadata-client
     hickory-resolver: gateway

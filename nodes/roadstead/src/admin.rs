@@ -4,8 +4,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_admin::AdminClient;
 use roadstead_config::{Config, DriverKind};
-use roadstead_jobs::AdminClient;
 use roadstead_server::storage::{self, OpenStorage};
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout;

@@ -14,12 +14,12 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
 use roadstead_config::Config;
-use roadstead_jobs::retention_differences;
 use roadstead_metadata_client::{
     AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _, Nodes,
     Outcome, RemoteMetadata,
 };
 use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
+use roadstead_retention::retention_differences;
 use roadstead_server::storage;
 use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::Driver;

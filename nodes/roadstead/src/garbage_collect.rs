@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_config::Config;
 use roadstead_content::mirror_scope;
-use roadstead_jobs::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_oci::Digest;
 use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_server::storage::{self, OpenStorage};
@@ -217,7 +217,7 @@ impl Collection<'_> {
             }
         };
         let collecting =
-            async { Ok(roadstead_garbage::collect(&*store, options, &mirrors, &mut print).await?) };
+            async { Ok(roadstead_gc::collect(&*store, options, &mirrors, &mut print).await?) };
         let collected = storage.while_claimed(Box::pin(collecting)).await;
         self.flush()?;
         let summary = collected?;

@@ -7,13 +7,13 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
+use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::mirror_scope;
-use roadstead_garbage::MirrorScope;
-use roadstead_jobs::{AdminCommand, AdminReply};
 use roadstead_mirror::{
     ImageName, MirrorCommand, UnmanagedRepository, WantedPlatform, read_unmanaged,
 };
+use roadstead_repository::MirrorScope;
 use roadstead_storage_driver::FilesystemDriver;
 
 use crate::output::Output;

@@ -11,10 +11,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
+use roadstead_admin::{ImageReference, RetentionCommand, TagSelection};
 use roadstead_config::Config;
-use roadstead_jobs::{
-    ImageReference, RepositoryDecisions, Retention, RetentionCommand, RetentionPlanner,
-    TagSelection, retention_fingerprint,
+use roadstead_retention::{
+    RepositoryDecisions, Retention, RetentionPlanner, retention_fingerprint,
 };
 use roadstead_server::storage;
 use roadstead_tag_rules::Decision;

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use roadstead_config::Config;
 use roadstead_content::{UntaggedImage, UsageCounter, mirror_scope};
-use roadstead_jobs::UntaggedDecision;
 use roadstead_oci::Name;
 use roadstead_repository::Hold;
+use roadstead_retention::UntaggedDecision;
 use roadstead_server::storage;
 use roadstead_util::{Age, system_clock};
 use serde_json::{Value, json};

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use roadstead_admin::AdminSocket;
 use roadstead_api::{ApiService, Health, Registry};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::{Backend, Content};
 use roadstead_http_server::{self as http_server, DrainOutcome};
-use roadstead_jobs::AdminSocket;
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;

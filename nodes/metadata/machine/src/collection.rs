@@ -13,7 +13,7 @@
 //!
 //! The machine does not read the store. It decides what may be removed and when: nothing that a node vetoed or rescued,
 //! and nothing before every node has known for the whole wait that it is condemned. It cannot fence a write to the
-//! store that was allowed earlier and happens later; `registry/jobs/src/collect/DESIGN.md` says what does.
+//! store that was allowed earlier and happens later; `registry/gc/src/online/DESIGN.md` says what does.
 
 mod command;
 mod run;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use roadstead_content::RegistryError;
-use roadstead_garbage::{Departed, NodeFiles};
+use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::spawn_worker;

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use roadstead_config::Config;
 use roadstead_content::Content;
-use roadstead_jobs::{Jobs, Retention};
+use roadstead_jobs::Jobs;
 use roadstead_last_known::{LastKnown, StartListing, StartListings};
 use roadstead_logins::{AccessTokenCache, Logins};
 use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_replication::{Peer, Records, Replication};
+use roadstead_retention::Retention;
 use roadstead_telemetry::metrics::{LastKnownMetrics, Metrics, RetentionMetrics};
 use roadstead_ui::Browser;
 use roadstead_util::system_clock;

@@ -12,10 +12,10 @@ use roadstead_cache::{Cache, CacheKey, CachedDescriptor, ReadGeneration, Trusted
 use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
 use roadstead_events::Notifier;
-use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
+use roadstead_repository::MirrorScope;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StorePath, layout};

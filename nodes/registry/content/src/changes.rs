@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use roadstead_events::Actor;
-use roadstead_garbage::RemovedTag;
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
+use roadstead_repository::RemovedTag;
 
 /// Why tags change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! Errors of requests, named by what the client can do about them. The API's `error.rs` chooses the status.
 
-use roadstead_garbage::CollectError;
 use roadstead_http_server::body::BodyError;
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, ManifestError, Name, Tag};
-use roadstead_tag_rules::Age;
+use roadstead_repository::CollectError;
+use roadstead_util::Age;
 
 use crate::missing::Missing;
 use crate::usage_report::QuotaRefusal;

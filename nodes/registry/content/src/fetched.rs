@@ -1,8 +1,8 @@
 //! Keeps the records of what mirrors have fetched in step with the links. The mirror's `eviction/DESIGN.md` has the reasons.
 
-use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::FetchRecord;
 use roadstead_storage_driver::{Existing, FencedPut, StoreError, layout};
 
 use crate::backend::Backend;

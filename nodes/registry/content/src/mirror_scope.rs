@@ -1,8 +1,8 @@
 //! Which repositories are mirrors: their content is fetched, not pushed.
 
 use roadstead_config::Config;
-use roadstead_garbage::MirrorScope;
 use roadstead_oci::Name;
+use roadstead_repository::MirrorScope;
 
 /// The repositories that cache another registry, by the configuration.
 pub fn mirror_scope(config: &Config) -> MirrorScope {

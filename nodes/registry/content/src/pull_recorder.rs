@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use roadstead_auth::Granted;
 use roadstead_config::Config;
-use roadstead_garbage::{
-    CollectError, ManifestKey, ManifestUse, PullFormat, PullTimes, store_time,
-};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
+use roadstead_repository::{
+    CollectError, ManifestKey, ManifestUse, PullFormat, PullTimes, store_time,
+};
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
 use roadstead_util::{Clock, FailureStreak, system_clock};

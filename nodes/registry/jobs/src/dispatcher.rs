@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_admin::{
+    AdminCommand, AdminError, AdminReply, Envelope, Handler, OnReply, Output, PostedCommand,
+    Replies, StopReason, send_by_mailbox,
+};
 use roadstead_archive::Importer;
 use roadstead_content::Backend;
+use roadstead_gc::{Collector, Coordinator};
 use roadstead_metadata_client::{Command, Outcome, encode_access_tokens};
 use roadstead_mirror::MirrorAdmin;
+use roadstead_retention::Retention;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
 
-use crate::admin::client::{AdminError, OnReply};
-use crate::admin::{
-    AdminCommand, AdminReply, Envelope, Handler, Output, PostedCommand, Replies, mailbox,
-};
-use crate::collect::{Collector, Coordinator};
 use crate::repair::Repairer;
-use crate::retention::Retention;
-use crate::scheduler::StopReason;
 
 const READ_ONLY: &str = "storage.maintenance.readonly: the storage is read-only";
 const UNKNOWN: &str = "the registry does not know this command, or it is too long; nothing was done. Use the program of the registry's release";
@@ -135,7 +134,7 @@ impl Dispatcher {
         let sending = Box::pin(async {
             if !backend.collection.is_leader(&backend.lease).await {
                 tracing::info!("retention: passing the run on to the leading node");
-                match mailbox::exchange(&*backend.store, &envelope, on_reply).await {
+                match send_by_mailbox(&*backend.store, &envelope, on_reply).await {
                     // A leader of release 1.0.0 takes no command during a requested collection.
                     Err(AdminError::Conflict | AdminError::Occupied) => {}
                     ended => return ended,

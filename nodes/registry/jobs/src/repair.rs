@@ -6,9 +6,8 @@ use roadstead_content::{Content, RegistryError, manifest_objects};
 use roadstead_mirror::{Mirrors, RepositoryRoute};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_replication::{InvalidPeer, PeerRepairs};
+use roadstead_retention::keeping_push_time;
 use roadstead_verify::{ContentState, Repair, intended_target};
-
-use crate::retention::keeping_push_time;
 
 /// The clients of the peers, from the first repair that needs them to the end of the command.
 type Peers = OnceLock<Result<PeerRepairs, InvalidPeer>>;

@@ -4,10 +4,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_admin::{Job, NextRun, Schedule, Turn};
 use roadstead_replication::Replication;
-
-use crate::retention::Retention;
-use crate::scheduler::{Job, NextRun, Schedule, Turn};
+use roadstead_retention::Retention;
 
 /// A node that does not lead asks this often whether it should: pushes wait meanwhile.
 const INTERVAL: Duration = Duration::from_secs(1);

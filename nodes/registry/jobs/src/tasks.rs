@@ -3,24 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_admin::{AdminSocket, Handler as _, MAILBOX_INTERVAL, Scheduler, serve_mailbox};
 use roadstead_archive::Importer;
 use roadstead_content::{Backend, Content};
+use roadstead_gc::{Collector, Coordinator};
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
+use roadstead_retention::{Retention, RetentionJob};
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::Handler as _;
-use crate::admin::mailbox::responder;
-use crate::admin::socket::AdminSocket;
-use crate::collect::{Collector, Coordinator};
 use crate::dispatcher::Dispatcher;
 use crate::repair::Repairer;
 use crate::replication::ReplicationJob;
-use crate::retention::{Retention, RetentionJob};
-use crate::scheduler::Scheduler;
 use crate::verification::Verification;
 
 /// Short, since a tag that is pushed before a copy of the storage is recorded counts as copied.
@@ -79,8 +76,7 @@ impl Jobs {
     /// Call it before serving, and end the result after the last request: open requests need some of its workers.
     /// `sockets` are those of a single registry.
     pub async fn start(self, sockets: Vec<AdminSocket>) -> Result<Supervisor, Unavailable> {
-        self.start_checking(sockets, responder::CHECK_INTERVAL)
-            .await
+        self.start_checking(sockets, MAILBOX_INTERVAL).await
     }
 
     /// `interval` is that of the check for commands in the store.
@@ -119,7 +115,7 @@ impl Jobs {
             tasks.spawn_graceful("gc", scheduler.clone().run(coordinator));
             let uses_socket = !sockets.is_empty() && !backend.is_on_bucket();
             let mirrors = writes && !uses_socket && collector.evictor.is_enabled();
-            let answering = responder::serve(dispatcher.clone(), interval, mirrors);
+            let answering = serve_mailbox(dispatcher.clone(), interval, mirrors);
             let drain = dispatcher.drain.clone();
             tasks.spawn_graceful("mailbox", drain.run_until_cancelled_owned(answering));
         }

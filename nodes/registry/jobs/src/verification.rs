@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
 use roadstead_content::{Backend, mirror_scope};
 use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_telemetry::metrics::VerifyMetrics;
@@ -13,8 +14,6 @@ use roadstead_verify::{
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-
-use crate::scheduler::{Job, NextRun, Schedule, StopReason, Turn};
 
 /// Interval of the check in the store whether a verification is due.
 const CHECK_INTERVAL: Duration = Duration::from_mins(15);

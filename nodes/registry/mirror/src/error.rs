@@ -1,7 +1,7 @@
 //! Failures of pulls through a mirror, and of the commands of operators.
 
 use roadstead_content::RegistryError;
-use roadstead_garbage::CollectError;
+use roadstead_repository::CollectError;
 use roadstead_storage_driver::StoreError;
 use roadstead_upstream::PullError;
 

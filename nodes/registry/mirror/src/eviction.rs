@@ -29,9 +29,9 @@ use std::time::Duration;
 
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::{BlobObserver, Content, PullRecorder, mirror_scope};
-use roadstead_garbage::{MirrorScope, PullFormat};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
+use roadstead_repository::{MirrorScope, PullFormat};
 use roadstead_util::Clock;
 use tokio_util::sync::CancellationToken;
 

@@ -15,9 +15,9 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use roadstead_config::RetentionSettings;
 use roadstead_content::{Backend, RegistryError};
-use roadstead_garbage::{RemovedTag, record_removed_tags, store_time};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Tag};
+use roadstead_repository::{RemovedTag, record_removed_tags, store_time};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio_util::sync::CancellationToken;
 

@@ -15,6 +15,5 @@ pub use immutable::ImmutableTags;
 pub use leftovers::LeftoverRules;
 pub use patterns::ImagePatterns;
 pub use reason::{KeepReason, RemoveReason, UnmetRule};
-pub use roadstead_util::Age;
 pub use rules::{Decision, DecisionTime, PushTime, RetentionRules, TaggedImage};
 pub use unmatched::UnmatchedPatterns;

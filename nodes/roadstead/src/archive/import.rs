@@ -7,12 +7,12 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use parking_lot::Mutex;
+use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_archive::{
     Destination, ImageReply, ImportBatch, ImportOptions, Importer, Layout, Receiver, Renaming,
     Selection, import,
 };
 use roadstead_config::{Config, DriverKind};
-use roadstead_jobs::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_oci::{Name, Tag};
 use roadstead_replication::ReadThrough;
 use roadstead_server::storage;

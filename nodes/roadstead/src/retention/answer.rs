@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
-use roadstead_config::Config;
-use roadstead_jobs::{
-    AdminClient, AdminCommand, AdminError, AdminReply, Retention, RetentionCommand,
-    RetentionFingerprint, RetentionReply as Reply, TagSelection, retention_fingerprint,
+use roadstead_admin::{
+    AdminClient, AdminCommand, AdminError, AdminReply, RetentionCommand, RetentionFingerprint,
+    RetentionReply as Reply, TagSelection,
 };
+use roadstead_config::Config;
 use roadstead_oci::Tag;
+use roadstead_retention::{Retention, retention_fingerprint};
 use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::{Value, json};
 

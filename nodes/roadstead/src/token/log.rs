@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_admin::AdminClient;
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
-use roadstead_jobs::AdminClient;
 use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_metadata_client::{BUDGET, LogLocation, Metadata};
 use roadstead_server::storage;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use roadstead_jobs::{AdminClient, AdminCommand, AdminReply};
+use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
 use roadstead_logins::AccessTokenLog;
 use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenOutcome, AccessTokens, Unavailable, decode_access_tokens,

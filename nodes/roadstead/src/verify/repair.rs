@@ -2,8 +2,9 @@
 //! process does.
 
 use anyhow::{Context as _, Result};
+use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_config::Config;
-use roadstead_jobs::{AdminCommand, AdminReply, Repairer};
+use roadstead_jobs::Repairer;
 use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_server::storage::OpenStorage;
 use roadstead_telemetry::metrics::Metrics;

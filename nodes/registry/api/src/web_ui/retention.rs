@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use roadstead_admin::{
+    AdminCommand, AdminError, AdminReply, Envelope, Requester, RetentionCommand, StopReason,
+    TagSelection,
+};
 use roadstead_config::RetentionRule;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_jobs::{
-    AdminCommand, AdminError, AdminReply, Envelope, Requester, Retention, RetentionCommand,
-    RetentionPlanner, StopReason, TagCount, TagSelection,
-};
 use roadstead_metadata_client::Unavailable;
+use roadstead_retention::{Retention, RetentionPlanner, TagCount};
 use roadstead_ui::{
     Frame, ROWS, RestorableRow, RetentionQuestion, RetentionSchedule, RetentionView, RuleRow,
     plain, render,

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use roadstead_garbage::NodeFiles;
 use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
     wrong_clocks,
 };
+use roadstead_repository::NodeFiles;
 use roadstead_storage_driver::StoreError;
 use roadstead_ui::{
     CollectionStatus, Frame, MemberStatus, MirrorStatus, NodeStatus, StatusView, render,
@@ -58,7 +58,7 @@ pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String 
         problems.extend(checks.map(|check| format!("The health check {check} fails")));
     }
     if is_store_read && !backend.lease.is_unlimited() {
-        let differences = roadstead_jobs::retention_differences(&*backend.store, &view.nodes);
+        let differences = roadstead_retention::retention_differences(&*backend.store, &view.nodes);
         let differences = answer(Box::pin(differences)).await.unwrap_or_default();
         problems.extend(
             differences

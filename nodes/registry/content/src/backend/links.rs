@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, ReadGeneration};
-use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::FetchRecord;
 use roadstead_storage_driver::{
     Driver, Existing, FencedPut, FencingToken, Optional as _, Put, StoreError, StorePath, layout,
 };

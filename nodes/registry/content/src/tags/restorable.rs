@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use roadstead_garbage::{CollectError, RemovedTag, RemovedTagList, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::{CollectError, RemovedTag, RemovedTagList, store_time};
 use roadstead_storage_driver::{StorePath, layout};
-use roadstead_tag_rules::Age;
+use roadstead_util::Age;
 use tokio::sync::Mutex;
 
 use super::Tags;

@@ -5,9 +5,9 @@
 
 use futures::future::{BoxFuture, join_all};
 use roadstead_cache::TagChange;
-use roadstead_garbage::record_removed_tags;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
+use roadstead_repository::record_removed_tags;
 use roadstead_storage_driver::{Existing, Expected, FencedPut, FileVersion, StoreError, layout};
 
 use super::Tags;

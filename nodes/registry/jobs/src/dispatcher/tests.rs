@@ -4,25 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use roadstead_admin::{
+    AdminClient, AdminCommand, AdminError, AdminReply, Handler as _, Replies, RetentionCommand,
+    post_command,
+};
 use roadstead_config::{Config, GcSettings};
 use roadstead_content::Content;
-use roadstead_garbage::CollectOptions;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
     EpochHook as _, LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH,
 };
 use roadstead_mirror::{MirrorCommand, Mirrors, Upstreams};
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_repository::CollectOptions;
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, layout};
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatcher;
-use crate::admin::client::{AdminClient, AdminError};
-use crate::admin::mailbox::post_command;
-use crate::admin::retention::RetentionCommand;
-use crate::admin::{AdminCommand, AdminReply, Handler as _, Replies};
 use crate::tasks::Jobs;
 
 const SOON: Duration = Duration::from_mins(1);

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use roadstead_garbage::{DigestId, FetchRecord, Marker, MirrorHoldings, MirrorScope};
 use roadstead_oci::Reference;
+use roadstead_repository::{DigestId, FetchRecord, Inventory, MirrorHoldings, MirrorScope};
 
 use super::{ImageName, ImageOutcome, ImageResult, MirrorAdmin, OperatorError, done};
 
@@ -25,20 +25,20 @@ impl MirrorAdmin {
     pub(super) async fn adopt(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
         let (caches, store) = (&self.evictor.caches, &*self.backend().store);
-        let (name, mut marker) = (&image.repository, Marker::default());
+        let (name, mut inventory) = (&image.repository, Inventory::default());
         let only = MirrorScope::One(name.clone());
-        let holdings = caches.read_holdings(store, &mut marker, &only).await?;
+        let holdings = caches.read_holdings(store, &mut inventory, &only).await?;
         let mut holdings = holdings.into_iter().next().ok_or(OperatorError::NoImage)?;
-        let adopted = self.named_content(&image, &holdings, &marker).await?;
+        let adopted = self.named_content(&image, &holdings, &inventory).await?;
         if adopted.is_empty() {
             return Err(OperatorError::NoImage);
         }
         // Before the records: the content gets a whole `ttl`.
         for id in &adopted {
-            self.evictor.record_pull(name, &marker.digest(*id));
+            self.evictor.record_pull(name, &inventory.digest(*id));
         }
         self.evictor.pulls.save(&[]).await?;
-        FetchRecord::write(store, name, &holdings.adopt(&adopted, &marker)).await?;
+        FetchRecord::write(store, name, &holdings.adopt(&adopted, &inventory)).await?;
         caches.request_pass();
         tracing::info!(%image, "handed content over to its mirror on request");
         let text = "adopted: the mirror may evict it, and its tags follow the upstream";
@@ -50,7 +50,7 @@ impl MirrorAdmin {
         &self,
         image: &ImageName,
         holdings: &MirrorHoldings,
-        marker: &Marker,
+        inventory: &Inventory,
     ) -> Result<HashSet<DigestId>, OperatorError> {
         let digest = match &image.reference {
             Some(Reference::Tag(tag)) => self.backend().tagged(&image.repository, tag).await?,
@@ -62,6 +62,6 @@ impl MirrorAdmin {
             let layers = holdings.content.layers.iter().map(|it| it.name);
             return Ok(manifests.chain(layers).collect());
         }
-        Ok(holdings.below(manifests.filter(|id| Some(marker.digest(*id)) == digest)))
+        Ok(holdings.below(manifests.filter(|id| Some(inventory.digest(*id)) == digest)))
     }
 }

@@ -2,8 +2,8 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::RegistryError;
-use roadstead_garbage::{Marker, MirrorScope};
 use roadstead_oci::{Name, Reference};
+use roadstead_repository::{Inventory, MirrorScope};
 
 use super::{
     ImageName, ImageOutcome, ImageResult, MirrorAdmin, MirrorReply, OperatorError, Replies, done,
@@ -38,12 +38,12 @@ impl MirrorAdmin {
     /// The present space of each mirror.
     pub(super) async fn count_cached(&self) -> Result<Vec<MirrorSpaceStatus>, OperatorError> {
         let (caches, store) = (&self.evictor.caches, &*self.backend().store);
-        let mut marker = Marker::default();
-        let content = caches.read_content(store, &mut marker, &caches.repositories);
+        let mut inventory = Inventory::default();
+        let content = caches.read_content(store, &mut inventory, &caches.repositories);
         let (content, _) = content.await?;
         let now = caches.now();
         let no_pins = PinnedImages::default();
-        let plans = self.evictor.plan(content, &no_pins, &marker, now).await;
+        let plans = self.evictor.plan(content, &no_pins, &inventory, now).await;
         let mut mirrors = caches.space();
         for (mirror, plan) in mirrors.iter_mut().zip(plans) {
             let CachedAmount { images, bytes } = plan.kept.with(plan.freed);
@@ -67,11 +67,11 @@ impl MirrorAdmin {
         let reference = only.and_then(|image| image.reference);
         let is_wanted = |image: &ImageName| reference.is_none() || image.reference == reference;
         self.evictor.merge_pulls(store).await?;
-        let mut marker = Marker::default();
-        let (content, _) = caches.read_content(store, &mut marker, &scope).await?;
+        let mut inventory = Inventory::default();
+        let (content, _) = caches.read_content(store, &mut inventory, &scope).await?;
         let pins = PinnedImages::read(store).await?;
         let read = CacheSnapshot {
-            marker: &marker,
+            inventory: &inventory,
             sizes: &content.sizes,
             pins: &pins,
             now: caches.now(),

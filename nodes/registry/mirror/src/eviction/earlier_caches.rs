@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use roadstead_garbage::{CollectError, ManifestKey, PullFormat, PullTimes};
 use roadstead_metadata_client::Timestamp;
+use roadstead_repository::{CollectError, ManifestKey, PullFormat, PullTimes};
 use roadstead_storage_driver::Driver;
 
 use super::scheduler_state::{read_scheduler_state, scheduler_state_written};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use roadstead_garbage::DigestId;
 use roadstead_metadata_client::Timestamp;
+use roadstead_repository::DigestId;
 
 use super::plan::{EvictedLinks, UsedRepository};
 

@@ -2,8 +2,8 @@
 
 use parking_lot::Mutex;
 use roadstead_config::MirrorSettings;
-use roadstead_garbage::{CachedRepository, Marker, MirrorScope};
 use roadstead_oci::{GlobKind, Globs, Name};
+use roadstead_repository::{CachedRepository, Inventory, MirrorScope};
 use serde::{Deserialize, Serialize};
 
 use super::pins::PinnedImages;
@@ -106,13 +106,13 @@ impl MirrorCache {
         &self,
         repository: &mut UsedRepository,
         pins: &PinnedImages,
-        marker: &Marker,
+        inventory: &Inventory,
     ) {
         let CachedRepository {
             name, manifests, ..
         } = &repository.content;
         repository.is_pinned = self.is_pinned(name) || pins.has_all_of(name);
         let manifests = manifests.iter().map(|manifest| manifest.link.name);
-        repository.pinned = pins.among(name, manifests, marker);
+        repository.pinned = pins.among(name, manifests, inventory);
     }
 }

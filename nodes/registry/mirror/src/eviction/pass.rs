@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_content::RegistryError;
-use roadstead_garbage::{
-    CachedContent, CachedLink, CachedRepository, CollectError, ManifestKey, Marker, MirrorScope,
-};
 use roadstead_metadata_client::Timestamp;
+use roadstead_repository::{
+    CachedContent, CachedLink, CachedRepository, CollectError, Inventory, ManifestKey, MirrorScope,
+};
 use roadstead_storage_driver::Driver;
 
 use super::pins::PinnedImages;
@@ -52,7 +52,7 @@ impl Evictor {
     pub async fn begin_pass(
         &self,
         store: &dyn Driver,
-        marker: &mut Marker,
+        inventory: &mut Inventory,
     ) -> Result<EvictionPass, CollectError> {
         let caches = &self.caches;
         self.merge_pulls(store).await?;
@@ -61,7 +61,7 @@ impl Evictor {
             mirror.space.begin_measurement();
         }
         let (content, _) = caches
-            .read_content(store, marker, &caches.repositories)
+            .read_content(store, inventory, &caches.repositories)
             .await?;
         Ok(EvictionPass {
             requested,
@@ -72,20 +72,20 @@ impl Evictor {
     }
 
     /// Removes the links of images that expired or were not used for longest, and lists their [`evicted_data`].
-    /// `marker` is that of [`begin_pass`](Self::begin_pass).
+    /// `inventory` is that of [`begin_pass`](Self::begin_pass).
     pub async fn evict_unused(
         &self,
         store: &dyn Driver,
-        marker: &Marker,
+        inventory: &Inventory,
         pass: &mut EvictionPass,
     ) -> Result<(), RegistryError> {
         pass.planned_at = self.content.backend.metadata.now().await?;
         let _removal = self.caches.removals.lock().await;
         let pins = PinnedImages::read(store).await?;
         let content = std::mem::take(&mut pass.content);
-        pass.plans = self.plan(content, &pins, marker, pass.planned_at).await;
+        pass.plans = self.plan(content, &pins, inventory, pass.planned_at).await;
         let unlinked = pass.plans.iter().flat_map(|plan| &plan.unlinked);
-        let unlinked: Vec<_> = unlinked.map(|id| marker.digest(*id)).collect();
+        let unlinked: Vec<_> = unlinked.map(|id| inventory.digest(*id)).collect();
         evicted_data::write(store, &unlinked).await?;
         for (mirror, plan) in self.caches.mirrors.iter().zip(&pass.plans) {
             for links in &plan.evicted {
@@ -95,7 +95,7 @@ impl Evictor {
                     layers = links.layers.len(),
                     "evicting cached images that expired or were not used for longest"
                 );
-                self.remove_links(links, marker).await?;
+                self.remove_links(links, inventory).await?;
             }
             mirror.count_evicted(plan.freed);
         }
@@ -144,15 +144,15 @@ impl Evictor {
         &self,
         content: CachedContent,
         pins: &PinnedImages,
-        marker: &Marker,
+        inventory: &Inventory,
         now: Timestamp,
     ) -> Vec<MirrorPlan> {
         let (mirrors, mut listed) = (&self.caches.mirrors, HashSet::new());
         let mut by_mirror: Vec<_> = mirrors.iter().map(|it| (it.rules, Vec::new())).collect();
         for repository in content.repositories {
             if let Some(at) = self.caches.mirror_at(&repository.name) {
-                let mut used = self.with_pulls(repository, marker, now, &mut listed);
-                mirrors[at].pin(&mut used, pins, marker);
+                let mut used = self.with_pulls(repository, inventory, now, &mut listed);
+                mirrors[at].pin(&mut used, pins, inventory);
                 by_mirror[at].1.push(used);
             }
             // A million digests take a second.
@@ -173,12 +173,12 @@ impl Evictor {
     pub(super) fn with_pulls(
         &self,
         content: CachedRepository,
-        marker: &Marker,
+        inventory: &Inventory,
         now: Timestamp,
         recorded: &mut HashSet<ManifestKey>,
     ) -> UsedRepository {
         let mut last_use = |link: &CachedLink| {
-            let key = ManifestKey::mirrored(&content.name, &marker.digest(link.name));
+            let key = ManifestKey::mirrored(&content.name, &inventory.digest(link.name));
             let pulled = self.pulls.last_pull(key).map(Timestamp::from);
             recorded.extend(pulled.and(Some(key)));
             pulled.or(link.written).unwrap_or(now).min(now)

@@ -9,8 +9,8 @@
 use std::collections::HashMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_garbage::{DigestId, Marker};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
+use roadstead_repository::{DigestId, Inventory};
 use roadstead_storage_driver::layout::own::MIRROR_PINS;
 use roadstead_storage_driver::{Driver, Optional as _, StoreError, StorePath, layout};
 
@@ -80,12 +80,12 @@ impl PinnedImages {
         &self,
         repository: &Name,
         manifests: impl Iterator<Item = DigestId>,
-        marker: &Marker,
+        inventory: &Inventory,
     ) -> Vec<DigestId> {
         let Some(pins) = self.repositories.get(repository) else {
             return Vec::new();
         };
-        let is_pinned = |id: &DigestId| pins.images.contains(&marker.digest(*id));
+        let is_pinned = |id: &DigestId| pins.images.contains(&inventory.digest(*id));
         manifests.filter(is_pinned).collect()
     }
 }

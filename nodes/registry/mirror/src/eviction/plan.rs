@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use roadstead_garbage::{CachedRepository, DigestId};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
+use roadstead_repository::{CachedRepository, DigestId};
 
 use super::image_graph::{ImageGraph, UsedSpace};
 

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{Cause, ContentChange, LinkChange, Origin, RegistryError, fetched};
-use roadstead_garbage::{FetchRecord, Marker};
+use roadstead_repository::{FetchRecord, Inventory};
 
 use super::Evictor;
 use super::plan::EvictedLinks;
@@ -16,11 +16,11 @@ impl Evictor {
     pub(super) async fn remove_links(
         &self,
         links: &EvictedLinks,
-        marker: &Marker,
+        inventory: &Inventory,
     ) -> Result<(), RegistryError> {
         let (content, name) = (&*self.content, &links.repository);
         let removals = links.manifests.iter().map(|id| async move {
-            let (digest, origin) = (marker.digest(*id), Origin::of(Cause::Eviction));
+            let (digest, origin) = (inventory.digest(*id), Origin::of(Cause::Eviction));
             let changes = content.manifests.remove(name, &digest, &origin).await?;
             let untagged = changes.iter().filter_map(LinkChange::tag).collect();
             fetched::forget_manifest(&content.backend, name, &digest, untagged).await?;
@@ -28,7 +28,7 @@ impl Evictor {
         });
         all(removals.collect()).await?;
         let removals = links.layers.iter().map(|id| async move {
-            let digest = marker.digest(*id);
+            let digest = inventory.digest(*id);
             content.blobs.remove(name, &digest).await?;
             let record = FetchRecord::Layer(digest);
             record.remove(&*content.backend.store, name).await?;

@@ -2,9 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use roadstead_garbage::{CachedRepository, DigestId, Marker, MirrorScope};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Reference, Tag};
+use roadstead_repository::{CachedRepository, DigestId, Inventory, MirrorScope};
 use serde::{Deserialize, Serialize};
 
 use super::image_graph::{ImageGraph, UsedSpace};
@@ -55,7 +55,7 @@ pub(crate) struct RequestedEviction {
 /// The content of mirrors at one moment.
 #[derive(Debug)]
 pub(crate) struct CacheSnapshot<'a> {
-    pub(crate) marker: &'a Marker,
+    pub(crate) inventory: &'a Inventory,
     pub(crate) sizes: &'a HashMap<DigestId, u64>,
     pub(crate) pins: &'a PinnedImages,
     pub(crate) now: Timestamp,
@@ -65,7 +65,7 @@ impl CacheSnapshot<'_> {
     /// The index of each manifest, by its digest.
     fn indexes(&self, repository: &CachedRepository) -> HashMap<Digest, usize> {
         let manifests = repository.manifests.iter().enumerate();
-        let indexes = manifests.map(|(at, it)| (self.marker.digest(it.link.name), at));
+        let indexes = manifests.map(|(at, it)| (self.inventory.digest(it.link.name), at));
         indexes.collect()
     }
 }
@@ -77,8 +77,8 @@ impl Evictor {
         read: &CacheSnapshot<'_>,
     ) -> Option<UsedRepository> {
         let mirror = self.caches.mirror(&repository.name)?;
-        let mut used = self.with_pulls(repository, read.marker, read.now, &mut HashSet::new());
-        mirror.pin(&mut used, read.pins, read.marker);
+        let mut used = self.with_pulls(repository, read.inventory, read.now, &mut HashSet::new());
+        mirror.pin(&mut used, read.pins, read.inventory);
         Some(used)
     }
 
@@ -97,7 +97,7 @@ impl Evictor {
         let tagged: HashSet<&Digest> = tags.iter().map(|(_, digest)| digest).collect();
         let untagged = images.images().map(|at| {
             let link = used.content.manifests[at].link;
-            read.marker.digest(link.name)
+            read.inventory.digest(link.name)
         });
         let untagged = untagged.filter(|digest| !tagged.contains(digest));
         let untagged = untagged.map(|digest| (Reference::Digest(digest.clone()), digest));
@@ -202,14 +202,15 @@ impl Evictor {
     ) -> Result<RequestedEviction, OperatorError> {
         let (caches, store) = (&self.caches, &*self.content.backend.store);
         let (repository, reference) = (&image.repository, image.reference.as_ref());
-        let mut marker = Marker::default();
+        let mut inventory = Inventory::default();
         let only = MirrorScope::One(repository.clone());
-        let (mut content, has_unmanaged) = caches.read_content(store, &mut marker, &only).await?;
+        let (mut content, has_unmanaged) =
+            caches.read_content(store, &mut inventory, &only).await?;
         let cached = content.repositories.pop().ok_or(OperatorError::NotCached)?;
         let _removal = caches.removals.lock().await;
         let pins = PinnedImages::read(store).await?;
         let read = CacheSnapshot {
-            marker: &marker,
+            inventory: &inventory,
             sizes: &content.sizes,
             pins: &pins,
             now: caches.now(),
@@ -218,9 +219,9 @@ impl Evictor {
             Err(OperatorError::NotCached) if has_unmanaged => Err(OperatorError::Unmanaged),
             plan => plan,
         }?;
-        let unlinked: Vec<_> = unlinked.iter().map(|id| marker.digest(*id)).collect();
+        let unlinked: Vec<_> = unlinked.iter().map(|id| inventory.digest(*id)).collect();
         evicted_data::write(store, &unlinked).await?;
-        self.remove_links(&links, &marker).await?;
+        self.remove_links(&links, &inventory).await?;
         if let Some(mirror) = caches.mirror(repository) {
             mirror.count_evicted(result.evicted);
         }

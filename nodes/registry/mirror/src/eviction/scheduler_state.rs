@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use roadstead_garbage::ManifestKey;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
+use roadstead_repository::ManifestKey;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use roadstead_util::parse_time;
 use serde::Deserialize;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_garbage::{Departed, NodeFiles};
+use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own::MIRROR_SIZES;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use roadstead_util::system_clock;

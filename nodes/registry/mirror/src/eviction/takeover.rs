@@ -7,8 +7,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
-use roadstead_garbage::{
-    CachedLink, CachedManifest, DigestId, ManifestKey, Marker, MirrorHoldings,
+use roadstead_repository::{
+    CachedLink, CachedManifest, DigestId, Inventory, ManifestKey, MirrorHoldings,
 };
 use roadstead_storage_driver::{Driver, StoreError, layout};
 
@@ -22,7 +22,7 @@ const RECORDED_WITHIN: Duration = Duration::from_millis(1200);
 
 pub(super) struct CacheTakeover<'a> {
     store: &'a dyn Driver,
-    marker: &'a Marker,
+    inventory: &'a Inventory,
     earlier: &'a EarlierCaches,
     holdings: &'a MirrorHoldings,
     layers: HashMap<DigestId, CachedLink>,
@@ -34,7 +34,7 @@ pub(super) struct CacheTakeover<'a> {
 impl<'a> CacheTakeover<'a> {
     pub(super) fn new(
         store: &'a dyn Driver,
-        marker: &'a Marker,
+        inventory: &'a Inventory,
         earlier: &'a EarlierCaches,
         holdings: &'a MirrorHoldings,
     ) -> Self {
@@ -46,7 +46,7 @@ impl<'a> CacheTakeover<'a> {
         let manifests = content.manifests.iter();
         Self {
             store,
-            marker,
+            inventory,
             earlier,
             holdings,
             layers: content.layers.iter().map(|it| (it.name, *it)).collect(),
@@ -85,7 +85,7 @@ impl<'a> CacheTakeover<'a> {
     }
 
     fn key(&self, id: DigestId) -> ManifestKey {
-        ManifestKey::mirrored(&self.holdings.content.name, &self.marker.digest(id))
+        ManifestKey::mirrored(&self.holdings.content.name, &self.inventory.digest(id))
     }
 
     fn is_scheduled(&self, link: &CachedLink) -> bool {
@@ -163,7 +163,7 @@ impl<'a> CacheTakeover<'a> {
         was_served: bool,
     ) -> Result<usize, StoreError> {
         let name = &self.holdings.content.name;
-        let link = layout::revision_link(name, &self.marker.digest(manifest.name));
+        let link = layout::revision_link(name, &self.inventory.digest(manifest.name));
         let (Some(stored), Some(linked)) = (
             self.stored(manifest).await?,
             self.store.modified(&link).await?,
@@ -172,7 +172,7 @@ impl<'a> CacheTakeover<'a> {
         };
         let mut times = Vec::with_capacity(layers.len());
         for layer in layers {
-            let link = layout::layer_link(name, &self.marker.digest(layer.name));
+            let link = layout::layer_link(name, &self.inventory.digest(layer.name));
             times.extend(
                 self.stored(layer)
                     .await?
@@ -192,7 +192,7 @@ impl<'a> CacheTakeover<'a> {
     }
 
     async fn stored(&self, link: &CachedLink) -> Result<Option<SystemTime>, StoreError> {
-        let data = layout::blob_data(&self.marker.digest(link.content));
+        let data = layout::blob_data(&self.inventory.digest(link.content));
         self.store.modified(&data).await
     }
 }

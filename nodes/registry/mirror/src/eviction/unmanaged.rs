@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 
 use roadstead_config::Config;
-use roadstead_garbage::{
-    CachedContent, CachedRepository, CollectError, FetchRecord, Marker, MirrorHoldings, MirrorScope,
-};
 use roadstead_oci::Name;
+use roadstead_repository::{
+    CachedContent, CachedRepository, CollectError, FetchRecord, Inventory, MirrorHoldings,
+    MirrorScope,
+};
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
@@ -47,16 +48,16 @@ impl MirrorCaches {
     pub(crate) async fn read_holdings(
         &self,
         store: &dyn Driver,
-        marker: &mut Marker,
+        inventory: &mut Inventory,
         scope: &MirrorScope,
     ) -> Result<Vec<MirrorHoldings>, CollectError> {
-        let mut all = marker.read_holdings(store, scope).await?;
+        let mut all = inventory.read_holdings(store, scope).await?;
         self.earlier.write().await.update(store).await?;
         let earlier = self.earlier.read().await;
         for holdings in &mut all {
-            let takeover = CacheTakeover::new(store, marker, &earlier, holdings);
+            let takeover = CacheTakeover::new(store, inventory, &earlier, holdings);
             let fetched = takeover.fetched().await?;
-            let records = holdings.adopt(&fetched, marker);
+            let records = holdings.adopt(&fetched, inventory);
             if !self.is_read_only {
                 match FetchRecord::write(store, &holdings.content.name, &records).await {
                     // The next reading finds the same.
@@ -72,10 +73,10 @@ impl MirrorCaches {
     pub(crate) async fn read_content(
         &self,
         store: &dyn Driver,
-        marker: &mut Marker,
+        inventory: &mut Inventory,
         scope: &MirrorScope,
     ) -> Result<(CachedContent, bool), CollectError> {
-        let all = self.read_holdings(store, marker, scope).await?;
+        let all = self.read_holdings(store, inventory, scope).await?;
         for holdings in &all {
             holdings.remove_stale_records(store, self.now()).await?;
         }
@@ -83,7 +84,7 @@ impl MirrorCaches {
         if *scope == self.repositories {
             self.report_unmanaged(&unmanaged);
         }
-        let cached = marker.with_sizes(store, cached).await?;
+        let cached = inventory.with_sizes(store, cached).await?;
         Ok((cached, !unmanaged.is_empty()))
     }
 
@@ -91,8 +92,8 @@ impl MirrorCaches {
         &self,
         store: &dyn Driver,
     ) -> Result<Vec<UnmanagedRepository>, CollectError> {
-        let mut marker = Marker::default();
-        let all = self.read_holdings(store, &mut marker, &self.repositories);
+        let mut inventory = Inventory::default();
+        let all = self.read_holdings(store, &mut inventory, &self.repositories);
         Ok(split(all.await?).1)
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use roadstead_garbage::FetchRecord;
 use roadstead_oci::{Child, Digest, Manifest, Reference};
+use roadstead_repository::FetchRecord;
 use roadstead_storage_driver::{StoreError, StorePath, layout};
 use roadstead_upstream::PullIdentity;
 

@@ -6,8 +6,8 @@
 use std::time::{Duration, SystemTime};
 
 use roadstead_content::{StoredManifest, fetched};
-use roadstead_garbage::{CollectError, FetchRecord, Marker, MirrorScope};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
+use roadstead_repository::{CollectError, FetchRecord, Inventory, MirrorScope};
 use roadstead_storage_driver::layout;
 use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::SingleFlight;
@@ -187,9 +187,9 @@ impl MirroredRepository {
         if self.mirror.pushed_tags.get(&key).as_ref() == Some(digest) {
             return Ok(true);
         }
-        let (mut marker, only) = (Marker::default(), MirrorScope::One(name.clone()));
+        let (mut inventory, only) = (Inventory::default(), MirrorScope::One(name.clone()));
         let caches = &self.mirror.shared.evictor.caches;
-        let holdings = caches.read_holdings(store, &mut marker, &only);
+        let holdings = caches.read_holdings(store, &mut inventory, &only);
         if holdings.await?.iter().all(|it| it.is_fetched_tag(tag)) {
             return Ok(false);
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use roadstead_content::RegistryError;
-use roadstead_garbage::{ManifestKey, PullTimes};
 use roadstead_oci::Name;
+use roadstead_repository::{ManifestKey, PullTimes};
 
 use super::ReplicationWriter;
 use crate::record::{Record, now};

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use lru::LruCache;
 use parking_lot::Mutex;
 use roadstead_content::RegistryError;
-use roadstead_garbage::ManifestKey;
 use roadstead_oci::{Digest, Manifest, Name};
+use roadstead_repository::ManifestKey;
 use tokio::time::Instant;
 
 use super::Browser;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use roadstead_content::{Content, RegistryError};
-use roadstead_garbage::ManifestKey;
 use roadstead_oci::{Digest, Name};
+use roadstead_repository::ManifestKey;
 
 use super::image_rows::AT_ONCE;
 use crate::PageManifest;

@@ -1,7 +1,7 @@
 //! The decisions of retention as lists: the first pages with the numbers of the whole registry, and later pages.
 
 use roadstead_content::RegistryError;
-use roadstead_jobs::{RepositoryDecisions, RetentionPlanner};
+use roadstead_retention::{RepositoryDecisions, RetentionPlanner};
 use roadstead_ui::{DecisionList, DecisionRow, ROWS, RetentionOutlook};
 
 /// Warnings about repositories at most.

@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 
-use roadstead_garbage::{CachedLink, CachedManifest, DigestIds};
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_repository::{CachedLink, CachedManifest, DigestIds};
 
 use super::*;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_content::PullRecorder;
-use roadstead_garbage::{ManifestKey, PullFormat};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_repository::{ManifestKey, PullFormat};
 use roadstead_storage_driver::layout::own::MIRROR_USES;
 use roadstead_storage_driver::{Driver, MemoryDriver, Put, StorePath};
 use tokio::time::{Instant, advance, sleep};

@@ -1,0 +1,83 @@
+//! Sends a command to the server, and reads its replies.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use roadstead_storage_driver::Driver;
+use tokio::io::{AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+
+use crate::codec::{Codec, legacy};
+use crate::mailbox::send_by_mailbox;
+use crate::replies::{AdminError, OnReply, read_replies};
+use crate::retention::RetentionCommand::{Mark, Restore};
+use crate::socket::SOCKET;
+use crate::{AdminCommand, Envelope};
+
+/// Images and repairs that fit into one command.
+const IMAGES_AT_ONCE: usize = 150;
+const REPAIRS_AT_ONCE: usize = 120;
+
+/// The way to a server.
+#[derive(Debug)]
+pub enum AdminClient {
+    Socket(PathBuf, Codec),
+    /// The mailbox in this store.
+    Store(Arc<dyn Driver>),
+}
+
+impl AdminClient {
+    /// Finds the socket of the single registry whose log is in this directory.
+    pub async fn connect(directory: &Path, for_tokens: bool) -> io::Result<Self> {
+        let path = directory.join(SOCKET);
+        if UnixStream::connect(&path).await.is_ok() {
+            return Ok(Self::Socket(path, Codec::Json));
+        }
+        let name = for_tokens.then_some(legacy::TOKEN_SOCKET);
+        let path = directory.join(name.unwrap_or(legacy::SOCKET));
+        let named = |it: io::Error| io::Error::new(it.kind(), format!("{}: {it}", path.display()));
+        UnixStream::connect(&path).await.map_err(named)?;
+        Ok(Self::Socket(path, Codec::Legacy))
+    }
+
+    /// Waits for the end of the command. A long one is sent in parts: if the server refuses one, the others follow.
+    pub async fn send(
+        &self,
+        command: AdminCommand,
+        on_reply: OnReply<'_>,
+    ) -> Result<(), AdminError> {
+        let mut result = Ok(());
+        for part in split(command) {
+            match self.exchange(&part.into(), on_reply).await {
+                failed @ Err(AdminError::Failed(_)) => result = result.and(failed),
+                ended => ended?,
+            }
+        }
+        result
+    }
+
+    async fn exchange(&self, sent: &Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
+        let (mut stream, codec) = match self {
+            Self::Socket(path, codec) => (BufReader::new(UnixStream::connect(path).await?), *codec),
+            Self::Store(store) => return send_by_mailbox(&**store, sent, on_reply).await,
+        };
+        stream.write_all(&codec.write_command(sent)?).await?;
+        read_replies(codec, &sent.command, &mut stream, on_reply).await
+    }
+}
+
+/// Divides a command into commands within the limit of their size.
+pub(crate) fn split(command: AdminCommand) -> Vec<AdminCommand> {
+    use AdminCommand::{Repair, Retention};
+    fn parts<T: Clone>(all: &[T], size: usize) -> impl Iterator<Item = Vec<T>> {
+        all.chunks(size).map(<[T]>::to_vec)
+    }
+    let parts: Vec<_> = match command {
+        Retention(Restore(tags)) => parts(&tags, IMAGES_AT_ONCE).map(Restore).collect(),
+        Retention(Mark(images)) => parts(&images, IMAGES_AT_ONCE).map(Mark).collect(),
+        Repair(repairs) => return parts(&repairs, REPAIRS_AT_ONCE).map(Repair).collect(),
+        whole => return vec![whole],
+    };
+    parts.into_iter().map(Retention).collect()
+}

@@ -1,0 +1,36 @@
+use super::*;
+
+#[tokio::test]
+async fn commands_keep_their_bytes() {
+    for line in include_str!("../../tests/golden/commands-1.jsonl").split_inclusive('\n') {
+        let read = Codec::Json
+            .read_command(&mut line.as_bytes())
+            .await
+            .unwrap();
+        assert_eq!(
+            Codec::Json.write_command(&read).unwrap(),
+            line.as_bytes(),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn replies_keep_their_bytes() {
+    let to = &AdminCommand::Unknown;
+    for line in include_str!("../../tests/golden/replies-1.jsonl").split_inclusive('\n') {
+        let read = Codec::Json.read_reply(to, line.into()).unwrap();
+        assert_eq!(
+            Codec::Json.write_reply(to, &read).unwrap(),
+            line.as_bytes(),
+            "{line}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_option_is_not_ignored() {
+    let line = r#"{"command":{"collect":{"dry_run":false,"delete_untagged":true,"only":"a/b"}}}"#;
+    let read = Codec::Json.read_command(&mut line.as_bytes()).await;
+    assert_eq!(read.unwrap().command, AdminCommand::Unknown);
+}

@@ -1,0 +1,131 @@
+//! Commands of operators, from the command line, the debug address or the web UI to the server that carries them out.
+//!
+//! ```text
+//! client ──▶ socket ───┐
+//!        └─▶ mailbox ──┴─▶ a `Handler` ──▶ replies, from which the client makes text or JSON
+//! ```
+//! Both travel as lines of JSON, between processes of different releases: add variants, and change none.
+//!
+//! The [`Scheduler`] runs a [`Job`] at the leading node, when it is requested or due.
+
+mod client;
+mod codec;
+mod mailbox;
+mod replies;
+mod retention;
+mod scheduler;
+mod socket;
+
+use roadstead_archive::{ImageReply, ImportBatch};
+use roadstead_content::Backend;
+use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, Timestamp};
+use roadstead_mirror::{MirrorCommand, MirrorReply};
+use roadstead_repository::{CollectEvent, CollectOptions};
+use roadstead_verify::Repair;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use uuid::Uuid;
+
+pub use client::AdminClient;
+pub use codec::Codec;
+pub use mailbox::responder::{MAILBOX_INTERVAL, serve_mailbox};
+pub use mailbox::{post_command, send_by_mailbox};
+pub use replies::{AdminError, OnReply};
+pub use retention::{
+    ImageReference, InvalidRetentionCommand, RetentionCommand, RetentionFingerprint,
+    RetentionReply, TagSelection,
+};
+pub use scheduler::{Job, NextRun, Schedule, Scheduler, StopReason, Turn};
+pub use socket::AdminSocket;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AdminCommand {
+    /// A dry run begins beside the present run; a collection waits for its end.
+    Collect(CollectOptions),
+    /// Ends the present run, and all requested collections. Objects whose removal has begun are removed.
+    CancelCollection,
+    Retention(RetentionCommand),
+    Repair(Vec<Repair>),
+    Mirror(MirrorCommand),
+    /// Stores the images that `roadstead import` has staged.
+    Import(ImportBatch),
+    ReadTokens,
+    ChangeTokens(Box<AccessTokenCommand>),
+    /// A command that the server cannot read, and refuses.
+    #[default]
+    Unknown,
+}
+
+impl AdminCommand {
+    fn is_collection(&self) -> bool {
+        matches!(self, Self::Collect(options) if !options.dry_run)
+    }
+
+    /// Whether the next leader continues it. Otherwise the client asks the operator to repeat it.
+    fn is_resumed(&self) -> bool {
+        !matches!(self, Self::Mirror(_) | Self::Import(_))
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Envelope {
+    pub command: AdminCommand,
+    pub requester: Option<Requester>,
+}
+
+impl From<AdminCommand> for Envelope {
+    fn from(command: AdminCommand) -> Self {
+        let requester = None;
+        Self { command, requester }
+    }
+}
+
+/// The request of the web UI that led to a command. The leader's log names it like a request of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requester {
+    pub user: Option<String>,
+    pub address: String,
+    pub request: String,
+}
+
+/// A part of the response to a command. A server that stops sends no last reply.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AdminReply {
+    Warning(String),
+    Collect(CollectEvent),
+    /// The settings of the server: the first reply to a command for retention.
+    RetentionSettings(RetentionFingerprint),
+    Retention(RetentionReply),
+    Mirror(MirrorReply),
+    Import(ImageReply),
+    /// In the format of the metadata service, which alone has the owners' groups.
+    Tokens(Vec<u8>),
+    TokensChanged(AccessTokenOutcome),
+    /// The last reply.
+    End(Result<(), String>),
+}
+
+/// Its receiver may be gone: only a command for mirrors ends then.
+pub type Output = mpsc::UnboundedSender<AdminReply>;
+pub type Replies = mpsc::UnboundedReceiver<AdminReply>;
+
+/// A command in the mailbox. Each leader reads it again, until it has ended.
+#[derive(Debug, Clone, Copy)]
+pub struct PostedCommand {
+    pub id: Uuid,
+    pub at: Timestamp,
+}
+
+/// The server behind a socket or the mailbox.
+pub trait Handler: Clone + Send + Sync + 'static {
+    fn backend(&self) -> &Backend;
+
+    /// Carries out a command in the background, until its end or the drain.
+    fn start(&self, envelope: Envelope, posted: Option<PostedCommand>) -> Replies;
+
+    /// Continues the collections that were requested from the former leader.
+    fn resume(&self) -> impl Future<Output = Result<(), StopReason>> + Send;
+}

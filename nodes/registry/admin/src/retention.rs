@@ -1,0 +1,182 @@
+//! Commands for retention, their replies, and the images and settings that they name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_util::Age;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RetentionCommand {
+    /// Removes tags now, if the process has these settings: also if the rules are new, and any number.
+    Run(RetentionFingerprint),
+    /// Lists the tags that can be restored.
+    List,
+    /// Restores removed tags.
+    Restore(Vec<TagSelection>),
+    /// Marks images as in use.
+    Mark(Vec<ImageReference>),
+}
+
+#[derive(Debug, PartialEq, Eq, derive_more::Display, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RetentionReply {
+    Warning(String),
+    #[display("{_0} removed: {_1}")]
+    Removed(TagSelection, String),
+    #[display("{}@{_1} removed: {_2}; it can be restored as {_0}", _0.repository)]
+    UntaggedRemoved(TagSelection, Digest, String),
+    #[display("{_0} {} can be restored for {}", if *_0 == 1 { "tag removed; it" } else { "tags removed; they" }, Age(*_1))]
+    RunEnded(usize, Duration),
+    #[display("{_0} {_1}, for another {}", Age(*_2))]
+    Restorable(TagSelection, Digest, Duration),
+    #[display("{_0} tags can be restored")]
+    ListEnded(usize),
+    #[display("{_0} restored: {_1}")]
+    Restored(TagSelection, Digest),
+    #[display("{_0} not restored: {_1}")]
+    NotRestored(TagSelection, String),
+    #[display("{_0} tags restored, {_1} failed")]
+    RestoreEnded(usize, usize),
+    #[display("{_0} is not in the registry")]
+    UnknownImage(ImageReference),
+    #[display("{_0} images marked as in use for {}", Age(*_1))]
+    Marked(usize, Duration),
+}
+
+/// An image as container engines name it: `team/app:v1`, `team/app@sha256:…`, with both, or with neither for `latest`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageReference {
+    pub repository: Name,
+    pub reference: Reference,
+}
+
+/// `team/app:v1`, or `team/app` for all tags of the repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TagSelection {
+    pub repository: Name,
+    pub tag: Option<Tag>,
+}
+
+/// A text that is not a command.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not an image; write for example team/app:v1, without the host of the registry")]
+pub struct InvalidRetentionCommand(String);
+
+impl TagSelection {
+    pub fn of(repository: &Name, tag: &Tag) -> Self {
+        let (repository, tag) = (repository.clone(), Some(tag.clone()));
+        Self { repository, tag }
+    }
+
+    pub fn has(&self, repository: &Name, tag: &Tag) -> bool {
+        self.repository == *repository && self.tag.as_ref().is_none_or(|own| own == tag)
+    }
+}
+
+impl FromStr for TagSelection {
+    type Err = InvalidRetentionCommand;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let invalid = || InvalidRetentionCommand(text.to_owned());
+        let (repository, tag) = match text.split_once(':') {
+            Some((repository, tag)) => (repository, Some(tag)),
+            None => (text, None),
+        };
+        let tag = tag.map(str::parse).transpose();
+        Ok(Self {
+            repository: repository.parse().map_err(|_malformed| invalid())?,
+            tag: tag.map_err(|_malformed| invalid())?,
+        })
+    }
+}
+
+impl fmt::Display for TagSelection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.tag {
+            Some(tag) => write!(f, "{}:{tag}", self.repository),
+            None => write!(f, "{}", self.repository),
+        }
+    }
+}
+
+impl FromStr for ImageReference {
+    type Err = InvalidRetentionCommand;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (tagged, digest) = text.split_once('@').unzip();
+        let TagSelection { repository, tag } = tagged.unwrap_or(text).parse()?;
+        let tag = tag.as_ref().map_or("latest", Tag::as_str);
+        let reference = digest.unwrap_or(tag).parse();
+        Ok(Self {
+            repository,
+            reference: reference.map_err(|_malformed| InvalidRetentionCommand(text.to_owned()))?,
+        })
+    }
+}
+
+impl fmt::Display for ImageReference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reference {
+            Reference::Tag(tag) => write!(f, "{}:{tag}", self.repository),
+            Reference::Digest(digest) => write!(f, "{}@{digest}", self.repository),
+        }
+    }
+}
+
+macro_rules! serialized_as_text {
+    ($($name:ty),*) => {$(
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+            }
+        }
+    )*};
+}
+serialized_as_text!(ImageReference, TagSelection);
+
+/// A hash for each setting, as text: `immutable=4f53…,retention.rules=0b9c…`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionFingerprint(pub BTreeMap<String, String>);
+
+impl RetentionFingerprint {
+    /// The keys of the settings that differ.
+    pub fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+        let keys: BTreeSet<&String> = self.0.keys().chain(other.0.keys()).collect();
+        let keys = keys.into_iter().map(String::as_str);
+        keys.filter(|key| self.0.get(*key) != other.0.get(*key))
+            .collect()
+    }
+}
+
+impl fmt::Display for RetentionFingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = self.0.iter().map(|(key, hash)| format!("{key}={hash}"));
+        f.write_str(&settings.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl FromStr for RetentionFingerprint {
+    type Err = InvalidRetentionCommand;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '=');
+        let settings = text.split(',').map(|setting| {
+            let parts = setting.split_once('=');
+            let (key, hash) = parts.filter(|_| setting.chars().all(is_plain))?;
+            Some((key.to_owned(), hash.to_owned()))
+        });
+        let settings = settings.collect::<Option<_>>().map(Self);
+        settings.ok_or_else(|| InvalidRetentionCommand(text.to_owned()))
+    }
+}

@@ -1,0 +1,211 @@
+//! Runs a [`Job`] when it is due, on the node that leads the garbage collection.
+//!
+//! Every node schedules every job. Two nodes may both believe to lead, so a job must be safe to run twice at a time.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::time::Duration;
+
+use roadstead_content::{CollectionTracker, RegistryError};
+use roadstead_metadata_client::{Lease, Unavailable};
+use roadstead_repository::CollectError;
+use roadstead_storage_driver::StoreError;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// Interval of the check whether a job is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval of the check whether this node still leads, during a run that [stops itself](Schedule::stops_itself).
+const LEAD_CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The reason why a job or a command ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum StopReason {
+    /// Or this node has no lease.
+    #[error("another node leads the collection")]
+    NotLeading,
+    #[error("the registry is stopping")]
+    Stopping,
+    #[error("the collection was cancelled")]
+    Cancelled,
+    #[error("{0} objects still exist after their removal")]
+    NotRemoved(usize),
+    /// A refusal, or a failure in another process.
+    #[error("{0}")]
+    Other(String),
+    #[error(transparent)]
+    Metadata(#[from] Unavailable),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Collect(#[from] CollectError),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+    #[error(transparent)]
+    Failed(Box<dyn Error + Send + Sync>),
+}
+
+impl StopReason {
+    pub fn failed(error: impl Error + Send + Sync + 'static) -> Self {
+        Self::Failed(Box::new(error))
+    }
+}
+
+/// The times of a job. No delay is longer than `interval`.
+#[derive(Debug, Clone, Copy)]
+pub struct Schedule {
+    /// `None`: only on request.
+    pub interval: Option<Duration>,
+    pub first_delay: Duration,
+    /// The delay if another node leads when the job is due.
+    pub standby_delay: Duration,
+    pub retry_delay: Duration,
+    /// After a failure, requests wait for this time, too.
+    pub failure_pause: Duration,
+    /// A run is not dropped at the drain: it watches [`Turn::stop`], and saves its position.
+    pub stops_itself: bool,
+}
+
+impl Schedule {
+    /// A delay that stands for the whole interval.
+    pub const INTERVAL: Duration = Duration::MAX;
+
+    /// The defaults: each delay is a minute.
+    pub fn every(interval: Option<Duration>) -> Self {
+        let minute = Duration::from_mins(1);
+        Self {
+            interval,
+            first_delay: minute,
+            standby_delay: minute,
+            retry_delay: minute,
+            failure_pause: Duration::ZERO,
+            stops_itself: false,
+        }
+    }
+
+    fn due_after(&self, delay: Duration) -> Option<Instant> {
+        Some(Instant::now() + delay.min(self.interval?))
+    }
+}
+
+/// The delay until the next run; `None` leaves its time as it is.
+pub type NextRun = Result<Option<Duration>, StopReason>;
+
+/// A run at the leading node.
+#[derive(Debug)]
+pub struct Turn<'a> {
+    /// Otherwise [`Job::poll`] has found work.
+    pub is_due: bool,
+    /// The epoch of this node's lease.
+    pub epoch: u64,
+    /// Cancelled at the drain. For a job that stops itself, also when the lead is lost.
+    pub stop: &'a CancellationToken,
+}
+
+pub trait Job: Send {
+    /// For messages.
+    const NAME: &str;
+
+    fn schedule(&self) -> Schedule;
+
+    /// Called at every node before each check. Returns whether there is work that cannot wait until the job is due.
+    fn poll(&mut self) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
+    /// Ends when the next check should not wait for its time.
+    fn woken(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
+    fn run(&mut self, turn: Turn<'_>) -> impl Future<Output = NextRun> + Send;
+
+    /// Called in place of `run` if another node leads.
+    fn stand_by(&mut self) {}
+
+    /// Counts a failure. The scheduler logs it.
+    fn failed(&mut self);
+}
+
+#[derive(Debug, Clone)]
+pub struct Scheduler {
+    pub lease: Lease,
+    pub collection: CollectionTracker,
+    pub drain: CancellationToken,
+}
+
+impl Scheduler {
+    /// Runs the job until the drain.
+    pub async fn run<J: Job>(self, mut job: J) {
+        let schedule = job.schedule();
+        let mut due = schedule.due_after(schedule.first_delay);
+        let mut last_failure = None;
+        loop {
+            let waiting = async {
+                let _or_elapsed = timeout(CHECK_INTERVAL, job.woken()).await;
+                job.poll().await
+            };
+            let Some(has_work) = self.drain.run_until_cancelled(waiting).await else {
+                return;
+            };
+            let is_due = due.is_some_and(|due| due <= Instant::now());
+            if !is_due && !has_work {
+                continue;
+            }
+            match Box::pin(self.take_turn(&mut job, is_due)).await {
+                Ok(None) | Err(StopReason::NotLeading | StopReason::Stopping) => {}
+                Ok(Some(delay)) => (due, last_failure) = (schedule.due_after(delay), None),
+                Err(StopReason::Cancelled) => due = schedule.due_after(Schedule::INTERVAL),
+                Err(reason) => {
+                    job.failed();
+                    let failure = reason.to_string();
+                    if last_failure.as_ref() != Some(&failure) {
+                        tracing::error!("{} failed, and will be tried again: {failure}", J::NAME);
+                    }
+                    last_failure = Some(failure);
+                    let pause = sleep(schedule.failure_pause);
+                    self.drain.run_until_cancelled(pause).await;
+                    due = schedule.due_after(schedule.retry_delay);
+                }
+            }
+        }
+    }
+
+    async fn take_turn<J: Job>(&self, job: &mut J, is_due: bool) -> NextRun {
+        let (schedule, stop) = (job.schedule(), self.drain.child_token());
+        let epoch = self.lease.epoch().ok_or(StopReason::NotLeading)?;
+        let leads = stop.run_until_cancelled(self.collection.may_lead(epoch));
+        let leads = match leads.await.ok_or(StopReason::Stopping)? {
+            // As in `watch_lead`; a failure would cost the long delay of such a job.
+            Err(_unknown) if schedule.stops_itself => false,
+            leads => leads?,
+        };
+        if !leads {
+            job.stand_by();
+            return Ok(is_due.then_some(schedule.standby_delay));
+        }
+        let running = job.run(Turn {
+            is_due,
+            epoch,
+            stop: &stop,
+        });
+        tokio::select! {
+            next = running => next,
+            () = stop.cancelled(), if !schedule.stops_itself => Err(StopReason::Stopping),
+            never = self.watch_lead(&stop), if schedule.stops_itself => match never {},
+        }
+    }
+
+    async fn watch_lead(&self, stop: &CancellationToken) -> Infallible {
+        loop {
+            sleep(LEAD_CHECK_INTERVAL).await;
+            if !self.collection.is_leader(&self.lease).await {
+                stop.cancel();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

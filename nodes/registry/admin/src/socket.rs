@@ -1,0 +1,96 @@
+//! The server's end of a socket. Only the owner of its directory may open it. A client sends one command, and receives the
+//! replies.
+
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::io::{AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::Handler;
+use crate::codec::{Codec, legacy};
+
+pub(crate) const SOCKET: &str = "admin.sock";
+
+/// Concurrent clients, with those that have left a waiting collection. Further connections are closed.
+const CLIENTS: usize = 256;
+
+/// The time limit for reading a command, and for writing a reply.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub struct AdminSocket {
+    codec: Codec,
+    path: PathBuf,
+    listener: UnixListener,
+}
+
+impl AdminSocket {
+    /// The caller holds the lock in the directory, so a socket that is there is stale. Logs a failure.
+    pub fn open_all(directory: &Path) -> Vec<Self> {
+        let earlier = [legacy::TOKEN_SOCKET, legacy::SOCKET].map(|it| (it, Codec::Legacy));
+        let all = [(SOCKET, Codec::Json)].into_iter().chain(earlier);
+        let open = |(name, codec): (&str, _)| Self::open(directory.join(name), codec);
+        all.map_while(open).collect()
+    }
+
+    fn open(path: PathBuf, codec: Codec) -> Option<Self> {
+        let listener = bind(&path).inspect_err(|error| {
+            tracing::warn!(%error, socket = %path.display(), "could not create the socket for commands");
+        });
+        Some(Self {
+            codec,
+            listener: listener.ok()?,
+            path,
+        })
+    }
+
+    /// Answers until the drain.
+    pub async fn serve(self, handler: impl Handler, drain: CancellationToken) {
+        let mut clients = JoinSet::new();
+        while let Some(accepted) = drain.run_until_cancelled(self.listener.accept()).await {
+            let Ok((stream, _)) = accepted else { continue };
+            // Forgets finished connections.
+            while clients.try_join_next().is_some() {}
+            if clients.len() < CLIENTS {
+                // A failure means that the client is gone, or only checked whether a registry runs.
+                clients.spawn(answer(self.codec, stream, handler.clone()));
+            }
+        }
+        clients.shutdown().await;
+        if let Err(error) = std::fs::remove_file(&self.path) {
+            tracing::debug!(%error, "could not remove the socket for commands");
+        }
+    }
+}
+
+/// Creates the socket under another name, until only its owner may open it.
+fn bind(path: &Path) -> io::Result<UnixListener> {
+    let hidden = path.with_extension("new");
+    for stale in [&hidden, path] {
+        match std::fs::remove_file(stale) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    let listener = UnixListener::bind(&hidden)?;
+    std::fs::set_permissions(&hidden, std::fs::Permissions::from_mode(0o600))?;
+    std::fs::rename(&hidden, path)?;
+    Ok(listener)
+}
+
+async fn answer(codec: Codec, stream: UnixStream, handler: impl Handler) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let envelope = timeout(TIMEOUT, codec.read_command(&mut stream)).await??;
+    let mut replies = handler.start(envelope.clone(), None);
+    while let Some(reply) = replies.recv().await {
+        let bytes = codec.write_reply(&envelope.command, &reply)?;
+        timeout(TIMEOUT, stream.write_all(&bytes)).await??;
+    }
+    Ok(())
+}

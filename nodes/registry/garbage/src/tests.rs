@@ -1,6 +1,0 @@
-mod damage;
-pub(crate) mod mark;
-mod mirrored;
-mod refusals;
-mod removed_tags;
-mod scale;

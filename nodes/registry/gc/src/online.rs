@@ -1,0 +1,19 @@
+//! Garbage collection while the registry serves. One node at a time leads a collection, and all nodes take part in it.
+//!
+//! `online/DESIGN.md` explains the protocol between the nodes.
+
+mod collector;
+mod coordinator;
+mod eviction;
+mod removal;
+mod report;
+mod requests;
+mod schedule;
+mod survey;
+mod unlinked;
+
+pub use collector::Collector;
+pub use coordinator::Coordinator;
+
+#[cfg(test)]
+mod tests;

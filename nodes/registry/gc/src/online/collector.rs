@@ -1,0 +1,202 @@
+//! Every node's part in garbage collection and eviction.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_admin::{Output, PostedCommand, StopReason};
+use roadstead_config::{DriverKind, GcSettings};
+use roadstead_content::{Backend, CollectionTracker};
+use roadstead_events::Notifier;
+use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
+use roadstead_mirror::{Evictor, Mirrors};
+use roadstead_storage_driver::Driver;
+use roadstead_telemetry::metrics::CollectionMetrics;
+use tokio::sync::{MutexGuard, Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::requests::{CollectRequest, RequestRecord};
+
+/// Each has its scope in memory. Enough for a daily request, which takes up to five days by default.
+const OPEN_REQUESTS: usize = 8;
+
+/// Collects garbage while the registry serves. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Collector {
+    pub(super) store: Arc<dyn Driver>,
+    pub(super) metadata: Arc<dyn Metadata>,
+    pub(super) state: CollectionTracker,
+    pub(super) lease: Lease,
+    pub evictor: Evictor,
+    pub(super) settings: GcSettings,
+    /// The doubtful settings that have switched collections off.
+    pub(super) refusal: Option<String>,
+    pub(super) metrics: CollectionMetrics,
+    /// Sends an event for each removed manifest and link.
+    pub(super) notifier: Option<Notifier>,
+    /// Cancels the present collection.
+    pub(super) cancellation: Arc<Mutex<CancellationToken>>,
+    pub(super) record: Arc<tokio::sync::Mutex<RequestRecord>>,
+    /// Wakes the coordinator for a request.
+    pub(super) requested: Arc<Notify>,
+    /// The configuration is read-only: this node collects only on request.
+    pub(super) is_read_only: bool,
+    /// Of a store in a directory.
+    pub(super) root: Option<PathBuf>,
+}
+
+impl Collector {
+    pub fn new(backend: &Backend, mirrors: &Mirrors, metrics: CollectionMetrics) -> Self {
+        Self {
+            store: Arc::clone(&backend.store),
+            metadata: Arc::clone(&backend.metadata),
+            state: backend.collection.clone(),
+            lease: backend.lease.clone(),
+            evictor: mirrors.evictor(),
+            settings: backend.config.gc,
+            refusal: backend.config.doubts.collection(),
+            metrics,
+            notifier: backend.notifier.clone(),
+            cancellation: Arc::default(),
+            record: Arc::default(),
+            requested: Arc::default(),
+            is_read_only: backend.config.storage.read_only,
+            root: match &backend.config.storage.driver {
+                DriverKind::Filesystem { root, .. } => Some(root.clone()),
+                _ => None,
+            },
+        }
+    }
+
+    /// Takes the lead, unless another node was faster. Returns the term.
+    pub(super) async fn take_lead(&self) -> Result<u64, StopReason> {
+        let epoch = self.lease.epoch().ok_or(StopReason::NotLeading)?;
+        let collection = self.metadata.collection(None, Duration::ZERO).await?;
+        if let Some(led) = collection.filter(|it| it.holder() == Some(epoch)) {
+            return Ok(led.term());
+        }
+        match self.state.propose(CollectCommand::Begin { epoch }).await? {
+            CollectOutcome::Began { term } => Ok(term),
+            _busy_or_fenced => Err(StopReason::NotLeading),
+        }
+    }
+
+    /// Only the leader of a term changes the record, so it is read once in each.
+    pub(super) async fn requests(
+        &self,
+        term: u64,
+    ) -> Result<MutexGuard<'_, RequestRecord>, StopReason> {
+        let mut record = self.record.lock().await;
+        if record.term < Some(term) {
+            *record = RequestRecord::load(&*self.store, term).await?;
+        }
+        Ok(record)
+    }
+
+    /// A collection goes on after a failure of this, since it may be what makes room.
+    pub(super) async fn save(&self, record: &mut RequestRecord) -> Result<(), StopReason> {
+        let view = self.state.view();
+        if !self.lease.is_held() || record.term < Some(view.stamp.term) {
+            record.is_unsaved = true;
+            return Err(StopReason::NotLeading);
+        }
+        Ok(record.save(&*self.store, self.root.clone()).await?)
+    }
+
+    /// Continues the requests of the former leader. For a node that may lead.
+    pub async fn resume(&self) -> Result<(), StopReason> {
+        self.requests(self.state.view().stamp.term).await.map(drop)
+    }
+
+    /// Requests a collection, and waits for its end. A command that is known already gets the rest of its output.
+    pub async fn collect(
+        &self,
+        untagged: bool,
+        posted: Option<PostedCommand>,
+        output: &Output,
+    ) -> Result<(), StopReason> {
+        if let Some(refusal) = &self.refusal {
+            return Err(StopReason::Other(refusal.clone()));
+        }
+        let (id, at) = match posted {
+            Some(posted) => (Some(posted.id), posted.at),
+            None => (None, self.metadata.now().await?),
+        };
+        let term = self.take_lead().await?;
+        let mut requests = self.requests(term).await?;
+        if let Some(id) = id {
+            if let Some(error) = requests.answered.get(&id) {
+                return error.clone().map(StopReason::Other).map_or(Ok(()), Err);
+            }
+            // The mailbox holds one collection.
+            requests.answered.clear();
+        }
+        let (result, ended) = oneshot::channel();
+        let (result, output) = (Some(result), Some(output.downgrade()));
+        let known = requests
+            .open
+            .iter_mut()
+            .find(|it| id.is_some() && it.id == id);
+        if let Some(known) = known {
+            (known.result, known.output) = (result, output);
+        } else if requests.open.len() < OPEN_REQUESTS {
+            requests.open.push(CollectRequest {
+                id,
+                at,
+                untagged,
+                scope: None,
+                is_new: true,
+                output,
+                result,
+            });
+            let _logged = self.save(&mut requests).await;
+        } else {
+            return Err(StopReason::Other(
+                "another collection is already waiting".to_owned(),
+            ));
+        }
+        drop(requests);
+        self.requested.notify_one();
+        ended.await.unwrap_or(Err(StopReason::NotLeading))
+    }
+
+    /// Ends the present run and all requests, also the `posted` request that this node may not have read yet. Objects whose
+    /// removal has begun are removed.
+    pub async fn cancel(&self, posted: Option<Uuid>) -> Result<(), StopReason> {
+        let term = self.take_lead().await?;
+        let mut requests = self.requests(term).await?;
+        self.cancellation.lock().cancel();
+        let results = requests.end(Some(&StopReason::Cancelled), |_| true);
+        let error = Some(StopReason::Cancelled.to_string());
+        requests.answered.extend(posted.map(|id| (id, error)));
+        let saved = self.save(&mut requests).await;
+        for result in results {
+            let _requester_gone = result.send(Err(StopReason::Cancelled));
+        }
+        saved
+    }
+
+    /// Reports a failure to the commands that wait. Requests that have begun are tried again; new ones end.
+    pub(super) async fn fail(&self, reason: &StopReason) {
+        let mut requests = self.record.lock().await;
+        let results = requests.answer(Some(reason), |it| it.result.is_some());
+        requests.open.retain(|it| !it.is_new);
+        if !results.is_empty() {
+            let _logged = self.save(&mut requests).await;
+        }
+        for result in results {
+            let _requester_gone = result.send(Err(StopReason::Other(reason.to_string())));
+        }
+    }
+
+    /// Follows the collections and the deletions of all nodes, and protects the objects of requests in flight, until
+    /// cancelled. Saves when mirrored images were last used.
+    pub async fn follow(self, cancelled: CancellationToken) {
+        let (lease, metrics) = (self.lease.clone(), self.metrics.clone());
+        let collections =
+            cancelled.run_until_cancelled(Box::pin(self.state.follow(lease, metrics)));
+        tokio::join!(collections, self.evictor.keep_reporting(&cancelled));
+    }
+}

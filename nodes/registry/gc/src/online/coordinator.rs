@@ -1,0 +1,405 @@
+//! Leads a run of the garbage collection.
+//!
+//! The metadata service records each step, so that another node can continue after any of them: mark and condemn; wait
+//! until all nodes have known the condemned objects for long enough; end the writes of expired leases; mark again;
+//! reap; remove, and check that the objects are gone. A coordinator that has lost the lead stops.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use roadstead_admin::{Output, StopReason};
+use roadstead_config::GcSettings;
+use roadstead_content::exists;
+use roadstead_metadata_client::{
+    CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
+    MAX_GC_OBJECTS,
+};
+use roadstead_mirror::EvictionSchedule;
+use roadstead_repository::{CollectError, CollectRefusal, DamagedEntry, Inventory};
+use roadstead_storage_driver::{
+    Driver, FencingToken, RateLimit, RateLimitedDriver, StoreError, layout,
+};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::collector::Collector;
+use super::report::CollectReport;
+use crate::{MarkExtent, MarkPolicy, MarkResult, TagIndexEntries, UnneededObject, object_key};
+
+/// Interval of the check whether all nodes have acknowledged.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval of the check whether this node still leads, during the wait for the push window.
+const LEAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Added to the push window: a response may still be on its way to the client when its request ends here.
+const RESPONSE_TIME: Duration = Duration::from_secs(2);
+
+/// Limit of condemned objects of each kind in one run: for all three kinds less than the metadata service accepts.
+pub(super) const CONDEMNED: usize = 30_000;
+
+/// Objects removed together. A push of one of them waits for all.
+pub(super) const REMOVED_TOGETHER: usize = 256;
+
+/// A push that a mark has met is complete within the pause. The limit is for an interrupted push.
+const MARK_ATTEMPTS: usize = 4;
+const PUSH_PAUSE: Duration = Duration::from_millis(200);
+
+enum NextStep {
+    Continue,
+    Wait(Duration),
+    /// There is nothing to collect.
+    Done,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("Coordinator")]
+pub struct Coordinator {
+    pub(super) collector: Collector,
+    /// With the configured limits of requests.
+    pub(super) store: Arc<dyn Driver>,
+    pub(super) settings: GcSettings,
+    pub(super) report: CollectReport,
+    /// Cancels the present run.
+    pub(super) cancelled: CancellationToken,
+    pub(super) inventory: Inventory,
+    pub(super) schedule: EvictionSchedule,
+}
+
+impl Coordinator {
+    pub fn new(collector: Collector) -> Self {
+        let (store, settings) = (Arc::clone(&collector.store), collector.settings);
+        let store: Arc<dyn Driver> = match settings {
+            GcSettings {
+                requests: None,
+                bytes: None,
+                ..
+            } => store,
+            GcSettings {
+                requests, bytes, ..
+            } => Arc::new(RateLimitedDriver::new(store, RateLimit { requests, bytes })),
+        };
+        Self {
+            report: CollectReport::new(collector.metrics.clone(), collector.notifier.clone()),
+            collector,
+            store,
+            settings,
+            cancelled: CancellationToken::new(),
+            inventory: Inventory::default(),
+            schedule: EvictionSchedule::default(),
+        }
+    }
+
+    /// Reports the objects that a collection would condemn now.
+    pub async fn preview(mut self, untagged: bool, output: &Output) -> Result<(), StopReason> {
+        self.settings.untagged |= untagged;
+        self.report.copy_to(vec![output.downgrade()]);
+        let marked = self.mark(None, MarkExtent::All).await?;
+        self.report.marked(&marked);
+        Ok(())
+    }
+
+    /// Runs until there is nothing more to collect: a run may leave content unreferenced that the next one finds. If no
+    /// collection is due, only the open run and the requests are finished.
+    pub(super) async fn lead(&mut self, is_due: bool) -> Result<(), StopReason> {
+        let term = self.collector.take_lead().await?;
+        let cancelled = self.cancelled.clone();
+        loop {
+            let next = if cancelled.is_cancelled() {
+                Err(StopReason::Cancelled)
+            } else {
+                self.step(term, is_due).await
+            };
+            match next {
+                Ok(NextStep::Continue) => {}
+                Ok(NextStep::Wait(wait)) => {
+                    let requested = timeout(wait, self.collector.requested.notified());
+                    cancelled.run_until_cancelled(requested).await;
+                }
+                Ok(NextStep::Done) => return Ok(()),
+                Err(StopReason::Cancelled) => {
+                    self.abandon(term).await?;
+                    return Err(StopReason::Cancelled);
+                }
+                Err(reason) => return Err(reason),
+            }
+        }
+    }
+
+    /// Finishes a run early. Objects whose removal has begun are removed.
+    async fn abandon(&mut self, term: u64) -> Result<(), StopReason> {
+        let collection = self.collection(term).await?;
+        if let Some(run) = collection.run() {
+            self.remove_reaped(&collection, run).await?;
+            self.finish(&collection).await?;
+        }
+        self.report.cancelled();
+        Ok(())
+    }
+
+    /// The present state, if this node still leads.
+    pub(super) async fn collection(&self, term: u64) -> Result<CollectionState, StopReason> {
+        let metadata = &self.collector.metadata;
+        let collection = metadata.collection(None, Duration::ZERO).await?;
+        let collection = collection.filter(|collection| collection.term() == term);
+        collection.ok_or(StopReason::NotLeading)
+    }
+
+    async fn step(&mut self, term: u64, is_due: bool) -> Result<NextStep, StopReason> {
+        let collection = self.collection(term).await?;
+        if let Some(run) = collection.run().filter(|run| !run.reaping().is_empty()) {
+            self.remove_reaped(&collection, run).await?;
+            return Ok(NextStep::Continue);
+        }
+        let is_requested = !self.collector.requests(term).await?.open.is_empty();
+        // The run or the request may have begun with the doubtful settings.
+        if self.collector.refusal.is_some() && (is_requested || collection.run().is_some()) {
+            self.collector.cancel(None).await?;
+            return Err(StopReason::Cancelled);
+        }
+        self.survey(term).await?;
+        if self.is_eviction_due() {
+            Box::pin(self.evict(term)).await?;
+            return Ok(NextStep::Continue);
+        }
+        let Some(run) = collection.run() else {
+            let scope = self
+                .collector
+                .requests(term)
+                .await?
+                .next_scope(collection.version());
+            return if is_due || scope.is_some() {
+                self.condemn(&collection, scope).await
+            } else {
+                Ok(NextStep::Done)
+            };
+        };
+        let now = self.collector.metadata.now().await?;
+        match run.reap_after() {
+            None => Ok(NextStep::Wait(POLL_INTERVAL)),
+            Some(ripe) if now < ripe => {
+                let left = Duration::from_millis(ripe.0.saturating_sub(now.0));
+                self.wait(left, collection.stamp()).await?;
+                Ok(NextStep::Continue)
+            }
+            Some(_ripe) => self.reap(&collection, run).await,
+        }
+    }
+
+    pub(super) fn check_cancelled(&self) -> Result<(), StopReason> {
+        if self.cancelled.is_cancelled() {
+            return Err(StopReason::Cancelled);
+        }
+        Ok(())
+    }
+
+    async fn wait(&mut self, time: Duration, stamp: CollectionStamp) -> Result<(), StopReason> {
+        let deadline = Instant::now() + time;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() || self.is_eviction_due() {
+                return Ok(());
+            }
+            let pause = sleep(left.min(LEAD_CHECK_INTERVAL));
+            let pause = self.cancelled.clone().run_until_cancelled_owned(pause);
+            self.surveying_during(stamp.term, pause).await?;
+            self.check_cancelled()?;
+            if !self.collector.is_unchanged(stamp).await {
+                return Err(StopReason::NotLeading);
+            }
+        }
+    }
+
+    /// Begins a run: for the requests, if there is their `scope`.
+    async fn condemn(
+        &mut self,
+        collection: &CollectionState,
+        scope: Option<BTreeSet<u64>>,
+    ) -> Result<NextStep, StopReason> {
+        self.store.prove_fences().await?;
+        self.report.marking();
+        if scope.is_none() {
+            // The option of a request never applies beyond its scope.
+            self.settings.untagged = self.collector.settings.untagged;
+        }
+        let extent = scope.as_ref().map_or(MarkExtent::All, MarkExtent::Within);
+        let marked = self.mark(None, extent).await?;
+        self.report.marked(&marked);
+        self.repair(&marked.damaged).await?;
+        let version = self
+            .propose_condemned(collection, &objects_of(&marked.unneeded))
+            .await?;
+        if scope.is_some() {
+            let keys = marked
+                .unneeded
+                .iter()
+                .map(|it| object_key(&it.object, it.modified));
+            let run = (version, keys.collect());
+            self.record_run(collection.term(), run, marked.has_more)
+                .await?;
+        } else if marked.unneeded.is_empty() {
+            return Ok(NextStep::Done);
+        }
+        Ok(NextStep::Continue)
+    }
+
+    /// Returns the version of the collection afterwards.
+    async fn propose_condemned(
+        &mut self,
+        collection: &CollectionState,
+        objects: &[GcObject],
+    ) -> Result<u64, StopReason> {
+        if objects.is_empty() {
+            self.report.nothing_to_collect();
+            return Ok(collection.version());
+        }
+        let wait = self.settings.window.max(self.settings.grace) + RESPONSE_TIME;
+        let mut after = collection.version();
+        for objects in objects.chunks(MAX_GC_OBJECTS) {
+            let condemn = CollectCommand::Condemn {
+                term: collection.term(),
+                after,
+                objects: objects.to_vec(),
+                wait,
+            };
+            match self.collector.state.propose(condemn).await? {
+                CollectOutcome::Condemned { version } => after = version,
+                // The next run finds the others again.
+                CollectOutcome::TooMany => break,
+                _fenced => return Err(StopReason::NotLeading),
+            }
+        }
+        self.report.condemned(objects.len(), wait);
+        Ok(after)
+    }
+
+    /// Repairs torn links whose only possible content is known. Links that were repaired or deleted in between are left
+    /// alone.
+    async fn repair(&self, damaged: &[DamagedEntry]) -> Result<(), StopReason> {
+        let Collector { lease, state, .. } = &self.collector;
+        let Some(epoch) = lease.epoch() else {
+            return Err(StopReason::NotLeading);
+        };
+        let is_held = || lease.epoch() == Some(epoch);
+        let token = FencingToken {
+            epoch: state.store_epoch(epoch),
+            is_held: &is_held,
+        };
+        for repair in damaged.iter().filter_map(|entry| entry.repair.as_ref()) {
+            match self.store.get(&repair.path, layout::LINK_LIMIT).await {
+                Ok(content) if layout::link_target(&content).is_none() => {}
+                Err(StoreError::TooLarge { .. }) => {}
+                Ok(_) | Err(StoreError::NotFound(_)) => continue,
+                Err(error) => return Err(error.into()),
+            }
+            self.store
+                .put_fenced(token, vec![repair.clone().into()])
+                .await?;
+            tracing::warn!(link = %repair.path, "garbage collection: repaired a torn link");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn mark(
+        &mut self,
+        only: Option<&BTreeSet<GcObject>>,
+        extent: MarkExtent<'_>,
+    ) -> Result<MarkResult, StopReason> {
+        let evictor = self.collector.evictor.clone();
+        let policy = MarkPolicy {
+            untagged: self.settings.untagged,
+            grace: self.settings.grace,
+            now: SystemTime::from(self.collector.metadata.now().await?),
+            only,
+            limit: CONDEMNED,
+            mirrors: evictor.repositories(),
+            may_be_empty: !evictor.is_directory(),
+        };
+        // A request would end without the garbage of a repository that this mark skips.
+        for _ in 1..MARK_ATTEMPTS {
+            match self.mark_by(&policy, extent).await {
+                Ok(marked) if marked.has_met_push => sleep(PUSH_PAUSE).await,
+                // No client has pushed an image yet.
+                Err(StopReason::Collect(CollectError::Refused {
+                    refusal: CollectRefusal::MissingDirectory,
+                    ..
+                })) if only.is_none() && !exists(&*self.store, &layout::blobs()).await? => {
+                    return Ok(MarkResult::default());
+                }
+                marked => return marked,
+            }
+        }
+        self.mark_by(&policy, extent).await
+    }
+
+    pub(super) async fn mark_by(
+        &mut self,
+        policy: &MarkPolicy<'_>,
+        extent: MarkExtent<'_>,
+    ) -> Result<MarkResult, StopReason> {
+        let marking = crate::mark(&*self.store, &mut self.inventory, policy, extent);
+        let marking = Box::pin(marking);
+        if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
+            return Ok(marked?);
+        }
+        // An interrupted mark leaves an incomplete inventory.
+        self.inventory = Inventory::default();
+        Err(StopReason::Cancelled)
+    }
+
+    /// Removes the condemned objects that are still unneeded. From the command `Reap` on, requests count them as
+    /// missing.
+    async fn reap(
+        &mut self,
+        collection: &CollectionState,
+        run: &CollectionRun,
+    ) -> Result<NextStep, StopReason> {
+        let state = self.collector.state.clone();
+        self.surveying_during(collection.term(), state.end_epochs())
+            .await??;
+        // Another program may have pushed an object again, without rescuing it.
+        let scope = self.collector.requests(collection.term()).await?.scope();
+        let extent = scope.as_ref().map_or(MarkExtent::All, MarkExtent::Within);
+        let marked = self.mark(Some(run.condemned()), extent).await?;
+        self.report.marked_again(run.condemned().len(), &marked);
+        let objects = marked.unneeded.iter().map(|one| &one.object);
+        // Before the first `Reap`, since pushes of its objects wait for the removal.
+        let mut entries = TagIndexEntries::of_objects(&*self.store, objects).await?;
+        for unneeded in marked.unneeded.chunks(REMOVED_TOGETHER) {
+            self.survey(collection.term()).await?;
+            self.check_cancelled()?;
+            let reap = CollectCommand::Reap {
+                term: collection.term(),
+                version: collection.version(),
+                objects: objects_of(unneeded),
+            };
+            let reaped = match self.collector.state.propose(reap).await? {
+                CollectOutcome::Reaping { objects } => objects,
+                CollectOutcome::Early => return Ok(NextStep::Wait(POLL_INTERVAL)),
+                _fenced => return Err(StopReason::NotLeading),
+            };
+            self.remove(&reaped, &mut entries, collection).await?;
+            self.report.removed(&reaped, unneeded);
+        }
+        self.finish(collection).await
+    }
+
+    async fn finish(&mut self, collection: &CollectionState) -> Result<NextStep, StopReason> {
+        let finish = CollectCommand::Finish {
+            term: collection.term(),
+            version: collection.version(),
+        };
+        match self.collector.state.propose(finish).await? {
+            CollectOutcome::Finished => {
+                self.report.finished();
+                Ok(NextStep::Continue)
+            }
+            _fenced => Err(StopReason::NotLeading),
+        }
+    }
+}
+
+pub(super) fn objects_of(unneeded: &[UnneededObject]) -> Vec<GcObject> {
+    unneeded.iter().map(|one| one.object.clone()).collect()
+}

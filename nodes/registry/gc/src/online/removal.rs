@@ -1,0 +1,100 @@
+//! Removes the reaped objects of a run, while this node leads.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use roadstead_admin::StopReason;
+use roadstead_metadata_client::{
+    CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
+    MAX_GC_OBJECTS,
+};
+use roadstead_repository::CollectError;
+use roadstead_storage_driver::StoreError;
+use tokio::time::sleep;
+
+use super::collector::Collector;
+use super::coordinator::Coordinator;
+use crate::{TagIndexEntries, remove_objects};
+
+/// Attempts to remove objects before the run fails, and the pause between them.
+const ATTEMPTS: usize = 10;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+impl Coordinator {
+    /// Removes all reaped objects of a run that another coordinator may have led before.
+    pub(super) async fn remove_reaped(
+        &self,
+        collection: &CollectionState,
+        run: &CollectionRun,
+    ) -> Result<(), StopReason> {
+        if run.reaping().is_empty() {
+            return Ok(());
+        }
+        // Waits for late removals of the former coordinator.
+        self.collector.state.end_epochs().await?;
+        let objects: Vec<GcObject> = run.reaping().iter().cloned().collect();
+        let mut entries = TagIndexEntries::of_objects(&*self.store, &objects).await?;
+        for objects in objects.chunks(MAX_GC_OBJECTS) {
+            self.remove(objects, &mut entries, collection).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes objects until none exists. Then clients may push them again.
+    pub(super) async fn remove(
+        &self,
+        objects: &[GcObject],
+        entries: &mut TagIndexEntries,
+        collection: &CollectionState,
+    ) -> Result<(), StopReason> {
+        if objects.is_empty() {
+            return Ok(());
+        }
+        let stamp = collection.stamp();
+        let collector = self.collector.clone();
+        let still_leads = move || {
+            let collector = collector.clone();
+            async move { collector.is_unchanged(stamp).await }.boxed()
+        };
+        let mut remaining = objects.to_vec();
+        for _ in 0..ATTEMPTS {
+            let removed = remove_objects(&*self.store, &remaining, entries, &still_leads).await;
+            remaining = match removed {
+                Err(CollectError::Store(StoreError::Fenced)) => return Err(StopReason::NotLeading),
+                remaining => remaining?,
+            };
+            if remaining.is_empty() {
+                // Before the metadata service records the removal: after a failure in between, the next leader notifies
+                // again.
+                self.report.notify_removed(objects).await;
+                return self.record_removed(objects, collection).await;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Err(StopReason::NotRemoved(remaining.len()))
+    }
+
+    async fn record_removed(
+        &self,
+        objects: &[GcObject],
+        collection: &CollectionState,
+    ) -> Result<(), StopReason> {
+        let removed = CollectCommand::Removed {
+            term: collection.term(),
+            version: collection.version(),
+            objects: objects.to_vec(),
+        };
+        match self.collector.state.propose(removed).await? {
+            CollectOutcome::Removed => Ok(()),
+            _fenced => Err(StopReason::NotLeading),
+        }
+    }
+}
+
+impl Collector {
+    /// Whether the collection has the same term and version as before: then its leader still leads.
+    pub(super) async fn is_unchanged(&self, stamp: CollectionStamp) -> bool {
+        let changed = self.metadata.collection(Some(stamp), Duration::ZERO).await;
+        matches!(changed, Ok(None))
+    }
+}

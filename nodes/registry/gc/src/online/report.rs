@@ -1,0 +1,212 @@
+//! Reports the progress of a collection: log lines, metrics, events, and the output of `garbage-collect`.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use roadstead_admin::AdminReply::{self, Collect};
+use roadstead_events::{Actor, EventKind, EventTarget, Notifier};
+use roadstead_metadata_client::GcObject;
+use roadstead_oci::Reference;
+use roadstead_repository::{CollectEvent, DamagedEntry};
+use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
+use tokio::sync::mpsc::WeakUnboundedSender;
+
+use crate::{MarkResult, UnneededObject};
+
+/// Damaged entries logged in one mark.
+const LOGGED: usize = 20;
+
+/// Damaged entries remembered, so that each is logged once.
+const REMEMBERED: usize = 10_000;
+
+#[derive(Debug)]
+pub(super) struct CollectReport {
+    metrics: CollectionMetrics,
+    notifier: Option<Notifier>,
+    /// Objects of the present run, and the bytes that it freed.
+    condemned: usize,
+    removed: usize,
+    freed: u64,
+    /// The paths of the damaged entries in the last mark.
+    damaged: HashSet<String>,
+    /// Of the requests that are being carried out. Weak, since a command ends when its output is closed.
+    outputs: Vec<WeakUnboundedSender<AdminReply>>,
+}
+
+fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
+    let bytes = unneeded.iter().map(|one| (&one.object, one.bytes));
+    let bytes: HashMap<&GcObject, u64> = bytes.collect();
+    objects.iter().filter_map(|object| bytes.get(object)).sum()
+}
+
+impl CollectReport {
+    pub(super) fn new(metrics: CollectionMetrics, notifier: Option<Notifier>) -> Self {
+        Self {
+            metrics,
+            notifier,
+            condemned: 0,
+            removed: 0,
+            freed: 0,
+            damaged: HashSet::new(),
+            outputs: Vec::new(),
+        }
+    }
+
+    pub(super) fn copy_to(&mut self, outputs: Vec<WeakUnboundedSender<AdminReply>>) {
+        self.outputs = outputs;
+    }
+
+    fn print(&self, reply: impl Fn() -> AdminReply) {
+        for output in self.outputs.iter().filter_map(WeakUnboundedSender::upgrade) {
+            let _reader_gone = output.send(reply());
+        }
+    }
+
+    pub(super) fn marking(&self) {
+        self.metrics.set_phase(Phase::Marking);
+        tracing::debug!("garbage collection: looking for unneeded objects");
+    }
+
+    pub(super) fn marked(&mut self, marked: &MarkResult) {
+        (self.condemned, self.removed, self.freed) = (0, 0, 0);
+        self.log_damaged(&marked.damaged);
+        self.print_marked(marked);
+        let (unneeded, needed) = (marked.unneeded.len(), marked.needed);
+        tracing::debug!(unneeded, needed, "garbage collection: marked");
+    }
+
+    fn log_damaged(&mut self, damaged: &[DamagedEntry]) {
+        let is_new = |entry: &&DamagedEntry| !self.damaged.contains(&entry.path);
+        let new: Vec<&DamagedEntry> = damaged.iter().filter(is_new).collect();
+        for entry in new.iter().take(LOGGED) {
+            tracing::warn!("garbage collection: {entry}");
+        }
+        if new.len() > LOGGED {
+            let others = new.len() - LOGGED;
+            tracing::warn!(
+                others,
+                "garbage collection: more entries are damaged; list them with `roadstead garbage-collect --dry-run`"
+            );
+        }
+        let remembered = damaged.iter().take(REMEMBERED);
+        self.damaged = remembered.map(|entry| entry.path.clone()).collect();
+    }
+
+    fn print_marked(&self, marked: &MarkResult) {
+        for entry in &marked.damaged {
+            self.print(|| AdminReply::Warning(entry.to_string()));
+        }
+        let (mut blobs, mut manifests) = (0, 0);
+        for UnneededObject { object, reason, .. } in &marked.unneeded {
+            let reason = Some(reason.to_string());
+            let event = match object.clone() {
+                GcObject::Revision { repository, digest } => {
+                    manifests += 1;
+                    CollectEvent::UnneededManifest(repository.to_string(), digest, reason)
+                }
+                GcObject::Layer { repository, digest } => {
+                    CollectEvent::UnneededLink(repository.to_string(), digest, reason)
+                }
+                GcObject::Data { digest } => {
+                    blobs += 1;
+                    CollectEvent::UnneededBlob(digest, reason)
+                }
+            };
+            self.print(|| Collect(event.clone()));
+        }
+        let event = CollectEvent::Marked {
+            needed: marked.needed,
+            blobs,
+            manifests,
+        };
+        self.print(|| Collect(event.clone()));
+    }
+
+    pub(super) fn condemned(&mut self, objects: usize, wait: Duration) {
+        let seconds = wait.as_secs();
+        self.print(|| Collect(CollectEvent::Waiting { seconds }));
+        self.condemned = objects;
+        self.metrics.condemned(objects);
+        self.metrics.set_phase(Phase::Waiting);
+        tracing::info!(
+            objects,
+            seconds,
+            "garbage collection: condemned unneeded objects; removing them after the push window"
+        );
+    }
+
+    pub(super) fn marked_again(&mut self, condemned: usize, marked: &MarkResult) {
+        // A node that took over the run knows only the objects that are still condemned.
+        let before = self.condemned.max(condemned);
+        let unneeded = marked.unneeded.len();
+        let spared = before.saturating_sub(unneeded);
+        self.metrics.spared(spared);
+        self.metrics.set_phase(Phase::Removing);
+        self.print(|| Collect(CollectEvent::Removing { unneeded, spared }));
+        tracing::info!(unneeded, spared, "garbage collection: removing");
+    }
+
+    /// Blobs belong to no repository: their removal is no event.
+    pub(super) async fn notify_removed(&self, objects: &[GcObject]) {
+        let Some(notifier) = &self.notifier else {
+            return;
+        };
+        let links = objects.iter().filter_map(|object| match object {
+            GcObject::Revision { repository, digest } | GcObject::Layer { repository, digest } => {
+                Some(EventTarget::of(
+                    repository,
+                    &Reference::Digest(digest.clone()),
+                ))
+            }
+            GcObject::Data { .. } => None,
+        });
+        let (actor, links): (_, Vec<_>) = (Actor::default(), links.collect());
+        notifier.record(&actor, EventKind::Delete, &links).await;
+    }
+
+    pub(super) fn removed(&mut self, objects: &[GcObject], unneeded: &[UnneededObject]) {
+        let freed = freed_by(objects, unneeded);
+        self.removed += objects.len();
+        self.freed += freed;
+        self.metrics.reaped(objects.len(), freed);
+    }
+
+    /// Data of mirrors, removed outside of a run.
+    pub(super) fn evicted(&self, objects: &[GcObject], unneeded: &[UnneededObject]) {
+        let bytes = freed_by(objects, unneeded);
+        self.metrics.reaped(objects.len(), bytes);
+        tracing::info!(
+            blobs = objects.len(),
+            bytes,
+            "removed evicted content of mirrors"
+        );
+    }
+
+    pub(super) fn finished(&self) {
+        self.metrics.finished();
+        self.metrics.set_phase(Phase::Idle);
+        let (removed, bytes) = (self.removed, self.freed);
+        tracing::info!(removed, bytes, "garbage collection: run finished");
+        self.print(|| Collect(CollectEvent::Removed { removed, bytes }));
+    }
+
+    pub(super) fn nothing_to_collect(&self) {
+        self.metrics.set_phase(Phase::Idle);
+        tracing::debug!("garbage collection: nothing to remove");
+    }
+
+    pub(super) fn cancelled(&self) {
+        self.metrics.cancelled();
+        self.metrics.set_phase(Phase::Idle);
+        tracing::info!("garbage collection: cancelled");
+    }
+
+    pub(super) fn stopped_leading(&self) {
+        self.metrics.set_phase(Phase::Idle);
+    }
+
+    pub(super) fn failed(&self) {
+        self.metrics.failed();
+        self.metrics.set_phase(Phase::Idle);
+    }
+}

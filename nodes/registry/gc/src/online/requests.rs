@@ -1,0 +1,209 @@
+//! Requested collections. The leading node has them in memory, and saves them for the next one:
+//!
+//! ```text
+//! /roadstead/collection    a `RequestRecord` in JSON
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+
+use roadstead_admin::{AdminReply, StopReason};
+use roadstead_metadata_client::Timestamp;
+use roadstead_storage_driver::layout::own::{COLLECT_REQUEST, COLLECTION};
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
+
+/// An object takes 21 bytes: enough for twelve million.
+const LIMIT: usize = 256 << 20;
+const RECORD: JsonRecord<RequestRecord> = JsonRecord::new(COLLECTION, LIMIT);
+
+/// Disk space that the record leaves to the log and the replies of a run: in all, and for each object.
+const SPARE_BYTES: u64 = 128 << 10;
+const SPARE_BYTES_EACH: u64 = 256;
+
+type ResultSender = oneshot::Sender<Result<(), StopReason>>;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct CollectRequest {
+    /// Of its command in the mailbox, until that has its result.
+    pub(super) id: Option<Uuid>,
+    pub(super) at: Timestamp,
+    pub(super) untagged: bool,
+    /// Keys of the objects that are left to remove. `None` until the store has been surveyed.
+    pub(super) scope: Option<BTreeSet<u64>>,
+    /// This process has taken it, and it waits for no run yet.
+    #[serde(skip)]
+    pub(super) is_new: bool,
+    #[serde(skip)]
+    pub(super) output: Option<mpsc::WeakUnboundedSender<AdminReply>>,
+    #[serde(skip)]
+    pub(super) result: Option<ResultSender>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct RequestRecord {
+    pub(super) open: Vec<CollectRequest>,
+    /// The version of the last run, and the keys of its objects.
+    pub(super) condemned: Option<(u64, BTreeSet<u64>)>,
+    /// Commands of the mailbox that have ended, with their errors: the next leader may read them again.
+    pub(super) answered: BTreeMap<Uuid, Option<String>>,
+    /// The term for which this node has loaded the record.
+    #[serde(skip)]
+    pub(super) term: Option<u64>,
+    #[serde(skip)]
+    pub(super) is_unsaved: bool,
+}
+
+impl RequestRecord {
+    pub(super) async fn load(store: &dyn Driver, term: u64) -> Result<Self, StoreError> {
+        #[derive(Deserialize)]
+        struct PostedId {
+            id: Uuid,
+        }
+        let mut record = RECORD.load_lenient(store).await?.unwrap_or_default();
+        if !record.open.is_empty() {
+            // A leader of 1.0.0 ends a command without changing the record.
+            let posted = JsonRecord::<PostedId>::new(COLLECT_REQUEST, LIMIT);
+            let posted = posted.load_lenient(store).await?.map(|it| it.id);
+            record.open.retain(|it| it.id.is_none() || it.id == posted);
+        }
+        record.term = Some(term);
+        Ok(record)
+    }
+
+    /// `root` is that of a store in a directory. If it cannot be written, a record without a request that has begun is
+    /// removed instead, so that the next leader does not act on it.
+    pub(super) async fn save(
+        &mut self,
+        store: &dyn Driver,
+        root: Option<PathBuf>,
+    ) -> Result<(), StoreError> {
+        if self.open.is_empty() {
+            self.condemned = None;
+        }
+        let saved = if self.open.is_empty() && self.answered.is_empty() {
+            store.remove_if_exists(&COLLECTION).await
+        } else if self.has_room(root).await {
+            RECORD.save(store, self).await
+        } else {
+            Err(StoreError::Full(io::ErrorKind::StorageFull.into()))
+        };
+        let was_unsaved = std::mem::replace(&mut self.is_unsaved, saved.is_err());
+        let Err(error) = saved else { return Ok(()) };
+        if !was_unsaved && !self.open.is_empty() {
+            tracing::warn!(%error, "garbage collection: could not save the request; it goes on, but repeat it after a restart");
+        }
+        if self.open.iter().all(|request| request.is_new) {
+            return store.remove_if_exists(&COLLECTION).await;
+        }
+        Err(error)
+    }
+
+    /// True also if the free space is unknown.
+    async fn has_room(&self, root: Option<PathBuf>) -> bool {
+        let Some(root) = root else { return true };
+        let needed = SPARE_BYTES + SPARE_BYTES_EACH * self.keys().count() as u64;
+        match tokio::task::spawn_blocking(move || rustix::fs::statvfs(&root)).await {
+            Ok(Ok(disk)) if disk.f_blocks > 0 => {
+                disk.f_bavail.saturating_mul(disk.f_frsize) >= needed
+            }
+            _ => true,
+        }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = u64> {
+        self.open
+            .iter()
+            .filter_map(|it| it.scope.as_ref())
+            .flatten()
+            .copied()
+    }
+
+    /// The objects for the run after `version`. An object is condemned once: otherwise a client that keeps pulling it
+    /// would prolong the collection for ever. A run that was lost with the metadata log does not count.
+    pub(super) fn next_scope(&mut self, version: u64) -> Option<BTreeSet<u64>> {
+        if let Some((_, keys)) = self.condemned.take().filter(|(run, _)| *run <= version) {
+            for scope in self.open.iter_mut().filter_map(|it| it.scope.as_mut()) {
+                scope.retain(|key| !keys.contains(key));
+            }
+        }
+        self.scope()
+    }
+
+    /// The objects that the open requests cover.
+    pub(super) fn scope(&self) -> Option<BTreeSet<u64>> {
+        (!self.open.is_empty()).then(|| self.keys().collect())
+    }
+
+    /// Ends the selected requests. Returns the senders of their results.
+    pub(super) fn end(
+        &mut self,
+        error: Option<&StopReason>,
+        is_selected: impl Fn(&CollectRequest) -> bool,
+    ) -> Vec<ResultSender> {
+        let results = self.answer(error, &is_selected);
+        self.open.retain(|request| !is_selected(request));
+        results
+    }
+
+    /// The same for their commands only.
+    pub(super) fn answer(
+        &mut self,
+        error: Option<&StopReason>,
+        is_selected: impl Fn(&CollectRequest) -> bool,
+    ) -> Vec<ResultSender> {
+        let mut results = Vec::new();
+        for request in self.open.iter_mut().filter(|it| is_selected(it)) {
+            let error = error.map(ToString::to_string);
+            self.answered
+                .extend(request.id.take().map(|id| (id, error)));
+            results.extend(request.result.take());
+        }
+        results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::object_key;
+    use roadstead_metadata_client::GcObject;
+    use roadstead_oci::{Algorithm, Digest};
+
+    use super::*;
+
+    const GOLDEN: &str = include_str!("../../tests/golden/collection-1.json");
+
+    #[test]
+    fn the_record_and_its_keys_are_frozen() {
+        let mut record: RequestRecord = serde_json::from_str(GOLDEN).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), GOLDEN.trim_end());
+        let (name, digest) = (
+            || "a/b".parse().unwrap(),
+            || Digest::of(Algorithm::Sha256, b""),
+        );
+        let objects = [
+            GcObject::Revision {
+                repository: name(),
+                digest: digest(),
+            },
+            GcObject::Layer {
+                repository: name(),
+                digest: digest(),
+            },
+            GcObject::Data { digest: digest() },
+        ];
+        let keys = objects.map(|it| object_key(&it, Some(Timestamp(1000).into())));
+        assert_eq!(record.next_scope(0), Some(keys.into()));
+    }
+
+    #[test]
+    fn an_object_is_condemned_again_only_if_its_run_was_lost() {
+        for (version, left) in [(0, 3), (7, 2), (8, 2)] {
+            let mut record: RequestRecord = serde_json::from_str(GOLDEN).unwrap();
+            assert_eq!(record.next_scope(version).unwrap().len(), left);
+        }
+    }
+}

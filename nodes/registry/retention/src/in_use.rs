@@ -1,0 +1,70 @@
+//! Marks for images that run: a machine may run an image for months without pulling it.
+
+use std::collections::HashSet;
+
+use roadstead_admin::{ImageReference, RetentionReply};
+use roadstead_content::RegistryError;
+use roadstead_oci::Name;
+use roadstead_repository::ManifestKey;
+
+use crate::Retention;
+use crate::planner::TagToRemove;
+use crate::run::{NO_RULES, RetentionOutput};
+
+impl Retention {
+    /// Marks the images durably. An unknown one is an error, after the others are marked.
+    pub(crate) async fn mark(
+        &self,
+        images: &[ImageReference],
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let period = self
+            .settings()
+            .ok_or(RegistryError::Unsupported(NO_RULES))?
+            .in_use;
+        if period.is_zero() {
+            return Err(RegistryError::Unsupported(
+                "retention.inuse is 0, so a mark would end at once",
+            ));
+        }
+        let (mut keys, mut marked) = (Vec::new(), self.marked.lock().await);
+        for image in images {
+            let name = &image.repository;
+            match self.content.manifests.find(name, &image.reference).await {
+                Ok(found) => keys.push(ManifestKey::of(name, &found.digest)),
+                Err(RegistryError::ManifestUnknown { .. }) => {
+                    print(RetentionReply::UnknownImage(image.clone()));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.content.pulls.save(&keys).await?;
+        if self.running.try_lock().is_err() {
+            marked.extend(&keys);
+        }
+        print(RetentionReply::Marked(keys.len(), period));
+        if keys.len() < images.len() {
+            return Err(RegistryError::Unsupported(
+                "some images are unknown; name them without the host of the registry",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Leaves out the tags whose image, or a platform of it, was marked after the run had read the marks.
+    pub(crate) async fn unmarked<'a>(
+        &self,
+        name: &Name,
+        tags: &[TagToRemove<'a>],
+        marked: &HashSet<ManifestKey>,
+    ) -> Result<Vec<TagToRemove<'a>>, RegistryError> {
+        let (reader, mut unmarked) = (&self.content.manifests.reader, Vec::new());
+        let is_marked = |it: &_| marked.contains(&ManifestKey::of(name, it));
+        for tag in tags {
+            if marked.is_empty() || !reader.tree(&tag.0.digest).await?.iter().any(is_marked) {
+                unmarked.push(*tag);
+            }
+        }
+        Ok(unmarked)
+    }
+}

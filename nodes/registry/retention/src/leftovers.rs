@@ -1,0 +1,263 @@
+//! Decides about what the rules for tags leave: attachments whose image is gone, and images without a tag.
+
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use roadstead_config::Config;
+use roadstead_content::{ImageReader, RegistryError, UntaggedImage, references};
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::{Hold, ManifestKey};
+use roadstead_storage_driver::{StorePath, layout};
+use roadstead_tag_rules::{
+    Decision, ImmutableTags, KeepReason, LeftoverRules, RemoveReason, TaggedImage,
+    cosign_subject_of, subject_of,
+};
+
+/// Whether an image is anywhere in the registry: its signatures may be in a repository of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Present,
+    /// It was in the registry: its content is still stored, or it was pulled, or retention released it.
+    Gone,
+    /// It is not in the registry, and perhaps never was.
+    Unknown,
+}
+
+/// The settings, for all walks.
+#[derive(Debug)]
+pub(crate) struct LeftoverSettings {
+    rules: LeftoverRules,
+    immutable: ImmutableTags,
+    /// `gc.window`: the longest time of a push.
+    window: Duration,
+}
+
+/// Decides during one walk over the repositories.
+#[derive(Debug)]
+pub(crate) struct Leftovers {
+    reader: ImageReader,
+    settings: Arc<LeftoverSettings>,
+    /// The beginning of the walk.
+    now: SystemTime,
+    /// By retention, in any repository.
+    released: OnceLock<HashSet<Digest>>,
+}
+
+/// An image without a tag.
+#[derive(Debug)]
+pub struct UntaggedDecision {
+    pub image: UntaggedImage,
+    /// Why the next run removes it. `None` if it stays.
+    pub removal: Option<String>,
+    /// The manifests that go with it, its own included.
+    pub(crate) manifests: Vec<Digest>,
+}
+
+impl UntaggedDecision {
+    /// The tag under which the image can be restored.
+    pub fn tag(&self) -> Option<Tag> {
+        roadstead_repository::RemovedTag::name_of_untagged(&self.image.digest)
+    }
+}
+
+impl LeftoverSettings {
+    pub(crate) fn new(config: &Config) -> Self {
+        let rules = config.retention.as_ref().map_or(&[][..], |it| &it.rules);
+        Self {
+            rules: LeftoverRules::new(rules),
+            immutable: ImmutableTags::widened(&config.immutable),
+            window: config.gc.window,
+        }
+    }
+}
+
+impl Leftovers {
+    pub(crate) fn new(
+        reader: ImageReader,
+        settings: &Arc<LeftoverSettings>,
+        now: SystemTime,
+    ) -> Self {
+        Self {
+            reader,
+            settings: Arc::clone(settings),
+            now,
+            released: OnceLock::new(),
+        }
+    }
+
+    /// Where an image is that this repository lacks.
+    async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
+        let (store, records) = (&*self.reader.store, self.reader.records().await?);
+        if self.reader.present.contains(store, image).await? {
+            return Ok(Presence::Present);
+        }
+        let stored = store.stat_optional(&layout::blob_data(image)).await?;
+        let released = self.released.get_or_init(|| {
+            let tags = records.removed.values().flatten();
+            tags.flat_map(|it| it.released.clone()).collect()
+        });
+        let pulled = records.pulls.find(ManifestKey::of(name, image)).pulled;
+        Ok(match stored.map(|stat| stat.modified) {
+            Some(Some(written)) if written < self.now => Presence::Gone,
+            // It may have been pushed since the listing.
+            Some(_) => Presence::Present,
+            None if released.contains(image) || pulled.is_some() => Presence::Gone,
+            None => Presence::Unknown,
+        })
+    }
+
+    /// Whether the rest of a push from this time may still come: the image of a signature, the index of a platform.
+    fn is_early(&self, pushed: Option<SystemTime>) -> bool {
+        let age = pushed.and_then(|pushed| self.now.duration_since(pushed).ok());
+        age.is_none_or(|age| age <= self.settings.window)
+    }
+
+    /// Corrects the decisions of the rules, for all tags of a repository: immutable tags may stay, and attachments go.
+    pub(crate) async fn revise(
+        &self,
+        name: &Name,
+        images: &mut [(TaggedImage, Decision)],
+    ) -> Result<(), RegistryError> {
+        let has_images = images.iter().any(|(image, _)| image.subject().is_none());
+        let tagged: HashSet<Digest> = images.iter().map(|(it, _)| it.digest.clone()).collect();
+        let mut attachments = Vec::new();
+        for (image, decision) in images {
+            self.settings.immutable.spare(name, &image.tag, decision);
+            if let Some(subject) = image.subject().filter(|it| !tagged.contains(it)) {
+                attachments.push((subject, &*image, decision));
+            }
+        }
+        let links = attachments
+            .iter()
+            .map(|(it, ..)| layout::revision_link(name, it));
+        let links: Vec<StorePath> = links.collect();
+        let exist = self.reader.store.which_exist(&links).await?;
+        for ((subject, image, decision), exists) in attachments.into_iter().zip(exist) {
+            if !exists {
+                *decision = self
+                    .decide_attachment(name, image, subject, has_images)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn decide_attachment(
+        &self,
+        name: &Name,
+        image: &TaggedImage,
+        subject: Digest,
+        has_images: bool,
+    ) -> Result<Decision, RegistryError> {
+        let (rules, tag) = (&self.settings.rules, &image.tag);
+        let presence = self.locate(name, &subject).await?;
+        let is_unknown = presence == Presence::Unknown;
+        let why = if presence == Presence::Present {
+            return Ok(Decision::Keep(KeepReason::Attachment(subject)));
+        } else if let Some(Ok(left)) = image.marked_until.map(|it| it.duration_since(self.now)) {
+            return Ok(Decision::Keep(KeepReason::Marked { left }));
+        } else if image.pushed.is_none() {
+            return Ok(Decision::Keep(KeepReason::UnknownPush));
+        } else if rules.keeps_by_name(name, tag)
+            || (is_unknown && !has_images && rules.keeps(name, tag))
+        {
+            "a rule always keeps the tag"
+        } else if is_unknown && self.is_early(image.pushed) {
+            "may still be pushed: the tag is younger than gc.window"
+        } else if is_unknown && !self.is_attachment(image, &subject).await? {
+            "the tag may hold something else than a signature"
+        } else {
+            return Ok(Decision::Remove(RemoveReason::Detached(subject)));
+        };
+        Ok(Decision::Keep(KeepReason::WithoutImage { subject, why }))
+    }
+
+    /// Whether the tag is one of cosign's, or holds a list of the subject's referrers.
+    async fn is_attachment(
+        &self,
+        image: &TaggedImage,
+        subject: &Digest,
+    ) -> Result<bool, RegistryError> {
+        if cosign_subject_of(&image.tag).is_some() {
+            return Ok(true);
+        }
+        let list = references(&self.reader.manifests, &image.digest).await?;
+        let Some(list) = list.filter(|it| it.blobs.is_empty()) else {
+            return Ok(false);
+        };
+        for referrer in &list.manifests {
+            let referrer = references(&self.reader.manifests, referrer).await?;
+            if !referrer.is_some_and(|it| it.subjects.contains(subject)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The images without a tag. Unless `wants_all`, only those that go, which needs fewer reads.
+    pub(crate) async fn untagged(
+        &self,
+        name: &Name,
+        wants_all: bool,
+    ) -> Result<Vec<UntaggedDecision>, RegistryError> {
+        let mut images;
+        if wants_all || self.settings.rules.removes_untagged(name) {
+            images = self.reader.read(name).await?;
+        } else {
+            images = self.reader.read_untagged(name, false).await?;
+            if images.absent_subjects().is_empty() {
+                return Ok(Vec::new());
+            }
+            self.reader.decide(&mut images).await?;
+        }
+        let has_images = images.view.tags.iter().any(|(tag, digest)| {
+            let subject = tag.parse().ok().and_then(|tag| subject_of(&tag));
+            subject.is_none_or(|it| it == *digest)
+        });
+        let mut decided = Vec::new();
+        for image in images.untagged() {
+            let mut removal = None;
+            if image.state == Hold::Unused && !images.is_damaged && image.pushed.is_some() {
+                removal = self.reason_to_remove(name, has_images, &image).await?;
+            }
+            if wants_all || removal.is_some() {
+                let manifests = images.below(vec![image.digest.clone()]);
+                decided.push(UntaggedDecision {
+                    image,
+                    removal,
+                    manifests,
+                });
+            }
+        }
+        Ok(decided)
+    }
+
+    async fn reason_to_remove(
+        &self,
+        name: &Name,
+        has_images: bool,
+        image: &UntaggedImage,
+    ) -> Result<Option<String>, RegistryError> {
+        // A repository without tagged images is used by digest, or holds signatures for another registry.
+        if image.subjects.is_empty() {
+            let goes = has_images
+                && self.settings.rules.removes_untagged(name)
+                && !self.is_early(image.pushed);
+            return Ok(goes.then(|| "untagged, and a rule has removeuntagged".to_owned()));
+        }
+        let mut reason = None;
+        for subject in &image.subjects {
+            let stays = match self.locate(name, subject).await? {
+                Presence::Present => true,
+                Presence::Gone => false,
+                Presence::Unknown => !has_images || self.is_early(image.pushed),
+            };
+            if stays {
+                return Ok(None);
+            }
+            reason = Some(RemoveReason::Detached(subject.clone()).to_string());
+        }
+        Ok(reason)
+    }
+}

@@ -1,0 +1,99 @@
+//! Retention: removes the tags that no rule of the configuration keeps.
+//!
+//! ```text
+//! read the tags ──▶ decide ──▶ list the tags that go ──▶ remove them     (... ──▶ the garbage collection removes the images)
+//!                                      └──▶ restore, for some time
+//! ```
+//! `roadstead_tag_rules` decides; `DESIGN.md` explains why no image is lost.
+
+mod doubts;
+mod fingerprint;
+mod in_use;
+mod leftovers;
+mod node_settings;
+mod planner;
+mod pushed_again;
+mod release;
+mod removal;
+mod restore;
+mod restored;
+mod run;
+mod schedule;
+mod state;
+mod undo_lists;
+mod waiting;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use roadstead_admin::RetentionFingerprint;
+use roadstead_config::{Config, RetentionSettings};
+use roadstead_content::Content;
+use roadstead_repository::ManifestKey;
+use roadstead_storage_driver::Driver;
+use roadstead_telemetry::metrics::RetentionMetrics;
+use tokio::sync::Mutex;
+
+pub use fingerprint::retention_fingerprint;
+pub use leftovers::UntaggedDecision;
+pub use node_settings::retention_differences;
+pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
+pub use restored::keeping_push_time;
+pub use run::{RetentionOutput, TagCount};
+pub use schedule::{RetentionJob, ScheduledRun};
+
+/// Requests to the store at a time.
+const AT_ONCE: usize = 16;
+
+/// Carries out retention. Cheap to clone.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Retention({planner:?})")]
+pub struct Retention {
+    content: Arc<Content>,
+    metrics: RetentionMetrics,
+    /// Held by a run.
+    running: Arc<Mutex<()>>,
+    /// The images that were marked since the present run began. Held during a mark, and during a removal.
+    marked: Arc<Mutex<HashSet<ManifestKey>>>,
+    /// `None` without rules: tags can be restored all the same.
+    pub planner: Option<RetentionPlanner>,
+}
+
+impl Retention {
+    pub fn new(content: &Arc<Content>, metrics: RetentionMetrics) -> Self {
+        let backend = &content.backend;
+        Self {
+            planner: RetentionPlanner::new(Arc::clone(&backend.store), &backend.config),
+            content: Arc::clone(content),
+            metrics,
+            running: Arc::default(),
+            marked: Arc::default(),
+        }
+    }
+
+    /// Takes the push times from these records, so that the process has them in memory only once.
+    pub fn share_records(&mut self, records: &roadstead_replication::Records) {
+        if let Some(planner) = &mut self.planner {
+            planner.records = records.clone();
+        }
+    }
+
+    fn store(&self) -> &dyn Driver {
+        &*self.content.backend.store
+    }
+
+    fn config(&self) -> &Config {
+        &self.content.backend.config
+    }
+
+    pub fn fingerprint(&self) -> RetentionFingerprint {
+        retention_fingerprint(self.config())
+    }
+
+    fn settings(&self) -> Option<&RetentionSettings> {
+        self.config().retention.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,324 @@
+//! Reads the tags of the repositories that the rules name, and decides. Writes nothing, so that a preview needs no
+//! registry.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_config::{Config, RetentionRule};
+use roadstead_content::{
+    ImageReader, ManifestReader, RegistryError, RepositoryFilter, RepositoryNames, mirror_scope,
+};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_replication::{OriginalPush, Records};
+use roadstead_repository::{
+    ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, read_tags, store_time,
+};
+use roadstead_storage_driver::{Driver, StorePath};
+use roadstead_tag_rules::{
+    Decision, DecisionTime, KeepReason, PushTime, RemoveReason, RetentionRules, TaggedImage,
+    UnmatchedPatterns,
+};
+use tokio::time::Instant;
+
+use crate::AT_ONCE;
+use crate::doubts::{DoubtRecord, RepositoryDoubts};
+use crate::leftovers::{LeftoverSettings, Leftovers, UntaggedDecision};
+use crate::restored::apply_restorations;
+
+/// A long run reads the pull times again.
+const PULLS_VALID: Duration = Duration::from_mins(1);
+
+/// Cheap to clone.
+#[derive(Clone, derive_more::Debug)]
+#[debug("RetentionPlanner({:?})", scope.rules)]
+pub struct RetentionPlanner {
+    store: Arc<dyn Driver>,
+    reader: ManifestReader,
+    scope: Arc<RuledRepositories>,
+    /// Walks skip the other repositories.
+    is_shown: Arc<dyn Fn(&Name) -> bool + Send + Sync>,
+    leftovers: Arc<LeftoverSettings>,
+    pub(crate) records: Records,
+}
+
+/// The repositories that a rule names. Mirrors have rules of their own.
+struct RuledRepositories {
+    rules: RetentionRules,
+    written: Vec<RetentionRule>,
+    mirrors: MirrorScope,
+}
+
+impl RepositoryFilter for RetentionPlanner {
+    fn has(&self, name: &Name) -> bool {
+        self.has_rules_for(name) && (self.is_shown)(name)
+    }
+}
+
+/// The tags of a repository.
+#[derive(Debug)]
+pub struct RepositoryDecisions {
+    pub name: Name,
+    pub images: Vec<(TaggedImage, Decision)>,
+    pub(crate) doubts: RepositoryDoubts,
+    /// Records of restorations that concern none of its tags any more.
+    pub(crate) obsolete_records: Vec<StorePath>,
+}
+
+/// A tag that no rule keeps.
+pub(crate) type TagToRemove<'a> = (&'a TaggedImage, &'a RemoveReason);
+
+impl RepositoryDecisions {
+    pub(crate) fn removed(&self) -> impl Iterator<Item = TagToRemove<'_>> {
+        self.images
+            .iter()
+            .filter_map(|(image, decision)| match decision {
+                Decision::Keep(_) => None,
+                Decision::Remove(reason) => Some((image, reason)),
+            })
+    }
+}
+
+/// Passes the repositories in the order of their names.
+#[derive(Debug)]
+pub struct RepositoryWalk {
+    planner: RetentionPlanner,
+    names: RepositoryNames,
+    pulls: KnownPulls,
+    leftovers: Leftovers,
+    pub(crate) doubts: DoubtRecord,
+    copy: StoreCopy,
+    unmatched: UnmatchedPatterns,
+}
+
+/// The pull times at a moment.
+#[derive(Debug)]
+struct KnownPulls {
+    times: PullTimes,
+    time: DecisionTime,
+    has_marks: bool,
+    read: Instant,
+}
+
+impl KnownPulls {
+    async fn read(store: &dyn Driver) -> Result<Self, RegistryError> {
+        let now = store_time(store).await?;
+        let times = PullTimes::load(store).await?;
+        let pulls_since = times.recorded_since(Timestamp::from(now)).into();
+        Ok(Self {
+            time: DecisionTime { now, pulls_since },
+            has_marks: times.has_marks(Timestamp::from(now)),
+            read: Instant::now(),
+            times,
+        })
+    }
+
+    /// Credits an image with the uses of these manifests.
+    fn credit(&self, image: &mut TaggedImage, name: &Name, manifests: &[Digest]) {
+        let uses = manifests
+            .iter()
+            .map(|it| self.times.find(ManifestKey::of(name, it)));
+        let used = uses.fold(ManifestUse::default(), ManifestUse::merged);
+        image.pulled = used.pulled.map(SystemTime::from);
+        image.marked_until = used.marked_until.map(SystemTime::from);
+    }
+}
+
+impl RetentionPlanner {
+    /// `None` without rules, and with doubtful ones.
+    pub fn new(store: Arc<dyn Driver>, config: &Config) -> Option<Self> {
+        let settings = config.retention.as_ref();
+        let settings = settings.filter(|_| config.doubts.retention().is_none())?;
+        let scope = RuledRepositories {
+            rules: RetentionRules::new(&settings.rules),
+            written: settings.rules.clone(),
+            mirrors: mirror_scope(config),
+        };
+        let scope = Arc::new(scope);
+        let reader = ManifestReader::uncached(Arc::clone(&store));
+        Some(Self {
+            records: Records::new(Arc::clone(&store)),
+            store,
+            reader,
+            scope,
+            is_shown: Arc::new(|_| true),
+            leftovers: Arc::new(LeftoverSettings::new(config)),
+        })
+    }
+
+    /// For a preview whose reader may see only these repositories.
+    #[must_use]
+    pub fn showing(&self, is_shown: impl Fn(&Name) -> bool + Send + Sync + 'static) -> Self {
+        Self {
+            is_shown: Arc::new(is_shown),
+            ..self.clone()
+        }
+    }
+
+    /// Whether a rule names the repository.
+    pub fn has_rules_for(&self, name: &Name) -> bool {
+        self.scope.rules.has_repository(name) && !self.scope.mirrors.contains(name)
+    }
+
+    /// The images of a repository from which the next run removes tags, with these tags. With `untagged`, the untagged
+    /// images that it removes.
+    pub async fn due(
+        &self,
+        name: Name,
+        untagged: bool,
+    ) -> Result<HashMap<Digest, Vec<Tag>>, RegistryError> {
+        let (walk, mut due) = (self.walk().await?, HashMap::<_, Vec<_>>::new());
+        if untagged {
+            let images = walk.untagged_to_remove(&name).await?.into_iter();
+            return Ok(images.map(|it| (it.image.digest, Vec::new())).collect());
+        }
+        for (image, _) in walk.decide(name).await?.removed() {
+            due.entry(image.digest.clone())
+                .or_default()
+                .push(image.tag.clone());
+        }
+        Ok(due)
+    }
+
+    pub async fn walk(&self) -> Result<RepositoryWalk, RegistryError> {
+        self.walk_after("").await
+    }
+
+    /// Begins after the repository of this name.
+    pub async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, RegistryError> {
+        self.records.refresh().await?;
+        let pulls = KnownPulls::read(&*self.store).await?;
+        let images = ImageReader::new(&self.store, &self.reader, &self.scope.mirrors);
+        Ok(RepositoryWalk {
+            planner: self.clone(),
+            names: RepositoryNames::new(None, last),
+            leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
+            pulls,
+            doubts: DoubtRecord::load(&*self.store).await?,
+            copy: StoreCopy::find(&*self.store).await?,
+            unmatched: UnmatchedPatterns::new(&self.scope.written),
+        })
+    }
+}
+
+/// Gives replicated tags the times of their first pushes. A signature keeps that of its file: its image may be on its way.
+fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
+    for image in images {
+        if let (Some(file), PushTime::OfFile, None) = (image.pushed, image.time, image.subject())
+            && let Some(pushed) = records.original_push((name, &image.tag, &image.digest), file)
+        {
+            let (OriginalPush::At(latest) | OriginalPush::Between(_, latest)) = pushed;
+            (image.pushed, image.replicated) = (Some(latest), Some(file));
+            if let OriginalPush::Between(earliest, _) = pushed {
+                (image.time, image.pushed_after) =
+                    (PushTime::Before(latest), earliest.min(Some(latest)));
+            }
+        }
+    }
+}
+
+impl RepositoryWalk {
+    pub async fn next(&mut self) -> Result<Option<RepositoryDecisions>, RegistryError> {
+        let store = &self.planner.store;
+        let Some(name) = self.names.next(&**store, &self.planner).await? else {
+            return Ok(None);
+        };
+        if self.pulls.read.elapsed() > PULLS_VALID {
+            self.pulls = KnownPulls::read(&**store).await?;
+        }
+        let decided = self.decide(name).await?;
+        self.unmatched.add(&decided.name, &decided.images);
+        Ok(Some(decided))
+    }
+
+    /// A sentence for each pattern that has matched nothing so far.
+    pub fn unmatched_patterns(&self) -> Vec<String> {
+        self.unmatched.sentences()
+    }
+
+    pub(crate) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, RegistryError> {
+        let RetentionPlanner { store, scope, .. } = &self.planner;
+        let tags = read_tags(&**store, &name).await?.into_iter();
+        // Tags with an invalid name or a torn link are left alone.
+        let tags = tags.filter_map(|it| Some(TaggedImage::new(it.tag()?, it.target?, it.modified)));
+        let mut images: Vec<TaggedImage> = tags.collect();
+        images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
+        let now = self.pulls.time.now + self.pulls.read.elapsed();
+        let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
+        date_replicated(&self.planner.records, &name, &mut images);
+        let mut doubts = RepositoryDoubts::default();
+        if scope.rules.has_newest(&name) {
+            let tags = (&name, images.as_mut_slice());
+            doubts = self.doubts.apply(&**store, tags, self.copy, now).await?;
+        }
+        for image in &mut images {
+            let own = [image.digest.clone()];
+            self.pulls.credit(image, &name, &own);
+        }
+        let decide = |images: &[TaggedImage]| {
+            let decided = scope.rules.decide(&name, images, self.pulls.time);
+            decided.unwrap_or_default()
+        };
+        let mut decisions = decide(&images);
+        if self.pulls.has_marks || scope.rules.shortest_pull_period().is_some() {
+            self.credit_platforms(&name, &mut images, &decisions)
+                .await?;
+            decisions = decide(&images);
+        }
+        let mut images: Vec<_> = images.into_iter().zip(decisions).collect();
+        self.leftovers.revise(&name, &mut images).await?;
+        // Also a signature whose image is gone.
+        for (image, decision) in images.iter_mut().filter(|it| it.1.removes()) {
+            if let Some(Ok(left)) = image.restored_until.map(|it| it.duration_since(now)) {
+                *decision = Decision::Keep(KeepReason::Restored { left });
+            }
+        }
+        Ok(RepositoryDecisions {
+            name,
+            images,
+            doubts,
+            obsolete_records,
+        })
+    }
+
+    /// All images of a repository to which no tag leads.
+    pub async fn untagged(&self, name: &Name) -> Result<Vec<UntaggedDecision>, RegistryError> {
+        self.leftovers.untagged(name, true).await
+    }
+
+    /// Those of them that go. To be called before tags of the repository are removed.
+    pub async fn untagged_to_remove(
+        &self,
+        name: &Name,
+    ) -> Result<Vec<UntaggedDecision>, RegistryError> {
+        self.leftovers.untagged(name, false).await
+    }
+
+    /// A use of a manifest counts for each index above it. Only the manifests of tags that look unused are read.
+    async fn credit_platforms(
+        &self,
+        name: &Name,
+        images: &mut [TaggedImage],
+        decisions: &[Decision],
+    ) -> Result<(), RegistryError> {
+        let looks_unused = |at: &usize| {
+            matches!(
+                decisions[*at],
+                Decision::Remove(_) | Decision::Keep(KeepReason::UnknownPulls { .. })
+            )
+        };
+        let unused = (0..decisions.len()).filter(looks_unused);
+        let unused: Vec<(usize, Digest)> =
+            unused.map(|at| (at, images[at].digest.clone())).collect();
+        let trees = stream::iter(unused).map(|(at, digest)| async move {
+            Ok::<_, RegistryError>((at, self.planner.reader.tree(&digest).await?))
+        });
+        let mut trees = trees.buffer_unordered(AT_ONCE);
+        while let Some((at, tree)) = trees.try_next().await? {
+            self.pulls.credit(&mut images[at], name, &tree);
+        }
+        Ok(())
+    }
+}

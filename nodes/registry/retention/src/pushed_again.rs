@@ -1,0 +1,73 @@
+//! Distinguishes images that were pushed again after the removal of their tag from those whose files were copied.
+//!
+//! Both have a link that is younger than the removal. So a copy is noticed before clients can push, and a push is written
+//! into the lists, where the next copy cannot lose it.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_content::RegistryError;
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::Digest;
+use roadstead_repository::{RemovedTag, StoreCopy, removed_tags};
+use roadstead_storage_driver::{StoreError, layout};
+use tokio::time::timeout;
+
+use crate::{AT_ONCE, Retention};
+
+/// A store that hangs must not delay the start of the process.
+const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Retention {
+    /// Notices whether the store was copied without its file times. To be called before requests are served.
+    pub async fn record_copy(&self) {
+        let check = StoreCopy::record(self.store(), self.settings().is_some());
+        let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_elapsed) => "the storage does not answer".to_owned(),
+        };
+        tracing::warn!(%error, "retention: could not check whether the storage was copied");
+    }
+
+    /// Takes the manifests that were pushed again out of those that the garbage collection may remove.
+    pub(crate) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
+        let store = self.store();
+        let lists = removed_tags(store).await?;
+        if lists.is_empty() {
+            return Ok(());
+        }
+        let copy = StoreCopy::find(store).await?;
+        for mut list in lists {
+            let checks = list.tags.iter().map(|tag| self.still_released(tag, copy));
+            let checks: Vec<_> = checks.collect();
+            let checks = stream::iter(checks).buffered(AT_ONCE);
+            let released: Vec<Vec<Digest>> = checks.try_collect().await?;
+            let mut has_changed = false;
+            for (tag, released) in list.tags.iter_mut().zip(released) {
+                has_changed |= tag.released != released;
+                tag.released = released;
+            }
+            if has_changed {
+                list.save(store).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn still_released(
+        &self,
+        tag: &RemovedTag,
+        copy: StoreCopy,
+    ) -> Result<Vec<Digest>, StoreError> {
+        let mut released = Vec::new();
+        for digest in &tag.released {
+            let link = layout::revision_link(&tag.repository, digest);
+            let written = self.store().modified(&link).await?.map(Timestamp::from);
+            if written.is_none_or(|it| it <= tag.removed || copy.contains(it)) {
+                released.push(digest.clone());
+            }
+        }
+        Ok(released)
+    }
+}

@@ -1,0 +1,137 @@
+//! Removes tags, after it has listed them for a later restoration.
+
+use std::collections::HashSet;
+use std::time::{Duration, SystemTime};
+
+use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_admin::{RetentionReply, TagSelection};
+use roadstead_content::{
+    Cause, LinkChange, Origin, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
+};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Name, Reference};
+use roadstead_repository::{RemovedTag, store_time};
+use roadstead_storage_driver::{FileVersion, layout};
+use roadstead_tag_rules::Decision;
+
+use crate::planner::{RepositoryDecisions, TagToRemove};
+use crate::run::RetentionOutput;
+use crate::{AT_ONCE, Retention};
+
+/// Tags that are listed, announced, and then removed, together.
+const BATCH: usize = 1000;
+
+/// Some stores report the time of a file in whole seconds in one answer and in milliseconds in another.
+const TIME_STEP: Duration = Duration::from_secs(1);
+
+impl Retention {
+    /// Removes the tags that no rule keeps, and returns their number. A tag that was pushed since it was read stays.
+    pub(crate) async fn remove_tags(
+        &self,
+        decided: &RepositoryDecisions,
+        print: RetentionOutput<'_>,
+    ) -> Result<usize, RegistryError> {
+        let name = &decided.name;
+        let kept = decided.images.iter();
+        let kept = kept.filter(|(_, decision)| matches!(decision, Decision::Keep(_)));
+        let kept: HashSet<&Digest> = kept.map(|(image, _)| &image.digest).collect();
+        let to_remove: Vec<TagToRemove<'_>> = decided.removed().collect();
+        if to_remove.is_empty() {
+            return Ok(0);
+        }
+        let reader = self.content.image_reader();
+        let graph = reader.read_untagged(name, false).await?;
+        let (tags, origin, mut removed) = (&self.content.tags, Origin::of(Cause::Retention), 0);
+        for batch in to_remove.chunks(BATCH) {
+            let entries = self.list_entries(name, batch, &kept, &graph).await?;
+            let mut update = TagUpdate::new(name, &origin);
+            update.undo = &entries;
+            update.announced = tags.any_tags();
+            let mut edits = Vec::new();
+            for together in batch.chunks(AT_ONCE) {
+                edits.push(TagEdit::new(move |editor| {
+                    Box::pin(self.remove_printed(editor, name, together, print))
+                }));
+            }
+            removed += tags.apply(update, edits).await?.len();
+        }
+        Ok(removed)
+    }
+
+    /// Each removal is printed, also if another one fails.
+    async fn remove_printed(
+        &self,
+        editor: &mut TagEditor<'_>,
+        name: &Name,
+        to_remove: &[TagToRemove<'_>],
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let marked = self.marked.lock().await;
+        let to_remove = self.unmarked(name, to_remove, &marked).await?;
+        let unmoved = try_join_all(to_remove.iter().map(|it| self.unmoved(name, *it))).await?;
+        let removed = editor.remove(unmoved.into_iter().flatten().collect()).await;
+        for change in editor.changes().iter().filter(|it| it.is_confirmed) {
+            self.metrics.removed();
+            if let Reference::Tag(tag) = &change.reference {
+                let reason = change.reason.clone().unwrap_or_default();
+                print(RetentionReply::Removed(TagSelection::of(name, tag), reason));
+            }
+        }
+        removed
+    }
+
+    async fn list_entries(
+        &self,
+        repository: &Name,
+        to_remove: &[TagToRemove<'_>],
+        kept: &HashSet<&Digest>,
+        graph: &RepositoryImages,
+    ) -> Result<Vec<RemovedTag>, RegistryError> {
+        let removed = Timestamp::from(store_time(self.store()).await?);
+        let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
+        let entries = to_remove.iter().map(|(image, _)| async move {
+            let released = if kept.contains(&image.digest) {
+                Vec::new()
+            } else {
+                let tree = self.content.manifests.reader.tree(&image.digest).await?;
+                graph.below(tree)
+            };
+            Ok::<_, RegistryError>(RemovedTag {
+                repository: repository.clone(),
+                tag: image.tag.clone(),
+                digest: image.digest.clone(),
+                pushed: Timestamp::from(image.last_push().unwrap_or(SystemTime::UNIX_EPOCH)),
+                removed,
+                until: removed.plus(undo),
+                released,
+            })
+        });
+        let entries: Vec<_> = entries.collect();
+        stream::iter(entries).buffered(AT_ONCE).try_collect().await
+    }
+
+    /// The removal of a tag, unless it was pushed since it was read. The store compares it again when it removes it.
+    async fn unmoved(
+        &self,
+        name: &Name,
+        (image, reason): TagToRemove<'_>,
+    ) -> Result<Option<(LinkChange, FileVersion)>, RegistryError> {
+        let link = layout::tag_current(name, &image.tag);
+        let Some((seen, old)) = self.content.tags.read_version(name, &image.tag).await? else {
+            return Ok(None);
+        };
+        let pushed = self.store().modified(&link).await?;
+        let is_newer = match (pushed, image.replicated.or(image.pushed)) {
+            (Some(now), Some(before)) => now > before + TIME_STEP,
+            // Gone, or of unknown age.
+            _ => true,
+        };
+        if is_newer || old.as_ref() != Some(&image.digest) {
+            return Ok(None);
+        }
+        let mut change = LinkChange::new(Reference::Tag(image.tag.clone()), old, None);
+        change.reason = Some(reason.to_string());
+        Ok(Some((change, seen)))
+    }
+}

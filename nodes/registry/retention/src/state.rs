@@ -1,0 +1,132 @@
+//! The state of the runs, in `/roadstead/retention/state`: which rules have run, and how much the last runs removed.
+//!
+//! Nodes of a cluster may write it at the same time. Then a run is repeated, or is a dry run once more.
+
+use std::time::Duration;
+
+use roadstead_config::{ImmutableRule, RetentionRule, RetentionSettings};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
+use serde::{Deserialize, Serialize};
+
+const LIMIT: usize = 1 << 16;
+const RECORD: JsonRecord<RetentionState> = JsonRecord::new(own::RETENTION_STATE, LIMIT);
+
+/// Runs that are remembered.
+const RUNS: usize = 10;
+
+/// A run may always remove so many tags, and twice as many as one of the last runs.
+const USUAL: usize = 100;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetentionState {
+    /// Identifies the rules of the last run.
+    pub(crate) rules: Option<Digest>,
+    /// When it began, by the clock of the store.
+    pub(crate) began: Timestamp,
+    /// Tags that the last runs removed, the latest first.
+    removed: Vec<usize>,
+}
+
+impl RetentionState {
+    /// Content that cannot be read counts as absent: then the next run is a dry run.
+    pub(crate) async fn load(store: &dyn Driver) -> Result<Self, StoreError> {
+        Ok(RECORD.load_lenient(store).await?.unwrap_or_default())
+    }
+
+    pub(crate) async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
+        RECORD.save(store, self).await
+    }
+
+    pub(crate) fn add_run(&mut self, removed: usize) {
+        self.removed.insert(0, removed);
+        self.removed.truncate(RUNS);
+    }
+
+    /// The most tags that a run may remove without a confirmation.
+    pub(crate) fn limit(&self) -> usize {
+        let most = self.removed.iter().max().copied().unwrap_or_default();
+        USUAL.max(most.saturating_mul(2))
+    }
+}
+
+/// Changes with the rules, and with those for immutable tags, which keep tags, too.
+pub(crate) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]) -> Digest {
+    let rules = settings.rules.iter().map(|rule| {
+        let RetentionRule {
+            repositories,
+            tags,
+            keep,
+            remove_untagged,
+        } = rule;
+        let periods = [keep.pushed_within, keep.pulled_within];
+        let periods = periods.map(|period| period.as_ref().map(Duration::as_secs));
+        let rule = serde_json::json!([repositories, tags, keep.newest, periods, keep.always]);
+        // Rules without it have the identity that builds before 1.0.0 stored.
+        if *remove_untagged {
+            serde_json::json!([rule, "removeuntagged"])
+        } else {
+            rule
+        }
+    });
+    let immutable = immutable.iter();
+    let immutable = immutable.map(|it| serde_json::json!([it.repositories, it.tags, it.deletable]));
+    let rules = rules
+        .chain(immutable)
+        .collect::<serde_json::Value>()
+        .to_string();
+    Digest::of(Algorithm::Sha256, rules.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_state_has_a_frozen_format() {
+        let store = MemoryDriver::new();
+        let mut state = RetentionState::load(&store).await.unwrap();
+        assert_eq!(state, RetentionState::default());
+        state.rules = Some(Digest::of(Algorithm::Sha256, b"rules"));
+        state.began = Timestamp(1_800_000_000_000);
+        state.add_run(7);
+        state.add_run(0);
+        state.save(&store).await.unwrap();
+        let stored = store.get(&RECORD.path, LIMIT).await.unwrap();
+        let golden = include_str!("../tests/golden/retention-state-1.json");
+        assert_eq!(stored, golden.trim_end());
+        assert_eq!(RetentionState::load(&store).await.unwrap(), state);
+    }
+
+    #[test]
+    fn untagged_images_and_immutable_tags_are_part_of_the_rules() {
+        let mut settings = crate::tests::settings(1);
+        let before = identity(&settings, &[]);
+        let immutable = ImmutableRule {
+            repositories: vec!["**".to_owned()],
+            tags: vec!["v*".to_owned()],
+            deletable: true,
+        };
+        assert_ne!(identity(&settings, &[immutable]), before);
+        settings.rules[0].remove_untagged = true;
+        assert_ne!(identity(&settings, &[]), before);
+    }
+
+    #[test]
+    fn a_run_may_remove_twice_as_much_as_one_of_the_last_ten() {
+        let mut state = RetentionState::default();
+        assert_eq!(state.limit(), 100);
+        state.add_run(400);
+        for _ in 0..9 {
+            assert_eq!(state.limit(), 800);
+            state.add_run(0);
+        }
+        assert_eq!(state.limit(), 800);
+        state.add_run(0);
+        assert_eq!(state.limit(), 100);
+    }
+}

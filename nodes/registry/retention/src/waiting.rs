@@ -1,0 +1,70 @@
+//! Why a scheduled run leaves a repository as it is, until an operator confirms.
+
+use roadstead_tag_rules::{Decision, DoubtCause, KeepReason, TaggedImage, TimeDoubt};
+
+use crate::planner::RepositoryDecisions;
+
+/// Follows a [`WaitReason`] in a preview.
+const CONFIRMATION: &str =
+    "Scheduled runs wait for a confirmation before they remove a tag of this repository";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+pub(crate) enum WaitReason {
+    /// So many tags have times that are not those of pushes.
+    #[display(
+        "{_1} tags {_0}, so the order of their pushes is unknown: `newest` keeps them until enough images are pushed after them"
+    )]
+    DoubtfulTimes(DoubtCause, usize),
+    /// No tag would be left, apart from those of signatures.
+    #[display("no rule keeps any of its tags")]
+    Emptied(usize),
+}
+
+impl WaitReason {
+    pub(crate) fn tags(self) -> usize {
+        match self {
+            Self::DoubtfulTimes(_, tags) | Self::Emptied(tags) => tags,
+        }
+    }
+}
+
+impl RepositoryDecisions {
+    /// A sentence for a preview, if scheduled runs wait for a confirmation.
+    pub fn warning(&self) -> Option<String> {
+        let (name, reason) = (&self.name, self.wait_reason()?);
+        Some(format!("{name}: {reason}. {CONFIRMATION}"))
+    }
+
+    pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
+        self.emptied().or_else(|| self.doubtful_times())
+    }
+
+    fn emptied(&self) -> Option<WaitReason> {
+        let tags = self.images.iter();
+        let mut tags = tags.filter(|it| it.0.subject().is_none()).peekable();
+        let is_emptied = tags.peek().is_some() && tags.all(|it| it.1.removes());
+        is_emptied.then(|| WaitReason::Emptied(self.removed().count()))
+    }
+
+    /// Only doubts that bear on a decision count. The end of a series of pushes is not certain, so there each removal does.
+    fn doubtful_times(&self) -> Option<WaitReason> {
+        let is_open = |doubt: &TimeDoubt, it: &TaggedImage| {
+            doubt.contains(it) && !self.doubts.is_confirmed(it)
+        };
+        let matters = |doubt: &&TimeDoubt| {
+            self.images.iter().any(|(image, decision)| {
+                let is_affected = match decision {
+                    Decision::Keep(reason) => matches!(reason, KeepReason::UnknownOrder { .. }),
+                    Decision::Remove(_) => doubt.cause == DoubtCause::NameOrder,
+                };
+                is_affected && is_open(doubt, image)
+            })
+        };
+        let open = self.doubts.open.iter();
+        let cause = open.clone().filter(matters).map(|it| it.cause).min()?;
+        let open = open.filter(|it| it.cause == cause);
+        let tags = self.images.iter();
+        let tags = tags.filter(|(image, _)| open.clone().any(|doubt| is_open(doubt, image)));
+        Some(WaitReason::DoubtfulTimes(cause, tags.count()))
+    }
+}
