@@ -6,7 +6,6 @@
 //! ```
 //! `roadstead_tag_rules` decides; `DESIGN.md` explains why no image is lost.
 
-mod doubts;
 mod fingerprint;
 mod in_use;
 mod leftovers;
@@ -21,6 +20,7 @@ mod run;
 mod schedule;
 mod state;
 mod undo_lists;
+mod unreliable_times;
 mod waiting;
 
 use std::collections::HashSet;

@@ -24,9 +24,9 @@ use roadstead_tag_rules::{
 use tokio::time::Instant;
 
 use crate::AT_ONCE;
-use crate::doubts::{DoubtRecord, RepositoryDoubts};
 use crate::leftovers::{LeftoverSettings, Leftovers, UntaggedDecision};
 use crate::restored::apply_restorations;
+use crate::unreliable_times::{UnreliableRecord, UnreliableTimes};
 
 /// A long run reads the pull times again.
 const PULLS_VALID: Duration = Duration::from_mins(1);
@@ -62,7 +62,7 @@ impl RepositoryFilter for RetentionPlanner {
 pub struct RepositoryDecisions {
     pub name: Name,
     pub images: Vec<(TaggedImage, Decision)>,
-    pub(crate) doubts: RepositoryDoubts,
+    pub(crate) unreliable: UnreliableTimes,
     /// Records of restorations that concern none of its tags any more.
     pub(crate) obsolete_records: Vec<StorePath>,
 }
@@ -88,7 +88,7 @@ pub struct RepositoryWalk {
     names: RepositoryNames,
     pulls: KnownPulls,
     leftovers: Leftovers,
-    pub(crate) doubts: DoubtRecord,
+    pub(crate) unreliable: UnreliableRecord,
     copy: StoreCopy,
     unmatched: UnmatchedPatterns,
 }
@@ -196,7 +196,7 @@ impl RetentionPlanner {
             names: RepositoryNames::new(None, last),
             leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
             pulls,
-            doubts: DoubtRecord::load(&*self.store).await?,
+            unreliable: UnreliableRecord::load(&*self.store).await?,
             copy: StoreCopy::find(&*self.store).await?,
             unmatched: UnmatchedPatterns::new(&self.scope.written),
         })
@@ -248,10 +248,13 @@ impl RepositoryWalk {
         let now = self.pulls.time.now + self.pulls.read.elapsed();
         let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
         date_replicated(&self.planner.records, &name, &mut images);
-        let mut doubts = RepositoryDoubts::default();
+        let mut unreliable = UnreliableTimes::default();
         if scope.rules.has_newest(&name) {
             let tags = (&name, images.as_mut_slice());
-            doubts = self.doubts.apply(&**store, tags, self.copy, now).await?;
+            unreliable = self
+                .unreliable
+                .apply(&**store, tags, self.copy, now)
+                .await?;
         }
         for image in &mut images {
             let own = [image.digest.clone()];
@@ -278,7 +281,7 @@ impl RepositoryWalk {
         Ok(RepositoryDecisions {
             name,
             images,
-            doubts,
+            unreliable,
             obsolete_records,
         })
     }

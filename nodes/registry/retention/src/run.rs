@@ -6,9 +6,9 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_repository::{StoreCopy, store_time};
 
 use crate::Retention;
-use crate::doubts::DoubtRecord;
 use crate::planner::{RepositoryDecisions, RetentionPlanner};
 use crate::state::{RetentionState, identity};
+use crate::unreliable_times::UnreliableRecord;
 use crate::waiting::WaitReason;
 
 pub(crate) const NO_RULES: &str = "the configuration has no retention.rules";
@@ -128,7 +128,7 @@ impl Retention {
         Ok(())
     }
 
-    /// Passes all repositories, and records the doubts about their times.
+    /// Passes all repositories, and records their unreliable times.
     async fn pass(
         &self,
         planner: &RetentionPlanner,
@@ -137,9 +137,13 @@ impl Retention {
     ) -> Result<RunResult, RegistryError> {
         let store = self.store();
         let (mut walk, mut result) = (planner.walk().await?, RunResult::default());
-        let mut doubts: DoubtRecord = walk.doubts.clone();
+        let mut unreliable: UnreliableRecord = walk.unreliable.clone();
         while let Some(decided) = walk.next().await? {
-            doubts.set(&decided.name, &decided.doubts, mode == RunMode::Requested);
+            unreliable.set(
+                &decided.name,
+                &decided.unreliable,
+                mode == RunMode::Requested,
+            );
             let untagged = walk.untagged_to_remove(&decided.name).await?;
             let to_remove = result.removed + decided.removed().count() + untagged.len();
             match (mode, decided.wait_reason()) {
@@ -167,8 +171,8 @@ impl Retention {
                 store.remove_if_exists(record).await?;
             }
         }
-        if doubts != walk.doubts {
-            doubts.save(store).await?;
+        if unreliable != walk.unreliable {
+            unreliable.save(store).await?;
         }
         if result.removed > 0 {
             tracing::info!(removed = result.removed, "retention: removed tags");

@@ -1,6 +1,6 @@
 //! Why a scheduled run leaves a repository as it is, until an operator confirms.
 
-use roadstead_tag_rules::{Decision, DoubtCause, KeepReason, TaggedImage, TimeDoubt};
+use roadstead_tag_rules::{Decision, KeepReason, TaggedImage, UnreliableCause, UnreliableTime};
 
 use crate::planner::RepositoryDecisions;
 
@@ -14,7 +14,7 @@ pub(crate) enum WaitReason {
     #[display(
         "{_1} tags {_0}, so the order of their pushes is unknown: `newest` keeps them until enough images are pushed after them"
     )]
-    DoubtfulTimes(DoubtCause, usize),
+    UnreliableTimes(UnreliableCause, usize),
     /// No tag would be left, apart from those of signatures.
     #[display("no rule keeps any of its tags")]
     Emptied(usize),
@@ -23,7 +23,7 @@ pub(crate) enum WaitReason {
 impl WaitReason {
     pub(crate) fn tags(self) -> usize {
         match self {
-            Self::DoubtfulTimes(_, tags) | Self::Emptied(tags) => tags,
+            Self::UnreliableTimes(_, tags) | Self::Emptied(tags) => tags,
         }
     }
 }
@@ -36,7 +36,7 @@ impl RepositoryDecisions {
     }
 
     pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
-        self.emptied().or_else(|| self.doubtful_times())
+        self.emptied().or_else(|| self.unreliable_times())
     }
 
     fn emptied(&self) -> Option<WaitReason> {
@@ -46,25 +46,25 @@ impl RepositoryDecisions {
         is_emptied.then(|| WaitReason::Emptied(self.removed().count()))
     }
 
-    /// Only doubts that bear on a decision count. The end of a series of pushes is not certain, so there each removal does.
-    fn doubtful_times(&self) -> Option<WaitReason> {
-        let is_open = |doubt: &TimeDoubt, it: &TaggedImage| {
-            doubt.contains(it) && !self.doubts.is_confirmed(it)
+    /// Only times that bear on a decision count. The end of a series of pushes is not certain, so there each removal does.
+    fn unreliable_times(&self) -> Option<WaitReason> {
+        let is_open = |times: &UnreliableTime, it: &TaggedImage| {
+            times.contains(it) && !self.unreliable.is_confirmed(it)
         };
-        let matters = |doubt: &&TimeDoubt| {
+        let matters = |times: &&UnreliableTime| {
             self.images.iter().any(|(image, decision)| {
                 let is_affected = match decision {
                     Decision::Keep(reason) => matches!(reason, KeepReason::UnknownOrder { .. }),
-                    Decision::Remove(_) => doubt.cause == DoubtCause::NameOrder,
+                    Decision::Remove(_) => times.cause == UnreliableCause::NameOrder,
                 };
-                is_affected && is_open(doubt, image)
+                is_affected && is_open(times, image)
             })
         };
-        let open = self.doubts.open.iter();
+        let open = self.unreliable.open.iter();
         let cause = open.clone().filter(matters).map(|it| it.cause).min()?;
         let open = open.filter(|it| it.cause == cause);
         let tags = self.images.iter();
-        let tags = tags.filter(|(image, _)| open.clone().any(|doubt| is_open(doubt, image)));
-        Some(WaitReason::DoubtfulTimes(cause, tags.count()))
+        let tags = tags.filter(|(image, _)| open.clone().any(|times| is_open(times, image)));
+        Some(WaitReason::UnreliableTimes(cause, tags.count()))
     }
 }

@@ -14,8 +14,8 @@ fn at(millis: u64, fraction: u64) -> SystemTime {
 /// A tag of its own image, with the time of the manifest's link and that of the tag.
 type Files = (String, u64, u64);
 
-/// Each doubt with the number of its tags.
-fn found(files: &[Files], fraction: u64) -> Vec<(DoubtCause, usize)> {
+/// Each span with the number of its tags.
+fn found(files: &[Files], fraction: u64) -> Vec<(UnreliableCause, usize)> {
     let digest = |tag: &str| Digest::of(Algorithm::Sha256, tag.as_bytes());
     let images = files.iter().map(|(tag, _, pushed)| {
         let pushed = Some(at(*pushed, fraction));
@@ -23,9 +23,9 @@ fn found(files: &[Files], fraction: u64) -> Vec<(DoubtCause, usize)> {
     });
     let images: Vec<_> = images.collect();
     let linked = files.iter().map(|it| (digest(&it.0), at(it.1, fraction)));
-    let doubts = find_doubts(&images, &linked.collect::<Vec<_>>(), at(100 * DAY, 0));
-    let tags = |doubt: &TimeDoubt| images.iter().filter(|it| doubt.contains(it)).count();
-    doubts.iter().map(|it| (it.cause, tags(it))).collect()
+    let unreliable = find_unreliable_times(&images, &linked.collect::<Vec<_>>(), at(100 * DAY, 0));
+    let tags = |times: &UnreliableTime| images.iter().filter(|it| times.contains(it)).count();
+    unreliable.iter().map(|it| (it.cause, tags(it))).collect()
 }
 
 /// `v1` to `v20`.
@@ -41,7 +41,7 @@ fn pushes(names: &[impl ToString], pause: u64) -> Vec<Files> {
 }
 
 #[test]
-fn pushes_raise_no_doubt() {
+fn the_times_of_pushes_are_reliable() {
     for (what, files) in [
         ("each day", releases(|n| (n * DAY, n * DAY + 5))),
         ("without a pause", releases(|n| (4 * n, 4 * n + 4))),
@@ -80,20 +80,23 @@ fn a_copy_is_found_in_any_order_and_at_any_speed() {
         ("slowly", releases(|n| (n * 3000, 900_000 + n * 7000))),
         ("shuffled", releases(|n| (n * 7 % 20, n * 13 % 20))),
     ] {
-        assert_eq!(found(&files, 1), [(DoubtCause::Copied, 20)], "{what}");
+        assert_eq!(found(&files, 1), [(UnreliableCause::Copied, 20)], "{what}");
     }
     for (what, files) in [
         ("slowly", releases(|n| (n / 10 * 1000, 2000 + n / 5 * 1000))),
         ("a few in the next second", releases(|n| (0, n / 18 * 1000))),
         ("one in the next second", releases(|n| (0, n / 20 * 1000))),
     ] {
-        assert_eq!(found(&files, 0), [(DoubtCause::Copied, 20)], "{what}");
+        assert_eq!(found(&files, 0), [(UnreliableCause::Copied, 20)], "{what}");
     }
 }
 
 #[test]
 fn pushes_before_and_after_a_copy_keep_their_times() {
-    for (copied, cause) in [(10, DoubtCause::Copied), (2, DoubtCause::Parallel)] {
+    for (copied, cause) in [
+        (10, UnreliableCause::Copied),
+        (2, UnreliableCause::Parallel),
+    ] {
         let files = releases(|n| match n {
             _ if n <= copied => (1550 + n, 1570 + n),
             _ => (100 * n, 100 * n + 1),
@@ -115,7 +118,7 @@ fn pushes_in_the_order_of_the_tag_list_are_found() {
     for mut names in [versions, commits, few] {
         names.sort();
         for pause in [30, 600_000] {
-            let expected = [(DoubtCause::NameOrder, names.len())];
+            let expected = [(UnreliableCause::NameOrder, names.len())];
             assert_eq!(found(&pushes(&names, pause), 1), expected, "{names:?}");
         }
     }
@@ -124,5 +127,5 @@ fn pushes_in_the_order_of_the_tag_list_are_found() {
 #[test]
 fn times_in_the_future_are_found() {
     let files = releases(|n| (n, if n > 2 { n * DAY } else { 200 * DAY + n }));
-    assert_eq!(found(&files, 1), [(DoubtCause::Future, 2)]);
+    assert_eq!(found(&files, 1), [(UnreliableCause::Future, 2)]);
 }

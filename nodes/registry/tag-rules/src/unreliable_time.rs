@@ -34,14 +34,14 @@ const MANY: usize = 8;
 
 /// The tags of a repository with a file time in this span were pushed before its end, in an unknown order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TimeDoubt {
+pub struct UnreliableTime {
     pub from: SystemTime,
     pub to: SystemTime,
-    pub cause: DoubtCause,
+    pub cause: UnreliableCause,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-pub enum DoubtCause {
+pub enum UnreliableCause {
     #[display("were copied without their file times")]
     Copied,
     #[display("were pushed in the order of their names, as by skopeo sync")]
@@ -53,7 +53,7 @@ pub enum DoubtCause {
     Parallel,
 }
 
-impl TimeDoubt {
+impl UnreliableTime {
     pub fn contains(&self, image: &TaggedImage) -> bool {
         let is_within = |time| self.from <= time && time <= self.to;
         !matches!(image.time, PushTime::Restored(_)) && image.pushed.is_some_and(is_within)
@@ -72,13 +72,13 @@ impl TimeDoubt {
 
 type DatedTag<'a> = (SystemTime, &'a TaggedImage);
 
-/// The doubts about the tags whose file time still counts as their push time. `linked` has the times of the manifests'
+/// The unreliable times of the tags whose file time still counts as their push time. `linked` has the times of the manifests'
 /// links, as far as they are known.
-pub fn find_doubts(
+pub fn find_unreliable_times(
     images: &[TaggedImage],
     linked: &[(Digest, SystemTime)],
     now: SystemTime,
-) -> Vec<TimeDoubt> {
+) -> Vec<UnreliableTime> {
     let tags = images.iter();
     let tags = tags.filter(|it| it.time == PushTime::OfFile && it.subject().is_none());
     let mut tags: Vec<DatedTag<'_>> = tags.filter_map(|it| Some((it.pushed?, it))).collect();
@@ -93,15 +93,15 @@ pub fn find_doubts(
         linked.remove(&restored.digest);
     }
     let future = future.chunk_by(|one, next| next.0 <= one.0 + CLOCK_TOLERANCE);
-    let future = future.map(|tags| span(tags, DoubtCause::Future));
-    let mut doubts = copies(past, &linked);
-    doubts.extend(name_orders(past).into_iter().chain(future));
-    doubts
+    let future = future.map(|tags| span(tags, UnreliableCause::Future));
+    let mut unreliable = copies(past, &linked);
+    unreliable.extend(name_orders(past).into_iter().chain(future));
+    unreliable
 }
 
-fn span(tags: &[DatedTag<'_>], cause: DoubtCause) -> TimeDoubt {
+fn span(tags: &[DatedTag<'_>], cause: UnreliableCause) -> UnreliableTime {
     let (from, to) = (tags[0].0, tags[tags.len() - 1].0);
-    TimeDoubt { from, to, cause }
+    UnreliableTime { from, to, cause }
 }
 
 /// When the files of an image were written.
@@ -121,7 +121,7 @@ impl ImageFiles {
 }
 
 /// Groups of images whose pushes would have overlapped.
-fn copies(tags: &[DatedTag<'_>], linked: &HashMap<&Digest, SystemTime>) -> Vec<TimeDoubt> {
+fn copies(tags: &[DatedTag<'_>], linked: &HashMap<&Digest, SystemTime>) -> Vec<UnreliableTime> {
     let count = u32::try_from(tags.len()).unwrap_or(u32::MAX);
     let longest = COPY_TIME + COPY_TIME_PER_TAG * count;
     let mut images: HashMap<&Digest, ImageFiles> = HashMap::new();
@@ -143,17 +143,17 @@ fn copies(tags: &[DatedTag<'_>], linked: &HashMap<&Digest, SystemTime>) -> Vec<T
         end = end.max(one.interval().1);
         next.interval().0 <= end + TICK
     });
-    let mut doubts = Vec::new();
+    let mut unreliable = Vec::new();
     for burst in bursts {
         burst.sort_unstable_by_key(|it| it.last_tag);
         let groups = burst.chunk_by_mut(|one, next| next.last_tag <= one.last_tag + COPY_PAUSE);
-        doubts.extend(groups.filter_map(|group| overlapping(group, tags[0].0)));
+        unreliable.extend(groups.filter_map(|group| overlapping(group, tags[0].0)));
     }
-    doubts
+    unreliable
 }
 
-/// A doubt if a third of all pairs overlap: in a copy nearly all do, among the pushes of a busy registry few.
-fn overlapping(group: &mut [ImageFiles], oldest: SystemTime) -> Option<TimeDoubt> {
+/// Unreliable if a third of all pairs overlap: in a copy nearly all do, among the pushes of a busy registry few.
+fn overlapping(group: &mut [ImageFiles], oldest: SystemTime) -> Option<UnreliableTime> {
     forget_repeated_push(group);
     let last = group.last()?;
     // Two pushes hardly share a tick. They may share a second: that counts only beside another sign of a copy.
@@ -173,12 +173,12 @@ fn overlapping(group: &mut [ImageFiles], oldest: SystemTime) -> Option<TimeDoubt
     let from = group.iter().map(|it| it.first_tag).min()?;
     let is_copy = group.len() >= if from <= oldest { FEW } else { MANY };
     let (cause, margin) = if is_copy {
-        (DoubtCause::Copied, TICK)
+        (UnreliableCause::Copied, TICK)
     } else {
-        (DoubtCause::Parallel, Duration::ZERO)
+        (UnreliableCause::Parallel, Duration::ZERO)
     };
     let (from, to) = (from - margin, last.last_tag + margin);
-    Some(TimeDoubt { from, to, cause })
+    Some(UnreliableTime { from, to, cause })
 }
 
 /// The pairs of images whose pushes would have overlapped. With `counts_ties`, also those with the same time in all files.
@@ -208,15 +208,15 @@ fn forget_repeated_push(group: &mut [ImageFiles]) {
 }
 
 /// Series of pushes in the byte order of their names, against the order of the numbers in them: `v1.19`, `v1.2`.
-fn name_orders(tags: &[DatedTag<'_>]) -> Vec<TimeDoubt> {
+fn name_orders(tags: &[DatedTag<'_>]) -> Vec<UnreliableTime> {
     let series = tags.chunk_by(|one, next| one.1.tag < next.1.tag && next.0 <= one.0 + PUSH_PAUSE);
     let series = series.enumerate().filter(|(at, series)| {
         let images: HashSet<&Digest> = series.iter().map(|it| &it.1.digest).collect();
         (*at == 0 && images.len() >= FEW && steps_back(series, without_digits) > 0)
             || (images.len() >= MANY && steps_back(series, |_name| String::new()) >= FEW)
     });
-    let doubts = series.map(|(_, series)| span(series, DoubtCause::NameOrder));
-    doubts.collect()
+    let unreliable = series.map(|(_, series)| span(series, UnreliableCause::NameOrder));
+    unreliable.collect()
 }
 
 fn without_digits(name: &str) -> String {
