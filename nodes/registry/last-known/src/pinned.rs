@@ -3,6 +3,7 @@
 mod survey;
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures::future::{join_all, ready};
@@ -11,6 +12,7 @@ use roadstead_content::{RegistryError, RepositoryNames};
 use roadstead_disk_cache::FillError;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::walk::side_by_side;
 use roadstead_storage_driver::StoreError;
 use roadstead_util::FailureStreak;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -98,12 +100,13 @@ impl LastKnownState {
             None => self.pinned_names(surveys).await?,
         };
         let mut surveyed = Ok(());
-        let mut links: usize = surveys.values().map(|it| it.links).sum();
-        for name in names {
+        let links = &AtomicUsize::new(surveys.values().map(|it| it.links).sum());
+        let reads = names.into_iter().map(|name| {
             let mut survey = surveys.remove(&name).unwrap_or_default();
-            let others = links - survey.links;
-            let result = self.survey(&name, &mut survey, others).await;
-            links = others + survey.links;
+            async move { (self.survey(&name, &mut survey, links).await, name, survey) }
+        });
+        let read: Vec<_> = side_by_side(reads).collect().await;
+        for (result, name, survey) in read {
             if survey.links > 0 || result.is_err() {
                 surveys.insert(name, survey);
             }

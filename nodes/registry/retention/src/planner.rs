@@ -1,10 +1,11 @@
 //! Reads the tags of the repositories that the rules name, and decides. Writes nothing, so that a preview needs no
 //! registry.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionRule};
 use roadstead_content::{
@@ -86,6 +87,9 @@ impl RepositoryDecisions {
 pub struct RepositoryWalk {
     planner: RetentionPlanner,
     names: RepositoryNames,
+    /// Not for removals: no fence notices that a tag which was to stay has gone since the decision.
+    pub(super) reads_ahead: bool,
+    ahead: VecDeque<Result<RepositoryDecisions, RegistryError>>,
     pulls: KnownPulls,
     leftovers: Leftovers,
     pub(crate) unreliable: UnreliableRecord,
@@ -194,6 +198,8 @@ impl RetentionPlanner {
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
+            reads_ahead: true,
+            ahead: VecDeque::new(),
             leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
             pulls,
             unreliable: UnreliableRecord::load(&*self.store).await?,
@@ -221,14 +227,22 @@ fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
 
 impl RepositoryWalk {
     pub async fn next(&mut self) -> Result<Option<RepositoryDecisions>, RegistryError> {
-        let store = &self.planner.store;
-        let Some(name) = self.names.next(&**store, &self.planner).await? else {
+        if self.ahead.is_empty() {
+            let (store, wanted) = (&*self.planner.store, &self.planner);
+            let names = if self.reads_ahead {
+                self.names.next_batch(store, wanted).await?
+            } else {
+                self.names.next(store, wanted).await?.map(|it| vec![it])
+            };
+            if self.pulls.read.elapsed() > PULLS_VALID {
+                self.pulls = KnownPulls::read(store).await?;
+            }
+            let decisions = names.into_iter().flatten().map(|it| self.decide(it));
+            self.ahead = join_all(decisions).await.into();
+        }
+        let Some(decided) = self.ahead.pop_front().transpose()? else {
             return Ok(None);
         };
-        if self.pulls.read.elapsed() > PULLS_VALID {
-            self.pulls = KnownPulls::read(&**store).await?;
-        }
-        let decided = self.decide(name).await?;
         self.unmatched.add(&decided.name, &decided.images);
         Ok(Some(decided))
     }

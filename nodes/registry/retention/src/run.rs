@@ -137,6 +137,7 @@ impl Retention {
     ) -> Result<RunResult, RegistryError> {
         let store = self.store();
         let (mut walk, mut result) = (planner.walk().await?, RunResult::default());
+        walk.reads_ahead = mode == RunMode::DryRun;
         let mut unreliable: UnreliableRecord = walk.unreliable.clone();
         while let Some(decided) = walk.next().await? {
             unreliable.set(

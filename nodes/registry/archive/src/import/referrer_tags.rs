@@ -30,28 +30,30 @@ pub async fn tag_referrers(
     mut receiver: Option<impl Receiver>,
     observer: &mut dyn Observer,
 ) -> Result<(), ArchiveError> {
-    let (store, mut tracker) = (
-        &*content.backend.store,
-        Tracker::new(observer, 0, HashMap::new()),
-    );
+    let store = &*content.backend.store;
+    let mut tracker = Tracker::new(observer, 0, HashMap::new());
     let (mut names, mut batch) = (RepositoryNames::new(None, ""), OpenBatch::default());
     let is_own = |name: &Name| !content.backend.mirrored.contains(name);
-    while let Some(name) = Box::pin(names.next(store, &is_own)).await? {
-        let manifests = read_revisions(store, &name)
-            .await?
-            .into_iter()
-            .map(|it| it.0);
-        let manifests = manifests.filter(|it| !deleted.contains(&(name.clone(), it.clone())));
-        let mut repository = SignedRepository {
-            content,
-            name: &name,
-            manifests: manifests.collect(),
-        };
-        repository.manifests.sort_unstable();
-        for subjects in Box::pin(repository.subjects()).await?.chunks(AT_ONCE) {
+    while let Some(names) = Box::pin(names.next_batch(store, &is_own)).await? {
+        let reads = names.iter().map(|name| async move {
+            let manifests = read_revisions(store, name).await?.into_iter();
+            let manifests = manifests.filter(|it| !deleted.contains(&(name.clone(), it.0.clone())));
+            let mut repository = SignedRepository {
+                content,
+                name,
+                manifests: manifests.map(|it| it.0).collect(),
+            };
+            repository.manifests.sort_unstable();
+            Ok::<_, ArchiveError>((Box::pin(repository.subjects()).await?, repository))
+        });
+        let (read, mut all) = (try_join_all(reads).await?, Vec::new());
+        for (subjects, repository) in &read {
+            all.extend(subjects.iter().map(|it| (repository, it)));
+        }
+        for subjects in all.chunks(AT_ONCE) {
             let lists = subjects
                 .iter()
-                .map(|(subject, referrers)| repository.list(subject, referrers));
+                .map(|(repository, (subject, referrers))| repository.list(subject, referrers));
             for (mut image, status, bytes) in try_join_all(lists).await?.into_iter().flatten() {
                 let (Some(receiver), Some(bytes)) = (&receiver, bytes) else {
                     tracker.end(&image, status);
@@ -68,12 +70,8 @@ pub async fn tag_referrers(
                 batch.images.push(image);
             }
             if batch.is_full() {
-                Box::pin(deliver(
-                    std::mem::take(&mut batch),
-                    receiver.as_mut(),
-                    &mut tracker,
-                ))
-                .await?;
+                let full = std::mem::take(&mut batch);
+                Box::pin(deliver(full, receiver.as_mut(), &mut tracker)).await?;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Reads all links of a pinned repository, by a few listings.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -27,12 +28,12 @@ pub(super) struct Survey {
 }
 
 impl LastKnownState {
-    /// Lists the links of a repository, and records them. `others` counts those of the other pinned repositories.
+    /// Lists the links of a repository, and records them. `total` counts those of all pinned repositories.
     pub(super) async fn survey(
         &self,
         name: &Name,
         survey: &mut Survey,
-        others: usize,
+        total: &AtomicUsize,
     ) -> Result<(), RegistryError> {
         let stamp = self.stamp();
         // The tags come first: a push writes them last.
@@ -61,9 +62,10 @@ impl LastKnownState {
         let mut links: HashMap<_, _> = tags.collect();
         links.extend(manifests.into_iter().map(|it| (Link::Manifest(it), None)));
         links.extend(survey.blobs.keys().map(|it| (Link::Blob(it.clone()), None)));
+        total.fetch_sub(survey.links, Ordering::Relaxed);
         survey.links = links.len();
-        self.table
-            .set_limit(self.limits.entries + others + survey.links);
+        let all = total.fetch_add(survey.links, Ordering::Relaxed) + survey.links;
+        self.table.set_limit(self.limits.entries + all);
         self.record_listed(stamp, name, &links, survey);
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! Lists, pins and evicts cached images.
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::StreamExt as _;
 use roadstead_content::RegistryError;
 use roadstead_oci::{Name, Reference};
-use roadstead_repository::{Inventory, MirrorScope};
+use roadstead_repository::walk::side_by_side;
+use roadstead_repository::{Inventory, MirrorScope, read_tags};
 
 use super::{
     ImageName, ImageOutcome, ImageResult, MirrorAdmin, MirrorReply, OperatorError, Replies, done,
@@ -12,27 +13,16 @@ use crate::eviction::pins::PinnedImages;
 use crate::eviction::requested::{CacheSnapshot, CachedImage, RequestedEviction, TaggedImages};
 use crate::eviction::{CachedAmount, MirrorSpaceStatus, pins};
 
-/// Tags whose links are read at a time.
-const TAGS_AT_ONCE: usize = 16;
-
 impl MirrorAdmin {
     pub(super) async fn tagged_images(
         &self,
         repository: &Name,
     ) -> Result<TaggedImages, RegistryError> {
-        let tags = &self.evictor.content.tags;
-        let tags = match tags.list(repository, None, usize::MAX).await {
-            Err(RegistryError::NameUnknown(_)) => return Ok(Vec::new()),
-            tags => tags?.items,
-        };
-        let reads = tags.into_iter().map(|tag| async move {
-            let digest = self.backend().tagged(repository, &tag).await?;
-            Ok::<_, RegistryError>(digest.map(|digest| (tag, digest)))
-        });
-        let reads: Vec<_> = reads.collect();
-        let reads = stream::iter(reads).buffered(TAGS_AT_ONCE);
-        let tagged: Vec<_> = reads.try_collect().await?;
-        Ok(tagged.into_iter().flatten().collect())
+        let tags = read_tags(&*self.backend().store, repository).await?;
+        let tags = tags.into_iter().filter_map(|it| it.tag().zip(it.target));
+        let mut tagged: TaggedImages = tags.collect();
+        tagged.sort_unstable();
+        Ok(tagged)
     }
 
     /// The present space of each mirror.
@@ -78,9 +68,11 @@ impl MirrorAdmin {
         };
         let mut uncached = pins.names.clone();
         uncached.retain(|pin| scope.contains(&pin.repository) && is_wanted(pin));
-        for repository in content.repositories {
-            let tags = self.tagged_images(&repository.name).await?;
-            for image in self.evictor.images(repository, tags, &read) {
+        let repositories = content.repositories.into_iter();
+        let reads = repositories.map(|it| async move { (self.tagged_images(&it.name).await, it) });
+        let mut reads = side_by_side(reads);
+        while let Some((tags, repository)) = reads.next().await {
+            for image in self.evictor.images(repository, tags?, &read) {
                 uncached.retain(|pin| !pin.includes(&image.image));
                 if is_wanted(&image.image) {
                     replies(MirrorReply::Cached(image));
