@@ -16,15 +16,14 @@ use tokio::sync::OnceCell;
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
 
-/// Manifests that are read at a time.
-const AT_ONCE: usize = 16;
-
 /// Reads the repositories of one report. It reads the records once.
 #[derive(Debug)]
 pub struct ImageReader {
     pub store: Arc<dyn Driver>,
     pub manifests: ManifestReader,
     pub present: PresentManifests,
+    /// Manifests that are read at a time. A reader of a single repository may raise it.
+    pub at_once: usize,
     mirrors: MirrorScope,
     records: OnceCell<HoldRecords>,
 }
@@ -55,6 +54,7 @@ impl ImageReader {
             store: Arc::clone(store),
             manifests: manifests.clone(),
             present: PresentManifests::default(),
+            at_once: 16,
             mirrors: mirrors.clone(),
             records: OnceCell::new(),
         }
@@ -129,7 +129,7 @@ impl ImageReader {
 
     /// Reads within the registry's limits of memory. Damaged manifests are left to the inventory.
     async fn load(&self, inventory: &mut Inventory, ids: &[DigestId]) -> Result<(), RegistryError> {
-        for ids in ids.chunks(AT_ONCE) {
+        for ids in ids.chunks(self.at_once) {
             let digests: Vec<_> = ids.iter().map(|id| inventory.digest(*id)).collect();
             let read = try_join_all(digests.iter().map(|it| references(&self.manifests, it)));
             for (id, references) in ids.iter().zip(read.await?) {

@@ -1,11 +1,12 @@
 //! Deleting manifests with their tags. Only links are removed: the garbage collection removes the bytes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_repository::read_tags;
+use roadstead_repository::{TagEntry, read_tags};
 use roadstead_storage_driver::layout;
 
 use super::Manifests;
@@ -61,6 +62,9 @@ impl Deletions {
     }
 }
 
+/// The manifests that go one after the other, and the tags that were considered for that decision.
+type DeletionPlan<'a> = (&'a [Digest], &'a BTreeMap<String, Digest>);
+
 /// Tags that are removed in one step.
 const STEP: usize = 1000;
 
@@ -75,25 +79,43 @@ impl Manifests {
         origin: &Origin,
     ) -> Result<Vec<LinkChange>, RegistryError> {
         self.check_deletable(name, digest).await?;
-        let changes = self.remove(name, digest, origin).await?;
+        let changes = self.remove(name, digest, origin, None).await?;
         Some(changes)
             .filter(|it| it.iter().any(|change| change.tag().is_none()))
             .ok_or_else(|| RegistryError::manifest_unknown(name, digest, Missing::NotInRepository))
     }
 
     /// Removes a manifest and its tags, whether clients may delete or not. A missing manifest is no error.
+    /// With a plan, it fails if a tag that was pushed since leads to any of the plan's manifests.
     pub async fn remove(
         &self,
         name: &Name,
         digest: &Digest,
         origin: &Origin,
+        plan: Option<DeletionPlan<'_>>,
     ) -> Result<Vec<LinkChange>, RegistryError> {
         let mut update = TagUpdate::new(name, origin);
         update.announced = Some(digest.clone());
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
                 let under_way = self.deletions.begin(name, digest);
-                let removed = self.delete_links(editor, &under_way).await;
+                let link = layout::revision_link(name, digest);
+                if !self.backend.exists(&link).await? {
+                    return Ok(());
+                }
+                let tags = read_tags(&*self.backend.store, name).await?;
+                for tag in &tags {
+                    if let (Some((planned, known)), Some(target)) = (plan, &tag.target)
+                        && known.get(&tag.name) != Some(target)
+                        && let tree = self.reader.tree(target).await?
+                        && tree.iter().any(|it| planned.contains(it))
+                    {
+                        return Err(RegistryError::Busy(
+                            "the deletion has stopped, since a client pushed a tag that needs these images",
+                        ));
+                    }
+                }
+                let removed = self.delete_links(editor, &under_way, tags).await;
                 let mut change = LinkChange::new(Reference::Digest(digest.clone()), None, None);
                 change.is_confirmed = removed.is_ok();
                 match (&removed, origin.cause) {
@@ -113,13 +135,10 @@ impl Manifests {
         &self,
         editor: &mut TagEditor<'_>,
         deletion: &Deletion,
+        tags: Vec<TagEntry>,
     ) -> Result<Option<()>, RegistryError> {
         let Deletion { name, digest, .. } = deletion;
-        let link = layout::revision_link(name, digest);
-        if !self.backend.exists(&link).await? {
-            return Ok(None);
-        }
-        self.remove_tags(editor, deletion).await?;
+        self.remove_tags(editor, deletion, tags).await?;
         let locked = self.deletions.locks.of(name).write().await;
         let pushed_since = std::mem::take(&mut *deletion.tagged.lock());
         self.remove_unmoved(editor, deletion, pushed_since).await?;
@@ -130,20 +149,20 @@ impl Manifests {
         drop(locked);
         if removed.is_some() && !self.backend.lease.is_unlimited() {
             // Other nodes may have tagged the manifest since it was listed. A push that comes now finds it deleted.
-            self.remove_tags(editor, deletion).await?;
+            let tags = read_tags(&*self.backend.store, name).await?;
+            self.remove_tags(editor, deletion, tags).await?;
         }
         Ok(removed)
     }
 
-    /// Reads all tags and removes those that point to the manifest, in steps: a push to the repository waits for one
-    /// step at most.
+    /// Removes the tags that point to the manifest, in steps: a push to the repository waits for one step at most.
     async fn remove_tags(
         &self,
         editor: &mut TagEditor<'_>,
         deletion: &Deletion,
+        mut tags: Vec<TagEntry>,
     ) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
-        let mut tags = read_tags(&*self.backend.store, name).await?;
         tags.retain(|entry| entry.target.as_ref() == Some(digest));
         let mut tags: Vec<Tag> = tags.into_iter().filter_map(|it| it.tag()).collect();
         tags.sort_unstable();

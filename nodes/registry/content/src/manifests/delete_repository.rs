@@ -60,7 +60,7 @@ impl Manifests {
                 "the deletion has stopped, since a client pushed a tag to the repository",
             ));
         }
-        self.remove(name, digest, origin).await.map(drop)
+        self.remove(name, digest, origin, None).await.map(drop)
     }
 }
 

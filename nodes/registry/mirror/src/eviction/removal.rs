@@ -21,7 +21,10 @@ impl Evictor {
         let (content, name) = (&*self.content, &links.repository);
         let removals = links.manifests.iter().map(|id| async move {
             let (digest, origin) = (inventory.digest(*id), Origin::of(Cause::Eviction));
-            let changes = content.manifests.remove(name, &digest, &origin).await?;
+            let changes = content
+                .manifests
+                .remove(name, &digest, &origin, None)
+                .await?;
             let untagged = changes.iter().filter_map(LinkChange::tag).collect();
             fetched::forget_manifest(&content.backend, name, &digest, untagged).await?;
             Ok::<_, RegistryError>(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use roadstead_content::{RegistryError, RepositoryImages};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_repository::{DigestId, manifests_to_delete, read_tags};
+use roadstead_repository::{DigestId, manifests_to_delete};
 use roadstead_tag_rules::subject_of;
 
 use super::{Browser, ROWS};
@@ -24,7 +24,7 @@ pub struct RemovalPlan {
     /// A selected manifest that cannot go, and the index that contains it.
     pub needed: Option<(Digest, Digest)>,
     /// The tags of the repository that the plan has considered.
-    known: Arc<BTreeMap<String, Digest>>,
+    pub known: Arc<BTreeMap<String, Digest>>,
 }
 
 impl RemovalPlan {
@@ -108,14 +108,15 @@ impl Browser {
         Ok(Some(tags.collect()))
     }
 
-    /// Reads all manifests of the repository.
+    /// Reads all manifests of the repository: any of them may be an index that contains a selected one.
     pub async fn removal_plan(
         &self,
         name: &Name,
         selected: &[Digest],
     ) -> Result<RemovalPlan, RegistryError> {
         // In two steps, the records are read after the tags: retention lists a tag before it removes it.
-        let reader = self.content.image_reader();
+        let mut reader = self.content.image_reader();
+        reader.at_once *= 4;
         let mut read = reader.read_untagged(name, false).await?;
         reader.decide(&mut read).await?;
         let (view, inventory, linked) = (&read.view, &read.inventory, read.view.linked());
@@ -189,24 +190,5 @@ impl Browser {
             roots,
             &tags,
         ))
-    }
-
-    /// Whether no tag that was pushed since the plan was made leads to one of its manifests.
-    pub async fn is_undisturbed(
-        &self,
-        name: &Name,
-        plan: &RemovalPlan,
-    ) -> Result<bool, RegistryError> {
-        for tag in read_tags(&*self.backend.store, name).await? {
-            if let Some(digest) = tag.target
-                && plan.known.get(&tag.name) != Some(&digest)
-            {
-                let tree = self.content.manifests.reader.tree(&digest).await?;
-                if tree.iter().any(|it| plan.manifests.contains(it)) {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
     }
 }

@@ -100,16 +100,9 @@ async fn delete(
         if api.options.readiness.is_stopping() {
             return Err(RegistryError::Busy("the registry is stopping"));
         }
-        if !api.registry.browser.is_undisturbed(name, plan).await? {
-            return Err(RegistryError::Busy(
-                "the deletion has stopped, since a client pushed a tag that needs these images",
-            ));
-        }
-        match content.manifests.delete(name, digest, &origin).await {
-            // Another visitor may have been faster.
-            Ok(_) | Err(RegistryError::ManifestUnknown { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        let (manifests, plan) = (&content.manifests, Some((&*plan.manifests, &*plan.known)));
+        manifests.check_deletable(name, digest).await?;
+        manifests.remove(name, digest, &origin, plan).await?;
     }
     Ok(())
 }

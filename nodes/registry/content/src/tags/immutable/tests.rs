@@ -108,7 +108,7 @@ async fn an_admitted_deletion_stops_at_an_undeletable_tag() {
     let digest = push(&registry, "release", &[], "a").await.unwrap().digest;
     let removed = registry
         .manifests
-        .remove(&name(), &digest, &Origin::of(Cause::Eviction))
+        .remove(&name(), &digest, &Origin::of(Cause::Eviction), None)
         .await;
     assert!(
         matches!(removed, Err(RegistryError::TagUndeletable { .. })),
