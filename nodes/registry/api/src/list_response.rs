@@ -11,6 +11,7 @@ use http::{Response, header};
 use parking_lot::Mutex;
 use roadstead_auth::ListedRepositories;
 use roadstead_content::{MemoryBudget, Page, RegistryError, SMALL};
+use roadstead_mirror::PARTIAL_LIST;
 use roadstead_oci::Name;
 use roadstead_sharing::{SharedCalls, SharedReads};
 use serde::Serialize;
@@ -64,6 +65,7 @@ pub(crate) struct ListBody {
     json: Bytes,
     /// The last item, if there are more.
     pub(crate) last: Option<String>,
+    is_partial: bool,
 }
 
 impl ListBody {
@@ -71,6 +73,9 @@ impl ListBody {
     pub(crate) fn response(&self, media_type: &'static str) -> Response<Body> {
         let mut response = Response::new(Body::from(self.json.clone()));
         set(&mut response, header::CONTENT_TYPE, media_type);
+        if self.is_partial {
+            set(&mut response, header::WARNING, PARTIAL_LIST);
+        }
         response
     }
 }
@@ -132,6 +137,7 @@ impl ListResponses {
         Ok(ListBody {
             json: self.held(json_line(document))?,
             last: page.items.last().filter(|_| page.more).map(name_of),
+            is_partial: page.is_partial,
         })
     }
 

@@ -52,13 +52,14 @@ impl Referrers {
         let mut candidates = self.fallback(name, query.subject).await?;
         let pushed = self.pushed(name, query.subject).await?;
         candidates.extend(pushed.iter().cloned());
-        if let Some(index) = self.0.searched(name, false).await? {
+        let (mut page, mut bytes, mut candidates_read) = (Page::default(), 0, 0);
+        if let Some((index, is_partial)) = self.0.searched(name, false).await? {
+            page.is_partial = is_partial;
             candidates.extend(index.referrers(query.subject, query.artifact_type));
         }
         candidates.retain(|it| Some(it.as_str()) > query.last);
         candidates.sort_unstable();
         candidates.dedup();
-        let (mut page, mut bytes, mut candidates_read) = (Page::default(), 0, 0);
         for some in candidates.chunks(AT_ONCE) {
             let lookups = some
                 .iter()
@@ -86,7 +87,7 @@ impl Referrers {
         &self,
         name: &Name,
     ) -> Result<Option<Arc<RepositorySubjects>>, RegistryError> {
-        self.0.searched(name, true).await
+        Ok(self.0.searched(name, true).await?.map(|it| it.0))
     }
 
     /// The referrers that were pushed to a bucket, at any node. They need no search; some may be deleted.

@@ -29,14 +29,13 @@ const SHORT_LIST: usize = 1000;
 pub struct Page<T> {
     pub items: Vec<T>,
     pub more: bool,
+    /// Items may be missing, since the search for them has not ended.
+    pub is_partial: bool,
 }
 
 impl<T> Default for Page<T> {
     fn default() -> Self {
-        Self {
-            items: Vec::new(),
-            more: false,
-        }
+        Self::cut(Vec::new(), 0)
     }
 }
 
@@ -45,7 +44,11 @@ impl<T> Page<T> {
     pub fn cut(mut items: Vec<T>, limit: usize) -> Self {
         let more = items.len() > limit;
         items.truncate(limit);
-        Self { items, more }
+        Self {
+            items,
+            more,
+            is_partial: false,
+        }
     }
 }
 

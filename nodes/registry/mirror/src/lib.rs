@@ -25,5 +25,5 @@ pub use pull::{
     BlobSource, DownloadEvent, Downloads, MirroredRepository, Mirrors, RemoteBlobs,
     RepositoryRoute, RequestedContent, Upstreams, merged_referrers,
 };
-pub use roadstead_upstream::PullError;
+pub use roadstead_upstream::{PARTIAL_LIST, PullError};
 pub use traffic::MirrorTraffic;

@@ -29,6 +29,7 @@ use roadstead_config::MirrorSettings;
 pub use blob::BlobDownload;
 pub use error::{InvalidUpstream, PullError};
 pub use exchange::LoginTrial;
+pub use listing::PARTIAL_LIST;
 pub use manifest::{FetchedManifest, ResolvedManifest};
 
 /// The limit for the head of each response, and for the body of a document. It is longer than clients wait: their next

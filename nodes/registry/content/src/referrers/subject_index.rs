@@ -148,12 +148,12 @@ impl SubjectIndex {
     }
 
     /// `None` if the repository has no manifests. Unless `is_exact`, the index of a large one may lack manifests of other
-    /// programs, and in a bucket those that have an entry.
+    /// programs, and in a bucket those that have an entry. With it, whether the search is still running.
     pub(super) async fn searched(
         self: &Arc<Self>,
         name: &Name,
         is_exact: bool,
-    ) -> Result<Option<Arc<RepositorySubjects>>, RegistryError> {
+    ) -> Result<Option<(Arc<RepositorySubjects>, bool)>, RegistryError> {
         let (is_on_bucket, mut modified) = (self.backend.is_on_bucket(), None);
         if !is_on_bucket || !self.repositories.lock().contains_key(name) {
             let times = self.directory_times(name).await?;
@@ -175,14 +175,13 @@ impl SubjectIndex {
                 || (modified.is_some() && last.value.modified == modified)
         };
         let searched = index.searches.read_unless(&(), suffices, wait, search);
-        match searched.await? {
-            Some(_) => {}
-            None if is_exact => return Err(RegistryError::Busy("the registry is stopping")),
-            None => {
-                tracing::warn!(%name, "the search for referrers is still running: until it ends, lists may lack those that another registry stored");
-            }
+        let is_partial = searched.await?.is_none();
+        if is_partial && is_exact {
+            return Err(RegistryError::Busy("the registry is stopping"));
+        } else if is_partial {
+            tracing::warn!(%name, "the search for referrers is still running: until it ends, lists may lack those that another registry stored");
         }
-        Ok(Some(index))
+        Ok(Some((index, is_partial)))
     }
 
     /// For each directory of revisions that exists, its time if that has settled.

@@ -105,7 +105,8 @@ impl MirroredRepository {
             lists.keep(&self.name, &tags, false);
         }
         let items = tags[first..].iter().take(limit).cloned().collect();
-        Ok(Page { items, more })
+        let page = Page::cut(items, limit);
+        Ok(Page { more, ..page })
     }
 
     /// The store's tags stand in if the mirrored registry lacks the repository, or is down. In an outage, an empty list
@@ -261,5 +262,6 @@ pub fn merged_referrers(
     let more = stored.more || all.len() < found;
     let mut page = Page::cut(all.into_values().collect(), query.limit);
     page.more |= more;
+    page.is_partial = stored.is_partial;
     page
 }
