@@ -46,9 +46,9 @@ const ALLOWED: &str = "
     gc: admin config content events machine metadata-client mirror oci repository storage-driver telemetry
     retention: admin config content metadata-client oci replication repository storage-driver tag-rules telemetry
     jobs: admin archive content gc metadata-client mirror oci replication retention storage-driver telemetry verify
-    ui: content oci replication repository storage-driver tag-rules
-    api: admin admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication repository retention sharing storage-driver telemetry ui
-    server: acme admin api auth cache clouds config content disk-cache events gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify
+    api: admin admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication repository retention sharing storage-driver tag-rules telemetry
+    web: admin admission api auth config content http-server logins metadata-client mirror oci replication repository retention storage-driver tag-rules
+    server: acme admin api auth cache clouds config content disk-cache events gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
     roadstead: admin api archive auth check config content gc http-client jobs last-known listen logins metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
@@ -61,7 +61,7 @@ const ALLOWED: &str = "
 
 /// Libraries that only these crates may depend on, apart from tests.
 const ONLY_IN: &str = "
-    axum: api gateway http-server
+    axum: api gateway http-server web
     hyper: gateway http-client http-server
     hyper-util: gateway http-client http-server metadata-client
     hyper-rustls: http-client
@@ -76,7 +76,7 @@ const ONLY_IN: &str = "
     openraft: metadata-server
     prost: proto
     tonic: metadata-client metadata-server proto
-    askama: ui
+    askama: web
     psl: upstream
     http-auth: upstream
     redis: cache

@@ -21,6 +21,7 @@ use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
 use roadstead_util::Supervisor;
+use roadstead_web::Web;
 
 use crate::cluster::StartingNode;
 use crate::debug::{self, DebugSources};
@@ -176,7 +177,7 @@ async fn serve_from(
     end_interrupted_downloads(&registry, store.local_log.as_deref());
     let webhooks = Supervisor::default();
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
-    let service = ApiService::new(Arc::clone(&registry), api);
+    let service = ApiService::new(Arc::clone(&registry), api, Some(Web::new(&registry)));
     membership.begin_serving(&registry.content.backend);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;

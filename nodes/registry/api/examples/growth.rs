@@ -97,7 +97,7 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
         telemetry: RequestTelemetry::new(Some(metrics), None),
         commands: jobs.dispatcher,
     };
-    Ok(ApiService::new(Arc::new(registry), options))
+    Ok(ApiService::new(Arc::new(registry), options, None))
 }
 
 /// An index without children, with this annotation.

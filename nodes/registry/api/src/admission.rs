@@ -56,7 +56,7 @@ async fn enter_list(
 }
 
 /// Waits until the request may be handled. It keeps its slot until its response is sent.
-pub(crate) async fn enter(
+pub async fn enter(
     api: &Api,
     request: &ApiRequest,
     kind: RequestKind,

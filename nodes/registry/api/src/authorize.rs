@@ -59,7 +59,7 @@ fn may_hold_back_login(api: &Api, request: &ApiRequest) -> bool {
 }
 
 /// Stores the access in the request, and names its user and access token in the log.
-pub(crate) fn record(request: &mut ApiRequest, granted: Granted) {
+pub fn record(request: &mut ApiRequest, granted: Granted) {
     if let Some(token) = granted.token() {
         telemetry::with_access_token(&Span::current(), token);
     }
@@ -86,7 +86,7 @@ fn challenge(api: &Api, request: &ApiRequest, wanted: &RequiredAccess) -> Option
 }
 
 /// The response to a denial. An `Authorization` header that is too long to be checked has its own error.
-pub(crate) fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResponse {
+pub fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResponse {
     let length = credentials(request).map_or(0, |credential| credential.len());
     if length <= MAX_HEADER {
         if !request.is_gateway_check() {
@@ -102,7 +102,7 @@ pub(crate) fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResp
     ErrorResponse::new(ErrorCode::Unauthorized, why).with_status(too_long)
 }
 
-pub(crate) async fn authorize(
+pub async fn authorize(
     api: &Api,
     request: &ApiRequest,
     wanted: &RequiredAccess,
@@ -146,7 +146,7 @@ pub(crate) fn credentials(request: &ApiRequest) -> Option<Cow<'_, [u8]>> {
 }
 
 /// The address for which wrong passwords are counted. A client of a unix socket runs on this machine.
-pub(crate) fn client(request: &ApiRequest) -> IpAddr {
+pub fn client(request: &ApiRequest) -> IpAddr {
     request
         .via
         .client

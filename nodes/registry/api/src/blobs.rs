@@ -194,7 +194,7 @@ fn redirect(url: String, digest: &str) -> Response<Body> {
     response
 }
 
-pub(crate) fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResult {
+pub fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResult {
     let (status, range) = match range {
         ByteRange::Whole | ByteRange::Parts(_) => (StatusCode::OK, 0..size),
         ByteRange::Part(range) => (StatusCode::PARTIAL_CONTENT, range),

@@ -23,7 +23,7 @@ use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::{Api, HttpOptions};
 use crate::{
     acme_state, authorize, blobs, error, listings, login, manifests, mirror, probes, referrers,
-    replication, responses, uploads, web_ui,
+    replication, responses, uploads,
 };
 
 const API_VERSION: http::HeaderName =
@@ -250,7 +250,10 @@ async fn handle(
         ApiEndpoint::Root => Ok(probes::root(api)),
         ApiEndpoint::Live => Ok(probes::live()),
         ApiEndpoint::Ready => Ok(probes::ready(api, &request).await),
-        ApiEndpoint::Page { path } => Ok(Box::pin(web_ui::answer(api, request, &path, body)).await),
+        ApiEndpoint::Page { path } => Ok(match &api.pages {
+            Some(pages) => pages.answer(api, request, &path, body).await,
+            None => responses::page_not_found(),
+        }),
         ApiEndpoint::Base => Ok(probes::base()),
         ApiEndpoint::Catalog => Box::pin(listings::catalog(api, &request)).await,
         ApiEndpoint::Replication { part } => {

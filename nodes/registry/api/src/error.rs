@@ -30,7 +30,7 @@ const NO_LOGIN: &str = "the client has no login, and the mirror closes this repo
 
 /// A response with errors.
 #[derive(Debug, Clone)]
-pub(crate) struct ErrorResponse {
+pub struct ErrorResponse {
     status: u16,
     entries: Vec<ErrorEntry>,
     headers: Vec<(HeaderName, String)>,
@@ -92,7 +92,7 @@ impl ErrorResponse {
         StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    pub(crate) fn into_response(self) -> Response<Body> {
+    pub fn into_response(self) -> Response<Body> {
         let status = self.status();
         self.response(status)
     }
@@ -117,10 +117,10 @@ impl ErrorResponse {
 
 /// The first error of a response, for the log.
 #[derive(Debug, Clone)]
-pub(crate) struct LoggedError {
+pub struct LoggedError {
     pub(crate) code: String,
     pub(crate) message: String,
-    pub(crate) detail: Option<String>,
+    pub detail: Option<String>,
     pub(crate) missing: Option<Missing>,
     needs_login: bool,
 }
@@ -155,7 +155,7 @@ pub(crate) fn unsupported(why: &str) -> Response<Body> {
     ErrorResponse::new(ErrorCode::Unsupported, why).response(StatusCode::METHOD_NOT_ALLOWED)
 }
 
-pub(crate) fn read_only() -> Response<Body> {
+pub fn read_only() -> Response<Body> {
     unsupported("the registry is read-only")
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn superseded() -> Response<Body> {
 }
 
 /// Without a lease, other nodes may treat this one as gone.
-pub(crate) fn no_lease() -> Response<Body> {
+pub fn no_lease() -> Response<Body> {
     let detail = "this node cannot reach the cluster's metadata service: try again";
     unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
 }
@@ -368,7 +368,7 @@ pub(crate) fn valid_digest(text: &str) -> Result<Digest, ErrorResponse> {
         .map_err(|malformed| ErrorResponse::new(ErrorCode::DigestInvalid, malformed.to_string()))
 }
 
-pub(crate) fn method_not_allowed(allowed: &[Method]) -> Response<Body> {
+pub fn method_not_allowed(allowed: &[Method]) -> Response<Body> {
     let mut response = unsupported("this path does not support the method");
     set(&mut response, header::ALLOW, method_list(allowed));
     response

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_http_server::GatewayReport;
-use roadstead_ui::GatewayStatus;
 use roadstead_util::{OutdatedProcess, is_outdated};
 use tokio::time::Instant;
 
@@ -18,10 +17,36 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Long enough for an operator to look after an alert. Replaced pods never return under their names.
 const SHOWN_FOR: Duration = Duration::from_mins(15);
 
+/// A gateway, by its last health check of this node.
+#[derive(Debug)]
+pub struct GatewayStatus {
+    pub name: String,
+    pub version: String,
+    pub is_draining: bool,
+    pub healthy_nodes: usize,
+    pub nodes: usize,
+    /// Since that check, if the next ones are overdue.
+    pub silent: Option<Duration>,
+}
+
+impl GatewayStatus {
+    /// A gateway that was draining has been stopped on purpose.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let problem = match (self.silent, self.healthy_nodes) {
+            _ if self.is_draining => return None,
+            (Some(_), _) => "has stopped checking a node",
+            (None, 0) => "has no node",
+            (None, healthy) if healthy < self.nodes => "finds some of its nodes down",
+            (None, _) => return None,
+        };
+        Some(format!("Gateway {} {problem}", self.name))
+    }
+}
+
 type GatewayReports = BTreeMap<String, (Instant, GatewayReport)>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Gateways(Mutex<GatewayReports>);
+pub struct Gateways(Mutex<GatewayReports>);
 
 impl Gateways {
     /// Returns whether this node works with the gateway's release.
@@ -37,7 +62,7 @@ impl Gateways {
         !is_refused
     }
 
-    pub(crate) fn states(&self) -> Vec<GatewayStatus> {
+    pub fn states(&self) -> Vec<GatewayStatus> {
         let status = |(heard, report): &(Instant, GatewayReport)| {
             let overdue = report.interval.saturating_mul(3).saturating_add(GRACE);
             GatewayStatus {

@@ -1,4 +1,4 @@
-//! The HTTP API of the distribution specification and of the CNCF registry, and the routes of the web UI.
+//! The HTTP API of the distribution specification and of the CNCF registry.
 //!
 //! `dispatch` shows the path of a request. Handlers translate between HTTP and the features of a [`Registry`], which know
 //! nothing of HTTP.
@@ -6,12 +6,12 @@
 mod accept;
 mod acme_state;
 mod admission;
-mod authorize;
+pub mod authorize;
 mod blobs;
 mod budget;
 mod debug;
 mod dispatch;
-mod error;
+pub mod error;
 mod gateways;
 pub mod health;
 mod list_response;
@@ -22,7 +22,7 @@ mod manifest_body;
 mod manifests;
 mod mirror;
 mod multipart_ranges;
-mod node_reports;
+pub mod node_reports;
 mod notifier;
 mod probes;
 mod query;
@@ -41,11 +41,22 @@ mod state;
 mod telemetry;
 mod uploads;
 mod visibility;
-mod web_ui;
 
 pub use debug::{Debug, DebugVars, MetricsText, debug_router, status_router};
 pub use health::{Health, HealthCheck, HealthProbe};
 pub use registry::Registry;
 pub use service::ApiService;
-pub use state::HttpOptions;
+pub use state::{Api, HttpOptions, PageHandler};
 pub use telemetry::RequestTelemetry;
+
+// For a `PageHandler`.
+pub use admission::enter as enter_admission;
+pub use blobs::content as blob_response;
+pub use gateways::{GatewayStatus, Gateways};
+pub use list_response::ListResponses;
+pub use login::form as read_form;
+pub use query::Query;
+pub use request::ApiRequest;
+pub use responses::page_not_found;
+pub use route::UI_PATH;
+pub use visibility::Viewer;

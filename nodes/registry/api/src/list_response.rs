@@ -82,7 +82,7 @@ impl ListBody {
 
 /// Bounds the memory of lists that are being sent, and shares equal ones.
 #[derive(Debug)]
-pub(crate) struct ListResponses {
+pub struct ListResponses {
     memory: MemoryBudget,
     calls: Option<SharedCalls<ListKey, ListBody, ErrorResponse>>,
     /// Requests that were admitted as lists, with the time. There are no more than places for lists.
@@ -142,7 +142,7 @@ impl ListResponses {
     }
 
     /// A body. A long one counts against the budget until its client has read it.
-    pub(crate) fn body(&self, bytes: Vec<u8>) -> Result<Body, RegistryError> {
+    pub fn body(&self, bytes: Vec<u8>) -> Result<Body, RegistryError> {
         Ok(Body::from(self.held(bytes)?))
     }
 

@@ -87,7 +87,7 @@ async fn by_form(
 }
 
 /// Reads the fields of a form of at most `limit` bytes.
-pub(crate) async fn form(mut body: Incoming, limit: usize) -> Result<Query, ErrorResponse> {
+pub async fn form(mut body: Incoming, limit: usize) -> Result<Query, ErrorResponse> {
     let mut whole = Vec::new();
     while let Some(piece) = body.next().await.map_err(RegistryError::from)? {
         if whole.len().saturating_add(piece.len()) > limit {

@@ -17,6 +17,7 @@ use roadstead_util::spawn_worker;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use crate::gateways::GatewayStatus;
 use crate::state::Api;
 
 /// A check reads only memory.
@@ -34,20 +35,20 @@ const LISTINGS: usize = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeReport {
+pub struct NodeReport {
     /// By prefix: whether the mirrored registry answered the last request. A mirror that has asked nothing is absent.
-    pub(crate) mirrors: BTreeMap<String, bool>,
-    pub(crate) refuses_pushes: bool,
-    pub(crate) failing_checks: Vec<String>,
+    pub mirrors: BTreeMap<String, bool>,
+    pub refuses_pushes: bool,
+    pub failing_checks: Vec<String>,
     /// Sentences that other nodes may report, too.
-    pub(crate) problems: BTreeSet<String>,
+    pub problems: BTreeSet<String>,
 }
 
 /// By [`NodeFiles::lease_name`].
-pub(crate) type NodeReports = BTreeMap<String, NodeReport>;
+pub type NodeReports = BTreeMap<String, NodeReport>;
 
 impl NodeReport {
-    pub(crate) fn of(api: &Api) -> Self {
+    pub fn of(api: &Api) -> Self {
         let mirrors = api.registry.mirrors.states().filter_map(|(it, works)| {
             let prefix = it.prefix.as_ref().map(ToString::to_string);
             Some((prefix.unwrap_or_default(), works?))
@@ -61,9 +62,7 @@ impl NodeReport {
             let section = doubt.section();
             format!("The section {section} of the configuration has a doubtful setting, which roadstead check names")
         });
-        let problems = gateways
-            .iter()
-            .filter_map(roadstead_ui::GatewayStatus::problem);
+        let problems = gateways.iter().filter_map(GatewayStatus::problem);
         Self {
             mirrors: mirrors.collect(),
             refuses_pushes: api.options.health.push_refusal().is_some(),
@@ -77,7 +76,7 @@ impl NodeReport {
 }
 
 /// The latest reports, also those of nodes that have left.
-pub(crate) async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
+pub async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
     let mut reports = NodeReports::new();
     for _listing in 0..LISTINGS {
         let files = store.list_paths(&FILES.directory).await?;

@@ -12,7 +12,7 @@ use crate::state::Api;
 const OCTETS: &str = "application/octet-stream";
 
 impl ApiRequest {
-    pub(crate) fn origin(&self, cause: Cause) -> Origin {
+    pub fn origin(&self, cause: Cause) -> Origin {
         Origin {
             cause,
             actor: Box::new(self.actor()),
@@ -71,7 +71,7 @@ impl Api {
         }
     }
 
-    pub(crate) fn notify_blob_pulled(
+    pub fn notify_blob_pulled(
         &self,
         request: &ApiRequest,
         name: &Name,

@@ -1,16 +1,19 @@
 //! The answer to a push beyond a quota: clients show its message, so that has the remedy.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_content::{RegistryError, SpaceUsage};
 use roadstead_oci::{ErrorCode, Name};
-use roadstead_repository::Hold;
-use roadstead_util::format_size;
+use roadstead_repository::{Hold, read_tags, tag_names};
+use roadstead_tag_rules::subject_of;
+use roadstead_util::{Freshness, Reading, format_size};
 use serde_json::json;
 use tokio::time::timeout;
 
 use crate::error::ErrorResponse;
+use crate::registry::Registry;
 use crate::request::ApiRequest;
 use crate::state::Api;
 use crate::visibility::Viewer;
@@ -24,6 +27,13 @@ const NAMED_UNTAGGED: usize = 8;
 /// The search for them reads each manifest of a repository: so it has a time, and a number of manifests, at most.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 const SEARCHED_MANIFESTS: usize = 10_000;
+
+/// Up to so many tags are read for each message. For more, a recent reading is enough.
+const FEW_TAGS: usize = 10_000;
+const RECENT: Duration = Duration::from_mins(1);
+
+/// More tags are not read: they take tens of megabytes.
+const SEARCHED_TAGS: usize = 150_000;
 
 /// Adds what the client could delete, as far as it may see it. Other results stay as they are.
 pub(crate) async fn explained<T>(
@@ -44,7 +54,7 @@ pub(crate) async fn explained<T>(
         .filter(|(name, _)| viewer.may_read(Some(name)))
         .take(NAMED)
         .collect();
-    if let Some((name, _)) = largest.first() {
+    if let Some((name, usage)) = largest.first() {
         let sizes = largest
             .iter()
             .map(|(name, it)| format!("{name} ({})", format_size(it.bytes)));
@@ -53,7 +63,7 @@ pub(crate) async fn explained<T>(
             ". Largest repositories: {}",
             sizes.collect::<Vec<_>>().join(", ")
         );
-        let oldest = api.registry.browser.oldest_tags(name, NAMED).await;
+        let oldest = Box::pin(oldest_tags(api, name, usage)).await;
         if !oldest.is_empty() {
             let _infallible = write!(message, ". Oldest tags of {name}: {}", oldest.join(", "));
         }
@@ -68,10 +78,42 @@ pub(crate) async fn explained<T>(
     Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&message))
 }
 
+/// Those of images that may be deleted. Empty if the store cannot tell them soon enough.
+async fn oldest_tags(api: &Api, name: &Name, usage: &SpaceUsage) -> Arc<Vec<String>> {
+    let suffices = |it: &Reading<_>| usage.tags > FEW_TAGS && (it.age() < RECENT || it.is_fresh());
+    let read = Box::pin(read_oldest_tags(Arc::clone(&api.registry), name.clone()));
+    let known = &api.oldest_tags;
+    let reading = known.read_unless(name, suffices, Freshness::WAIT, read);
+    let reading = reading.await.ok().flatten();
+    reading.map(|it| Arc::clone(&it.value)).unwrap_or_default()
+}
+
+async fn read_oldest_tags(
+    registry: Arc<Registry>,
+    name: Name,
+) -> Result<Vec<String>, RegistryError> {
+    let (store, records) = (&*registry.content.backend.store, &registry.records);
+    let names = tag_names(store, &name, None, SEARCHED_TAGS + 1);
+    if names.await?.len() > SEARCHED_TAGS {
+        return Ok(Vec::new());
+    }
+    let _or_last_reading = records.refresh().await;
+    let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
+        let (tag, digest, modified) = it.valid()?;
+        Some((records.push_time((&name, &tag, &digest), modified), tag))
+    });
+    let mut tags: Vec<_> = tags.collect();
+    tags.sort_unstable();
+    let oldest = tags.iter().filter(|(_, tag)| {
+        subject_of(tag).is_none() && registry.content.tags.check_deletable(&name, tag).is_ok()
+    });
+    Ok(oldest.take(NAMED).map(|(_, tag)| tag.to_string()).collect())
+}
+
 /// Names the unused images of the first repository that has some: no list of tags leads to them, as to the platforms of
 /// a deleted index.
 async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String, RegistryError> {
-    let _turn = api.registry.browser.begin_view().await?;
+    let _turn = api.untagged_searches.acquire().await;
     let reader = api.registry.content.image_reader();
     for (name, usage) in largest {
         if usage.manifests > SEARCHED_MANIFESTS {

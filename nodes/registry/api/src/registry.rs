@@ -12,7 +12,6 @@ use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_replication::{Peer, Records, Replication};
 use roadstead_retention::Retention;
 use roadstead_telemetry::metrics::{LastKnownMetrics, Metrics, RetentionMetrics};
-use roadstead_ui::Browser;
 use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 
@@ -26,8 +25,7 @@ pub struct Registry {
     pub last_known: LastKnown,
     /// `None` without the section `replication`.
     pub replication: Option<Arc<Replication>>,
-    records: Records,
-    pub(crate) browser: Arc<Browser>,
+    pub records: Records,
     pub(crate) metrics: RetentionMetrics,
 }
 
@@ -45,15 +43,12 @@ impl Registry {
         let records = Records::new(Arc::clone(&backend.store));
         let mut retention = Retention::new(&content, metrics.clone());
         retention.share_records(&records);
-        let browser = Arc::new(Browser::new(&content, &records));
-        backend.listeners.add(&browser);
         Self {
             logins: Logins::new(log, &backend.store, writes),
             mirrors: Mirrors::open(&content, upstreams, system_clock()).await,
             retention,
             last_known: LastKnown::default(),
             replication: None,
-            browser,
             records,
             metrics,
             content,

@@ -28,42 +28,42 @@ use crate::telemetry::RequestTelemetry;
 
 /// All of a request except its body.
 #[derive(Debug)]
-pub(crate) struct ApiRequest {
-    pub(crate) method: Method,
+pub struct ApiRequest {
+    pub method: Method,
     /// The request target, not decoded.
-    pub(crate) uri: Uri,
+    pub uri: Uri,
     pub(crate) version: Version,
     /// Also sent to the client.
-    pub(crate) id: Uuid,
+    pub id: Uuid,
     pub(crate) facts: Arc<RequestFacts>,
     /// The whole path without empty segments, `.` and `..`, if it has any.
     pub(crate) clean_path: Option<String>,
     /// Decoded, and below the configured prefix, except for probes. Empty if it is outside of the prefix, or not text.
     pub(crate) path: String,
-    pub(crate) query: Query,
+    pub query: Query,
     /// The query, not decoded. `None` without a question mark.
     pub(crate) query_text: Option<String>,
-    pub(crate) headers: HeaderMap,
+    pub headers: HeaderMap,
     /// Scheme and host for URLs in responses: `http://host:port`. Empty if the client sent no host, or for relative
     /// URLs.
-    pub(crate) base: String,
+    pub base: String,
     /// The prefix of all routes: `/`, or `/path/`.
-    pub(crate) prefix: String,
-    pub(crate) via: ClientOrigin,
-    pub(crate) other_end: ConnectionInfo,
+    pub prefix: String,
+    pub via: ClientOrigin,
+    pub other_end: ConnectionInfo,
     /// The time at which a gateway of the cluster received the request, if its signature is valid.
     pub(crate) received_at: Option<SystemTime>,
     /// Set if the repository is another registry's.
     pub(crate) mirrored: Option<MirrorRequest>,
     /// The user and the access rights. Absent before the authorization, and for requests that need none.
-    pub(crate) granted: Option<Granted>,
+    pub granted: Option<Granted>,
 }
 
 /// Facts about a request that become known while it is answered.
 #[derive(Debug)]
 pub(crate) struct RequestFacts {
     /// The authenticated user.
-    pub(crate) user: OnceLock<String>,
+    pub user: OnceLock<String>,
     /// Received bytes of the body.
     pub(crate) received: AtomicU64,
     pub(crate) handle: RequestHandle,
@@ -145,7 +145,7 @@ impl ApiRequest {
     }
 
     /// The text of a header. `None` if it is absent or not text.
-    pub(crate) fn header(&self, name: HeaderName) -> Option<&str> {
+    pub fn header(&self, name: HeaderName) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
@@ -169,7 +169,7 @@ impl ApiRequest {
     }
 
     /// The authenticated user.
-    pub(crate) fn user(&self) -> Option<&str> {
+    pub fn user(&self) -> Option<&str> {
         self.granted.as_ref().and_then(Granted::user)
     }
 
@@ -179,7 +179,7 @@ impl ApiRequest {
     }
 
     /// The client's address, with its port if the client connected directly.
-    pub(crate) fn remote(&self) -> String {
+    pub fn remote(&self) -> String {
         // The longest IPv6 address with brackets and a port.
         let mut text = String::with_capacity(47);
         let _infallible = match (self.other_end.address, self.via.client) {
@@ -202,11 +202,11 @@ impl ApiRequest {
                 .contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
     }
 
-    pub(crate) fn is_read(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         matches!(self.method, Method::GET | Method::HEAD)
     }
 
-    pub(crate) fn is_head(&self) -> bool {
+    pub fn is_head(&self) -> bool {
         self.method == Method::HEAD
     }
 }

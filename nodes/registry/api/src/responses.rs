@@ -96,7 +96,7 @@ pub(crate) fn outdated_gateway() -> Response<Body> {
     )
 }
 
-pub(crate) fn page_not_found() -> Response<Body> {
+pub fn page_not_found() -> Response<Body> {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 

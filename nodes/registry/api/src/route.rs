@@ -20,7 +20,7 @@ use http::Method;
 use roadstead_oci::Name;
 
 /// The paths of the web UI and of the token service, below the prefix.
-pub(crate) const UI_PATH: &str = "/ui";
+pub const UI_PATH: &str = "/ui";
 pub(crate) const TOKEN_PATH: &str = "/auth/token";
 
 /// The result of matching a path.

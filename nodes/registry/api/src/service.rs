@@ -11,15 +11,19 @@ use http::{Method, Request, Response, header};
 
 use crate::dispatch::answer;
 use crate::registry::Registry;
-use crate::state::{Api, HttpOptions};
+use crate::state::{Api, HttpOptions, PageHandler};
 
 /// The HTTP API of a registry. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ApiService(Arc<Api>);
 
 impl ApiService {
-    pub fn new(registry: Arc<Registry>, options: HttpOptions) -> Self {
-        let api = Arc::new(Api::new(registry, options));
+    pub fn new(
+        registry: Arc<Registry>,
+        options: HttpOptions,
+        pages: Option<Arc<dyn PageHandler>>,
+    ) -> Self {
+        let api = Arc::new(Api::new(registry, options, pages));
         crate::node_reports::start_publishing(&api);
         Self(api)
     }

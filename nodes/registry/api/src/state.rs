@@ -2,20 +2,42 @@
 
 use std::sync::Arc;
 
-use http::HeaderValue;
+use axum::body::Body;
+use futures::future::BoxFuture;
+use http::{HeaderValue, Response};
 use roadstead_admission::Admission;
 use roadstead_auth::Authenticator;
+use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_jobs::Dispatcher;
+use roadstead_oci::Name;
 use roadstead_telemetry::metrics::Metrics;
-use roadstead_ui::{LatestCount, RetentionOutlook, SpaceSummary};
+use roadstead_util::Refreshed;
+use tokio::sync::Semaphore;
 
 use crate::gateways::Gateways;
 use crate::health::Health;
 use crate::list_response::ListResponses;
 use crate::manifest_body::ManifestBodies;
 use crate::registry::Registry;
+use crate::request::ApiRequest;
 use crate::telemetry::RequestTelemetry;
+
+/// Repositories whose oldest tags are remembered, and readings of one kind at a time.
+const QUOTA_REPOSITORIES: usize = 64;
+const QUOTA_READINGS: usize = 2;
+
+/// Answers the requests below `/ui`. They arrive without authorization and admission.
+pub trait PageHandler: std::fmt::Debug + Send + Sync {
+    /// `path` is what follows `/ui`.
+    fn answer<'a>(
+        &'a self,
+        api: &'a Arc<Api>,
+        request: ApiRequest,
+        path: &'a str,
+        body: Incoming,
+    ) -> BoxFuture<'a, Response<Body>>;
+}
 
 /// How the HTTP API of a registry behaves.
 #[derive(Debug)]
@@ -37,20 +59,25 @@ pub struct HttpOptions {
 
 /// Shared by all handlers.
 #[derive(Debug)]
-pub(crate) struct Api {
-    pub(crate) registry: Arc<Registry>,
-    pub(crate) options: HttpOptions,
+pub struct Api {
+    pub registry: Arc<Registry>,
+    pub options: HttpOptions,
     pub(crate) admission: Admission,
     pub(crate) manifest_bodies: ManifestBodies,
-    pub(crate) lists: Arc<ListResponses>,
-    pub(crate) gateways: Gateways,
-    /// For the views `Retention` and `Usage`.
-    pub(crate) outlook: LatestCount<RetentionOutlook>,
-    pub(crate) space: LatestCount<SpaceSummary>,
+    pub lists: Arc<ListResponses>,
+    pub gateways: Gateways,
+    pub(crate) pages: Option<Arc<dyn PageHandler>>,
+    /// For refusals by a quota: the oldest tags of repositories, and the searches for untagged images at a time.
+    pub(crate) oldest_tags: Refreshed<Name, Vec<String>>,
+    pub(crate) untagged_searches: Semaphore,
 }
 
 impl Api {
-    pub(crate) fn new(registry: Arc<Registry>, options: HttpOptions) -> Self {
+    pub(crate) fn new(
+        registry: Arc<Registry>,
+        options: HttpOptions,
+        pages: Option<Arc<dyn PageHandler>>,
+    ) -> Self {
         let metrics = options.telemetry.metrics.as_ref().map(Metrics::admission);
         Self {
             admission: Admission::new(
@@ -62,8 +89,9 @@ impl Api {
             registry,
             options,
             gateways: Gateways::default(),
-            outlook: LatestCount::new("the decisions of retention"),
-            space: LatestCount::new("the space of the repositories"),
+            pages,
+            oldest_tags: Refreshed::new(QUOTA_REPOSITORIES, QUOTA_READINGS),
+            untagged_searches: Semaphore::new(QUOTA_READINGS),
         }
     }
 }

@@ -26,7 +26,7 @@ impl RequestTelemetry {
     }
 
     /// The time of day.
-    pub(crate) fn now(&self) -> SystemTime {
+    pub fn now(&self) -> SystemTime {
         (self.clock)()
     }
 }

@@ -31,7 +31,9 @@ pub(crate) fn restriction(
 }
 
 /// The client of a request. As a filter, it passes the repositories whose names the client may see.
-pub(crate) struct Viewer {
+#[derive(derive_more::Debug)]
+#[debug("Viewer")]
+pub struct Viewer {
     registry: Arc<Registry>,
     granted: Option<Granted>,
     /// Found when a list needs it: that passes all rules.
@@ -39,7 +41,7 @@ pub(crate) struct Viewer {
 }
 
 impl Viewer {
-    pub(crate) fn of(api: &Api, request: &ApiRequest) -> Self {
+    pub fn of(api: &Api, request: &ApiRequest) -> Self {
         Self {
             registry: Arc::clone(&api.registry),
             granted: request.granted.clone(),
@@ -48,13 +50,13 @@ impl Viewer {
     }
 
     /// Whether the client may see the content of this repository; without a name, of all.
-    pub(crate) fn may_read(&self, name: Option<&Name>) -> bool {
+    pub fn may_read(&self, name: Option<&Name>) -> bool {
         let granted = self.granted.as_ref();
         granted.is_some_and(|it| it.may_read(name, self.restriction(name)))
     }
 
     /// Administrators with the same audience see the same repositories. `None` if mirrors restrict nothing.
-    pub(crate) fn audience(&self) -> Option<String> {
+    pub fn audience(&self) -> Option<String> {
         let user = self.granted.as_ref().and_then(Granted::user);
         (self.restriction(None) != Restriction::None).then(|| user.unwrap_or_default().to_owned())
     }

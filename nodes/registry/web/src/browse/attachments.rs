@@ -1,0 +1,241 @@
+//! The files that are attached to an image: by a subject, by cosign's tags, or in the index of a build.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_content::{Content, RegistryError};
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_storage_driver::{Optional as _, layout};
+use roadstead_util::Freshness;
+use tokio::time::{Instant, timeout_at};
+
+use super::image_rows::{AT_ONCE, AttachmentSources, REFERRERS};
+use super::{Browser, WAIT};
+use crate::attachment::{Attachment, AttachmentKind, attachments};
+use crate::manifest::{ArtifactKind, PageManifest};
+use crate::report::{Report, ReportReader};
+
+/// Files of each kind that a page lists, and files that are sorted for that.
+const LISTED: usize = 50;
+const SORTED: usize = 4000;
+
+/// The newest files that are searched for findings.
+const REPORTS: usize = 16;
+
+/// Bytes of a report. Those of images with thousands of findings have some tens of megabytes.
+const REPORT_BYTES: u64 = 256 << 20;
+
+/// Bytes after which requests on the same thread get their turn.
+const STEP: usize = 64 << 10;
+
+/// A manifest with attachments, and its name if it is not the image of the view itself.
+pub(super) type Subject = (Digest, Option<String>);
+
+/// A manifest that may be attached.
+pub(super) struct Candidate {
+    pub(super) digest: Digest,
+    pub(super) part: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FoundAttachments {
+    /// By kind, and then from the newest.
+    pub(super) files: Vec<Attachment>,
+    pub(super) unlisted: usize,
+    /// A later visit may find more.
+    pub(super) is_incomplete: bool,
+}
+
+impl Browser {
+    /// `candidates` are those that the caller knows. With `is_large`, the list of tags may be old.
+    pub(super) async fn attachments(
+        &self,
+        name: &Name,
+        subjects: &[Subject],
+        mut candidates: Vec<Candidate>,
+        (sources, is_large): (&AttachmentSources<'_>, bool),
+    ) -> Result<FoundAttachments, RegistryError> {
+        for (subject, part) in subjects {
+            let candidate = |digest| Candidate {
+                digest,
+                part: part.clone(),
+            };
+            let tagged = self.attached_tags(name, subject, sources, is_large).await?;
+            candidates.extend(tagged.into_iter().map(candidate));
+            candidates.extend(sources.referrers_of(subject).into_iter().map(candidate));
+            if is_large || !sources.is_complete {
+                let pushed = self.content.referrers.pushed(name, subject).await?;
+                candidates.extend(pushed.into_iter().take(REFERRERS).map(candidate));
+            }
+        }
+        let mut found = FoundAttachments {
+            is_incomplete: sources.referrers.is_none() || (!is_large && !sources.is_complete),
+            ..FoundAttachments::default()
+        };
+        let mut seen = HashSet::new();
+        // The second round is for the lists of referrers that clients keep under a tag.
+        for _ in 0..2 {
+            candidates.retain(|it| seen.insert(it.digest.clone()));
+            candidates = self.read_attachments(name, candidates, &mut found).await?;
+        }
+        found.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
+        let all = found.files.len();
+        let mut listed = (AttachmentKind::Signature, 0);
+        found.files.retain(|it| {
+            listed = (it.kind, if it.kind == listed.0 { listed.1 + 1 } else { 1 });
+            listed.1 <= LISTED
+        });
+        found.unlisted += all - found.files.len();
+        self.count_findings(name, &mut found).await;
+        // Some files have turned out to be reports.
+        found.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
+        Ok(found)
+    }
+
+    /// The manifests under the tags that name the subject.
+    async fn attached_tags(
+        &self,
+        name: &Name,
+        subject: &Digest,
+        sources: &AttachmentSources<'_>,
+        is_large: bool,
+    ) -> Result<Vec<Digest>, RegistryError> {
+        let listed = sources.tags.iter().flat_map(|it| it.attached_to(subject));
+        let listed: Vec<_> = listed
+            .map(|(tag, digest)| (tag.clone(), digest.clone()))
+            .collect();
+        if !is_large {
+            return Ok(listed.into_iter().map(|(_, digest)| digest).collect());
+        }
+        let start = Tag::of_referrers(subject);
+        let usual = ["", ".sig", ".att", ".sbom"].into_iter();
+        let usual = usual.filter_map(|ending| format!("{start}{ending}").parse().ok());
+        let tags: Vec<Tag> = usual
+            .chain(listed.into_iter().map(|(tag, _)| tag))
+            .collect();
+        let named: Vec<&Tag> = tags.iter().collect();
+        let targets = self.targets(name, &named).await?;
+        let mut found: Vec<Digest> = targets.into_iter().flatten().collect();
+        let own = self.times.own_images.among(name, &found).await?;
+        found.retain(|it| it != subject && !own.contains(it));
+        Ok(found)
+    }
+
+    /// Adds the files of these manifests. Returns the manifests that lists of referrers among them name.
+    async fn read_attachments(
+        &self,
+        name: &Name,
+        candidates: Vec<Candidate>,
+        found: &mut FoundAttachments,
+    ) -> Result<Vec<Candidate>, RegistryError> {
+        let reads = candidates.into_iter().map(|candidate| async move {
+            let manifest = self.page_manifest(name, &candidate.digest).await?;
+            Ok::<_, RegistryError>(manifest.map(|it| files_of(&candidate, &it)))
+        });
+        let reads: Vec<_> = reads.collect();
+        let (mut reads, mut listed) = (stream::iter(reads).buffered(AT_ONCE), Vec::new());
+        let deadline = Instant::now() + 2 * WAIT;
+        loop {
+            let Ok(next) = timeout_at(deadline, reads.try_next()).await else {
+                found.is_incomplete = true;
+                return Ok(listed);
+            };
+            let Some(read) = next? else { return Ok(listed) };
+            let (files, more) = read.unwrap_or_default();
+            listed.extend(
+                more.into_iter()
+                    .take(REFERRERS.saturating_sub(listed.len())),
+            );
+            if found.files.len() < SORTED {
+                found.files.extend(files);
+            } else {
+                found.unlisted += files.len();
+            }
+        }
+    }
+
+    /// A report may be attached under any type, so files of unknown kinds are tried as well.
+    async fn count_findings(&self, name: &Name, found: &mut FoundAttachments) {
+        let deadline = Instant::now() + WAIT;
+        let mut tried = 0;
+        for attachment in &mut found.files {
+            let may_be_report = attachment.kind >= AttachmentKind::Report && tried < REPORTS;
+            let Some(file) = attachment.file.as_ref().filter(|_| may_be_report) else {
+                continue;
+            };
+            tried += 1;
+            let key = (name.clone(), file.digest.clone());
+            let read = read_report(Arc::clone(&self.content), key.clone());
+            let read = self
+                .reports
+                .get(key.clone(), Freshness::Any, Box::pin(read));
+            match timeout_at(deadline, read).await {
+                Ok((Some(report), _)) => match &*report {
+                    StoredReport::Counted(report) => {
+                        attachment.kind = AttachmentKind::Report;
+                        attachment.report = Some(report.clone());
+                    }
+                    StoredReport::Unreadable => {}
+                    // A mirror may fetch it later.
+                    StoredReport::Absent => self.reports.forget(&key),
+                },
+                Ok((None, _)) | Err(_) => found.is_incomplete = true,
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum StoredReport {
+    Counted(Report),
+    /// Another document, or a report that is broken or too long.
+    Unreadable,
+    Absent,
+}
+
+fn files_of(candidate: &Candidate, manifest: &PageManifest) -> (Vec<Attachment>, Vec<Candidate>) {
+    let part = || candidate.part.clone();
+    if manifest.kind == ArtifactKind::Index && manifest.subject.is_none() {
+        let listed = manifest.images.iter().take(REFERRERS);
+        let listed = listed.map(|it| Candidate {
+            digest: it.digest.clone(),
+            part: part(),
+        });
+        return (Vec::new(), listed.collect());
+    }
+    let files = attachments(&candidate.digest, manifest).into_iter();
+    (
+        files.map(|it| Attachment { part: part(), ..it }).collect(),
+        Vec::new(),
+    )
+}
+
+async fn read_report(
+    content: Arc<Content>,
+    (name, digest): (Name, Digest),
+) -> Result<StoredReport, RegistryError> {
+    let Some(stored) = content.backend.linked_blob(&name, &digest).await? else {
+        return Ok(StoredReport::Absent);
+    };
+    let data = layout::blob_data(&stored);
+    let Some(opened) = content.backend.store.open(&data).await.optional()? else {
+        return Ok(StoredReport::Absent);
+    };
+    if opened.size > REPORT_BYTES {
+        return Ok(StoredReport::Unreadable);
+    }
+    let (mut pieces, mut reader) = (opened.object.read(0..opened.size), ReportReader::default());
+    while let Some(piece) = pieces.try_next().await? {
+        for step in piece.chunks(STEP) {
+            if reader.read(step).is_none() {
+                return Ok(StoredReport::Unreadable);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(reader
+        .finish()
+        .map_or(StoredReport::Unreadable, StoredReport::Counted))
+}

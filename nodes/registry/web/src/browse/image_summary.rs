@@ -1,0 +1,195 @@
+//! What lists show of an image. It never changes, so it is remembered: a list costs its manifests once, and the cache for
+//! pulls is left alone.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use lru::LruCache;
+use parking_lot::Mutex;
+use roadstead_content::RegistryError;
+use roadstead_oci::{Digest, Manifest, Name};
+use roadstead_repository::ManifestKey;
+use tokio::time::Instant;
+
+use super::Browser;
+use crate::about::About;
+use crate::attachment::{attachments, chart_signature, label};
+use crate::config::ImageConfig;
+use crate::manifest::{ArtifactKind, PageManifest};
+use crate::text::shown;
+use crate::views::marks::Attached;
+
+/// Images of an index that are read for its size. Docker's official images have about ten.
+const IMAGES: usize = 16;
+
+/// Bytes of a description.
+const DESCRIPTION: usize = 300;
+
+/// About ten megabytes.
+const REMEMBERED: NonZeroUsize = NonZeroUsize::new(20_000).expect("more than none");
+
+/// A mirror fetches platforms and configurations when a client asks for them, so a summary without one is made again.
+const INCOMPLETE_FOR: Duration = Duration::from_secs(10);
+
+/// An image as a row of a list.
+#[derive(Debug, Default)]
+pub(super) struct ImageSummary {
+    /// `None` if the manifest is missing or cannot be read.
+    pub(super) kind: Option<ArtifactKind>,
+    pub(super) label: String,
+    pub(super) description: Option<String>,
+    /// Bytes of the image, or of the largest image of an index.
+    pub(super) size: Option<u64>,
+    pub(super) platforms: Vec<String>,
+    /// The images of an index.
+    pub(super) parts: Vec<Digest>,
+    pub(super) has_more_parts: bool,
+    /// What it carries itself: the SBOM of a build, the signature of a chart.
+    pub(super) carries: Attached,
+    /// What it gives to an image that it is attached to.
+    pub(super) gives: Attached,
+    pub(super) is_product: bool,
+    /// Its own and those of its platforms: a pull of any counts for the image.
+    manifests: Vec<ManifestKey>,
+    expires: Option<Instant>,
+}
+
+/// By repository as well, since a manifest is only readable in a repository that contains it.
+#[derive(Debug)]
+pub(super) struct ImageSummaries(Mutex<LruCache<(Name, Digest), Arc<ImageSummary>>>);
+
+impl Default for ImageSummaries {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::new(REMEMBERED)))
+    }
+}
+
+impl ImageSummaries {
+    pub(super) fn known(&self, name: &Name, digest: &Digest) -> Option<Arc<ImageSummary>> {
+        let known = self.0.lock().get(&(name.clone(), digest.clone())).cloned();
+        known.filter(|it| it.expires.is_none_or(|it| it > Instant::now()))
+    }
+}
+
+impl Browser {
+    pub(super) async fn summary(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<Arc<ImageSummary>, RegistryError> {
+        if let Some(known) = self.summaries.known(name, digest) {
+            return Ok(known);
+        }
+        let bytes = self.manifest_bytes(name, digest).await?;
+        let Some(manifest) = bytes.as_ref().and_then(|it| PageManifest::parse(it)) else {
+            let label = bytes.and_then(|it| old_format(&Manifest::content_type(&it)));
+            let label = label.unwrap_or("unreadable manifest");
+            // Not remembered: a mirror and a repaired store add manifests to existing tags.
+            return Ok(Arc::new(ImageSummary {
+                label: label.to_owned(),
+                ..ImageSummary::default()
+            }));
+        };
+        drop(bytes);
+        let summary = Arc::new(Box::pin(self.summarize(name, digest, manifest)).await?);
+        let key = (name.clone(), digest.clone());
+        self.summaries.0.lock().put(key, Arc::clone(&summary));
+        Ok(summary)
+    }
+
+    /// `None` if no pull is recorded.
+    pub(super) fn last_pull(&self, summary: &ImageSummary) -> Option<SystemTime> {
+        let keys = summary.manifests.iter();
+        keys.filter_map(|key| self.content.pulls.last_pull(*key))
+            .max()
+    }
+
+    async fn summarize(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        manifest: PageManifest,
+    ) -> Result<ImageSummary, RegistryError> {
+        let parts = manifest
+            .platforms()
+            .take(IMAGES)
+            .map(|it| it.digest.clone());
+        let parts: Vec<Digest> = parts.collect();
+        let manifests = parts.iter().chain([digest]);
+        let mut summary = ImageSummary {
+            label: label(&manifest),
+            manifests: manifests.map(|it| ManifestKey::of(name, it)).collect(),
+            carries: Attached::of(chart_signature(digest, &manifest).as_slice()),
+            gives: Attached::of(&attachments(digest, &manifest)),
+            is_product: manifest.is_product(),
+            parts,
+            has_more_parts: manifest.platforms().count() > IMAGES,
+            ..ImageSummary::default()
+        };
+        let mut is_complete = true;
+        let config = if manifest.kind == ArtifactKind::Index {
+            let platforms = manifest.platforms().filter_map(|it| it.platform.clone());
+            summary.platforms = platforms.take(IMAGES).collect();
+            is_complete = self.add_parts(name, &manifest, &mut summary).await?;
+            None
+        } else {
+            summary.size = Some(manifest.size());
+            self.image_config(name, &manifest).await?
+        };
+        let platform = config.as_ref().map(|it| it.platform.clone());
+        summary
+            .platforms
+            .extend(platform.filter(|it| !it.is_empty()));
+        is_complete &= config.is_some()
+            || matches!(manifest.kind, ArtifactKind::Index | ArtifactKind::Other(_));
+        summary.description = description(&manifest, config.as_ref()).or(summary.description);
+        summary.expires = (!is_complete).then(|| Instant::now() + INCOMPLETE_FOR);
+        summary.kind = Some(manifest.kind);
+        Ok(summary)
+    }
+
+    /// Adds what the manifests of an index say. Returns whether the repository has them all.
+    async fn add_parts(
+        &self,
+        name: &Name,
+        index: &PageManifest,
+        summary: &mut ImageSummary,
+    ) -> Result<bool, RegistryError> {
+        let mut is_complete = true;
+        let attestations = index.images.iter().filter(|it| it.is_attestation);
+        let links = index
+            .platforms()
+            .take(IMAGES)
+            .chain(attestations.take(IMAGES));
+        let links: Vec<_> = links.collect();
+        for link in links {
+            match self.page_manifest(name, &link.digest).await? {
+                None => is_complete = false,
+                Some(part) if link.is_attestation => {
+                    summary.carries.sbom |= Attached::of(&attachments(&link.digest, &part)).sbom;
+                }
+                Some(part) if part.kind == ArtifactKind::Index => {}
+                Some(part) => {
+                    if summary.size.is_none() {
+                        let config = self.image_config(name, &part).await?;
+                        summary.description = description(&part, config.as_ref());
+                    }
+                    summary.size = summary.size.max(Some(part.size()));
+                }
+            }
+        }
+        Ok(is_complete)
+    }
+}
+
+/// The name of Docker's first format, which the CNCF registry may have stored.
+pub(super) fn old_format(media_type: &str) -> Option<&'static str> {
+    let is_schema_1 = media_type.ends_with(".manifest.v1+prettyjws");
+    is_schema_1.then_some("Docker schema 1")
+}
+
+fn description(manifest: &PageManifest, config: Option<&ImageConfig>) -> Option<String> {
+    let about = About::new(&[&manifest.annotations], config);
+    about.description.map(|it| shown(&it.value, DESCRIPTION))
+}

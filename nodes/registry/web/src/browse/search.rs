@@ -1,0 +1,251 @@
+//! Searching repositories by a part of their names, and images by a tag or a digest.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use roadstead_content::{RegistryError, RepositoryFilter};
+use roadstead_oci::{Digest, Name, Reference};
+use roadstead_repository::revisions_like;
+use roadstead_storage_driver::{StorePath, layout};
+use tokio::time::{Instant, timeout};
+
+use super::{Browser, ROWS};
+use crate::search_query::SearchQuery;
+
+/// A search without an index reads every name. After this time it shows what it found, and can be continued.
+const WITHIN: Duration = Duration::from_secs(2);
+
+/// The time for tags and digests, if a word has found repositories: it was probably meant as their name.
+const BESIDE_NAMES: Duration = Duration::from_millis(200);
+
+/// Listings at a time.
+const AT_ONCE: usize = 16;
+
+/// Manifests of one repository that are shown for the beginning of a digest.
+const SAME_BEGINNING: usize = 3;
+
+/// Begins the position of a search that has passed the names, and looks for images.
+const IN_IMAGES: char = ':';
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(crate) struct SearchResult {
+    pub repositories: Vec<Name>,
+    pub images: Vec<(Name, Reference)>,
+    /// Where the search can be continued.
+    pub next: Option<String>,
+    /// Whether it ended before it had seen all repositories, or a full page.
+    pub is_partial: bool,
+}
+
+/// Decides about a repository by its name.
+type NameTest<'a> = &'a (dyn Fn(&Name) -> bool + Sync);
+
+/// Passes matching repositories, and remembers them, since a search that takes too long has no other result.
+struct SearchFilter<'a> {
+    matches: NameTest<'a>,
+    shown: &'a dyn RepositoryFilter,
+    seen: Mutex<SeenRepositories>,
+}
+
+#[derive(Default)]
+struct SeenRepositories {
+    matching: Vec<Name>,
+    last: String,
+}
+
+impl RepositoryFilter for SearchFilter<'_> {
+    fn has(&self, name: &Name) -> bool {
+        let is_match = (self.matches)(name) && self.shown.has(name);
+        let mut seen = self.seen.lock();
+        name.as_str().clone_into(&mut seen.last);
+        if is_match {
+            seen.matching.push(name.clone());
+        }
+        is_match
+    }
+
+    fn may_have(&self, beginning: &str) -> bool {
+        self.shown.may_have(beginning)
+    }
+}
+
+impl Browser {
+    /// The results after `after`. Images are found only in repositories that pass `may_pull`, too.
+    pub(crate) async fn search(
+        &self,
+        query: &SearchQuery,
+        after: &str,
+        shown: &dyn RepositoryFilter,
+        may_pull: &(dyn Fn(&Name) -> bool + Sync),
+    ) -> Result<SearchResult, RegistryError> {
+        let mut found = Box::pin(self.search_as_typed(query, after, shown, may_pull)).await?;
+        // Such a host looks like a namespace, so it is the second guess.
+        if after.is_empty()
+            && found.repositories.is_empty()
+            && found.images.is_empty()
+            && let Some(name) = query.after_short_host()
+            && shown.has(&name)
+            && may_pull(&name)
+            && self.is_repository(&name).await?
+        {
+            found.images = self.images_in(std::slice::from_ref(&name), query).await?;
+            if found.images.is_empty() {
+                found.repositories.push(name);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn search_as_typed(
+        &self,
+        query: &SearchQuery,
+        after: &str,
+        shown: &dyn RepositoryFilter,
+        may_pull: NameTest<'_>,
+    ) -> Result<SearchResult, RegistryError> {
+        let by_name = |name: &Name| query.matches(name);
+        let readable = |name: &Name| (query.is_word || query.matches(name)) && may_pull(name);
+        if let Some(after) = after.strip_prefix(IN_IMAGES) {
+            return self
+                .search_images(query, after, shown, &readable, WITHIN)
+                .await;
+        }
+        if query.wants_image() && after.is_empty() {
+            // A whole reference needs no walk through the registry.
+            let mut named = query.exact_names();
+            named.retain(|name| shown.has(name) && may_pull(name));
+            let images = self.images_in(&named, query).await?;
+            if !images.is_empty() {
+                return Ok(SearchResult {
+                    images,
+                    ..SearchResult::default()
+                });
+            }
+            let found = self
+                .search_images(query, "", shown, &readable, WITHIN)
+                .await?;
+            if !found.images.is_empty() || found.next.is_some() || query.name.is_empty() {
+                return Ok(found);
+            }
+        }
+        let names = self.search_names(after, shown, &by_name).await?;
+        if !query.is_word || !query.names_image() || names.next.is_some() {
+            return Ok(names);
+        }
+        let within = if names.repositories.is_empty() {
+            WITHIN
+        } else {
+            BESIDE_NAMES
+        };
+        Ok(SearchResult {
+            repositories: names.repositories,
+            ..self
+                .search_images(query, "", shown, &readable, within)
+                .await?
+        })
+    }
+
+    async fn search_names(
+        &self,
+        after: &str,
+        shown: &dyn RepositoryFilter,
+        matches: NameTest<'_>,
+    ) -> Result<SearchResult, RegistryError> {
+        let filter = SearchFilter {
+            matches,
+            shown,
+            seen: Mutex::default(),
+        };
+        let catalog = &self.content.catalog;
+        let found = timeout(WITHIN, catalog.list_below(None, after, ROWS, &filter)).await;
+        if let Ok(page) = found {
+            let page = page?;
+            let last = page.items.last().filter(|_| page.more);
+            return Ok(SearchResult {
+                next: last.map(ToString::to_string),
+                repositories: page.items,
+                ..SearchResult::default()
+            });
+        }
+        let SeenRepositories { matching, last } = filter.seen.into_inner();
+        Ok(SearchResult {
+            repositories: matching,
+            images: Vec::new(),
+            next: Some(if last.is_empty() {
+                after.to_owned()
+            } else {
+                last
+            }),
+            is_partial: true,
+        })
+    }
+
+    async fn search_images(
+        &self,
+        query: &SearchQuery,
+        after: &str,
+        shown: &dyn RepositoryFilter,
+        matches: NameTest<'_>,
+        within: Duration,
+    ) -> Result<SearchResult, RegistryError> {
+        let (began, mut result) = (Instant::now(), SearchResult::default());
+        let mut last = after.to_owned();
+        loop {
+            let names = self.search_names(&last, shown, matches).await?;
+            result
+                .images
+                .extend(self.images_in(&names.repositories, query).await?);
+            let Some(next) = names.next else {
+                return Ok(result);
+            };
+            last = next;
+            if result.images.len() >= ROWS || began.elapsed() >= within {
+                result.is_partial = result.images.len() < ROWS;
+                result.next = Some(format!("{IN_IMAGES}{last}"));
+                return Ok(result);
+            }
+        }
+    }
+
+    async fn images_in(
+        &self,
+        names: &[Name],
+        query: &SearchQuery,
+    ) -> Result<Vec<(Name, Reference)>, RegistryError> {
+        let mut candidates = Vec::new();
+        for names in names.chunks(AT_ONCE) {
+            let digests = try_join_all(names.iter().map(|it| self.digests_like(it, query))).await?;
+            for (name, digests) in names.iter().zip(digests) {
+                let tag = query.tag.clone().map(Reference::Tag);
+                let references = tag
+                    .into_iter()
+                    .chain(digests.into_iter().map(Reference::Digest));
+                candidates.extend(references.map(|reference| (name.clone(), reference)));
+            }
+        }
+        let links = candidates.iter().map(|(name, reference)| match reference {
+            Reference::Tag(tag) => layout::tag_current(name, tag),
+            Reference::Digest(digest) => layout::revision_link(name, digest),
+        });
+        let links: Vec<StorePath> = links.collect();
+        let exist = self.backend.store.which_exist(&links).await?;
+        let found = candidates.into_iter().zip(exist);
+        Ok(found
+            .filter_map(|(image, exists)| exists.then_some(image))
+            .collect())
+    }
+
+    /// The digests that the query may mean in a repository.
+    async fn digests_like(
+        &self,
+        name: &Name,
+        query: &SearchQuery,
+    ) -> Result<Vec<Digest>, RegistryError> {
+        Ok(match &query.digest_beginning {
+            Some(hex) => revisions_like(&*self.backend.store, name, hex, SAME_BEGINNING).await?,
+            None => query.digest.iter().cloned().collect(),
+        })
+    }
+}

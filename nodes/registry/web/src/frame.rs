@@ -1,0 +1,37 @@
+//! The frame around the content of every page.
+
+use std::time::SystemTime;
+
+use crate::asset::Asset;
+
+/// The registry and the visitor of a page.
+#[derive(Debug, Clone)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent switches of the templates"
+)]
+pub(crate) struct Frame {
+    /// The path of the page, without a slash at its end: `/ui`.
+    pub base: String,
+    /// The registry as clients name it: `registry.example.com:5000`.
+    pub host: String,
+    /// Whether clients reach the registry without TLS, which some of them must be told.
+    pub is_plain_http: bool,
+    pub user: Option<String>,
+    /// Whether the registry has users that can log in here.
+    pub has_login: bool,
+    /// Whether the visitor may manage access tokens.
+    pub shows_tokens: bool,
+    /// Whether the visitor may see the state of the registry.
+    pub shows_status: bool,
+    /// Proves that a form came from this page.
+    pub form_token: String,
+    pub now: SystemTime,
+}
+
+impl Frame {
+    pub(crate) fn asset(&self, name: &str) -> String {
+        let version = Asset::find(name).map(Asset::version).unwrap_or_default();
+        format!("{}/-/{name}?v={version}", self.base)
+    }
+}

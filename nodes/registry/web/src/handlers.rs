@@ -1,0 +1,323 @@
+//! `/ui/`: the web UI. Checks access, and answers with views whose data comes from the [`Browser`].
+//!
+//! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
+
+mod content;
+mod deletion;
+mod form;
+mod images;
+mod oidc;
+mod replication;
+mod retention;
+mod session;
+mod status;
+mod tokens;
+mod usage;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::{HeaderName, Method, Response, StatusCode, header};
+use roadstead_admission::{REFUSED, RequestKind};
+use roadstead_api::error::{ErrorResponse, LoggedError};
+use roadstead_api::{Api, ApiRequest, PageHandler, Registry, Viewer};
+use roadstead_content::RegistryError;
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::responses::{self, set};
+
+use crate::asset::Asset;
+use crate::browse::Browser;
+use crate::browse::latest_count::LatestCount;
+use crate::frame::Frame;
+use crate::path::PagePath;
+use crate::views::message::MessageView;
+use crate::views::retention::RetentionOutlook;
+use crate::views::usage::SpaceSummary;
+use crate::{CONTENT_SECURITY_POLICY, render};
+use session::NoVisitor;
+
+const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
+
+/// Why there is no view. Each becomes a page, or leads to one.
+#[derive(Debug)]
+enum PageError {
+    /// Only a login may help.
+    LoginNeeded,
+    /// Another page: a path below the page's own.
+    Elsewhere(String),
+    /// The visitor can do something about it.
+    Refused(StatusCode, &'static str, String),
+    Failed(ErrorResponse),
+}
+
+type PageResult = Result<Response<Body>, PageError>;
+
+impl From<RegistryError> for PageError {
+    fn from(error: RegistryError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<ErrorResponse> for PageError {
+    fn from(error: ErrorResponse) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl PageError {
+    /// The same for content that does not exist and for content that the visitor may not see.
+    fn not_found() -> Self {
+        let text = "There is nothing at this address, or you may not see it.";
+        Self::Refused(StatusCode::NOT_FOUND, "Not found", text.to_owned())
+    }
+}
+
+/// The web UI of a registry, with what it remembers between visits.
+#[derive(Debug)]
+pub struct Web {
+    browser: Arc<Browser>,
+    /// For the views `Retention` and `Usage`.
+    outlook: LatestCount<RetentionOutlook>,
+    space: LatestCount<SpaceSummary>,
+}
+
+impl Web {
+    pub fn new(registry: &Registry) -> Arc<Self> {
+        let browser = Arc::new(Browser::new(&registry.content, &registry.records));
+        registry.content.backend.listeners.add(&browser);
+        Arc::new(Self {
+            browser,
+            outlook: LatestCount::new("the decisions of retention"),
+            space: LatestCount::new("the space of the repositories"),
+        })
+    }
+}
+
+impl PageHandler for Web {
+    fn answer<'a>(
+        &'a self,
+        api: &'a Arc<Api>,
+        request: ApiRequest,
+        path: &'a str,
+        body: Incoming,
+    ) -> BoxFuture<'a, Response<Body>> {
+        Box::pin(answer(api, self, request, path, body))
+    }
+}
+
+async fn answer(
+    api: &Arc<Api>,
+    web: &Web,
+    mut request: ApiRequest,
+    path: &str,
+    body: Incoming,
+) -> Response<Body> {
+    if !api.registry.config().ui.enabled {
+        return roadstead_api::page_not_found();
+    }
+    let path = PagePath::parse(path);
+    if let PagePath::Asset(asset) = path {
+        return asset_response(&request, asset);
+    }
+    let admitted = session::admit(api, &mut request, &path).await;
+    let frame = session::frame(api, &request);
+    if let Err(refused) =
+        roadstead_api::enter_admission(api, &request, kind(&request, &path), false).await
+    {
+        return failure(&frame, refused);
+    }
+    let answered = match (&path, admitted) {
+        (PagePath::Login, _) => session::log_in(api, &request, &frame, body).await,
+        (PagePath::Logout, _) => session::log_out(api, &request, &frame, body).boxed().await,
+        (PagePath::Oidc, _) => oidc::begin(api, &request, &frame).boxed().await,
+        (PagePath::OidcCallback, _) => oidc::finish(api, &request, &frame).boxed().await,
+        (PagePath::Tokens, Ok(())) => tokens::answer(api, web, &request, &frame, body).boxed().await,
+        // Operators need the status most in an outage of the storage.
+        (_, Ok(())) | (PagePath::Status, Err(NoVisitor::Unchecked(_))) => visit(api, web, request, &frame, &path, body).await,
+        (_, Err(NoVisitor::Unchecked(error))) => Err(error.into()),
+        (_, Err(NoVisitor::LoginNeeded)) => Err(PageError::LoginNeeded),
+        (_, Err(NoVisitor::Denied(denied))) => Err(denied.into()),
+        (_, Err(NoVisitor::NoLogin)) => Err(PageError::Refused(
+            StatusCode::FORBIDDEN,
+            "No login here",
+            "The users of this registry log in at a token server, which the web UI does not support."
+                .to_owned(),
+        )),
+    };
+    answered.unwrap_or_else(|error| error_response(&frame, &path, error))
+}
+
+/// Views of content read many objects. The status must not wait behind them while the storage hangs.
+fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
+    match path {
+        PagePath::Repositories(_)
+        | PagePath::Repository(_)
+        | PagePath::Image(..)
+        | PagePath::Usage
+        | PagePath::Retention
+            if request.is_read() && request.granted.is_some() =>
+        {
+            RequestKind::List
+        }
+        PagePath::Download(..) if request.granted.is_some() => RequestKind::Transfer,
+        _ => RequestKind::Other,
+    }
+}
+
+async fn visit(
+    api: &Arc<Api>,
+    web: &Web,
+    request: ApiRequest,
+    frame: &Frame,
+    path: &PagePath,
+    body: Incoming,
+) -> PageResult {
+    if request.method == Method::POST {
+        return match path {
+            PagePath::Retention if frame.shows_status => {
+                Box::pin(retention::answer(api, web, &request, frame, body)).await
+            }
+            PagePath::Delete => Box::pin(deletion::answer(api, web, request, frame, body)).await,
+            _ => Ok(roadstead_api::error::method_not_allowed(&[
+                Method::GET,
+                Method::HEAD,
+            ])),
+        };
+    }
+    if let PagePath::Download(name, digest) = path {
+        return Box::pin(images::download(api, &request, name, digest)).await;
+    }
+    let permit = web.browser.begin_view().await?;
+    let viewer = || Viewer::of(api, &request);
+    let html = match path {
+        PagePath::Repositories(namespace) => {
+            content::repositories(api, web, &request, frame, namespace.as_ref()).await?
+        }
+        PagePath::Repository(name) => images::repository(api, web, &request, frame, name).await?,
+        PagePath::Image(name, reference) => {
+            images::image(api, web, &request, frame, name, reference).await?
+        }
+        PagePath::WithoutSlash | PagePath::Delete => {
+            return Err(PageError::Elsewhere("/".to_owned()));
+        }
+        PagePath::Replication if frame.shows_status => {
+            replication::replication(api, &viewer(), frame).await
+        }
+        PagePath::Status if frame.shows_status => {
+            Box::pin(status::status(api, &viewer(), frame)).await
+        }
+        PagePath::Usage if frame.shows_status => usage::usage(api, web, viewer(), frame).await,
+        PagePath::Retention if frame.shows_status => {
+            retention::preview(api, web, &request, frame).await?
+        }
+        PagePath::Usage
+        | PagePath::Retention
+        | PagePath::Replication
+        | PagePath::Status
+        | PagePath::Login
+        | PagePath::Logout
+        | PagePath::Oidc
+        | PagePath::OidcCallback
+        | PagePath::Tokens
+        | PagePath::Download(..)
+        | PagePath::Asset(_)
+        | PagePath::Unknown => return Err(PageError::not_found()),
+    };
+    drop(permit);
+    let html = api.lists.body(html.into_bytes())?;
+    Ok(html_response(StatusCode::OK, html))
+}
+
+fn error_response(frame: &Frame, path: &PagePath, error: PageError) -> Response<Body> {
+    match error {
+        PageError::LoginNeeded => {
+            let then = path.to_string();
+            redirect(frame, &format!("/-/login?then={}", form::encode(&then)))
+        }
+        PageError::Elsewhere(path) => redirect(frame, &path),
+        PageError::Refused(status, title, text) => message(frame, status, title, &text),
+        PageError::Failed(error) => failure(frame, error),
+    }
+}
+
+fn message(frame: &Frame, status: StatusCode, title: &str, text: &str) -> Response<Body> {
+    html_response(status, render(&MessageView { frame, title, text }))
+}
+
+/// The status, headers and log line of the API, with a page instead of JSON.
+fn failure(frame: &Frame, error: ErrorResponse) -> Response<Body> {
+    let (mut parts, _json) = error.into_response().into_parts();
+    let logged = parts.extensions.get::<LoggedError>();
+    let detail = logged.and_then(|logged| logged.detail.clone());
+    let (title, text) = match parts.status {
+        StatusCode::NOT_FOUND => ("Not found", "There is nothing at this address.".to_owned()),
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {
+            let reason = detail.unwrap_or_else(|| "the registry is busy".to_owned());
+            ("Try again in a moment", format!("No answer now: {reason}."))
+        }
+        StatusCode::UNAUTHORIZED => (
+            "Please log in",
+            "The request came with an Authorization header that this registry refuses. If a proxy adds its own, log in \
+             here: a session takes precedence."
+                .to_owned(),
+        ),
+        status => (
+            "This did not work",
+            detail.unwrap_or_else(|| format!("The registry answered {status}. Its log has the reason.")),
+        ),
+    };
+    let mut response = message(frame, parts.status, title, &text);
+    for name in [header::RETRY_AFTER, header::WWW_AUTHENTICATE, REFUSED] {
+        if let Some(value) = parts.headers.remove(&name) {
+            response.headers_mut().insert(name, value);
+        }
+    }
+    response.extensions_mut().extend(parts.extensions);
+    response
+}
+
+fn html_response(status: StatusCode, html: impl Into<Body>) -> Response<Body> {
+    let mut response = Response::new(html.into());
+    *response.status_mut() = status;
+    for (name, value) in [
+        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+        // Pages differ by visitor, and a page before a logout must not come back.
+        (header::CACHE_CONTROL, "no-store"),
+        // Without it, browsers would send no origin with forms.
+        (header::REFERRER_POLICY, "same-origin"),
+        (NO_SNIFF, "nosniff"),
+    ] {
+        set(&mut response, name, value);
+    }
+    response
+}
+
+/// Leads to a path below the page's own, by GET.
+fn redirect(frame: &Frame, path: &str) -> Response<Body> {
+    let mut response = responses::empty(StatusCode::SEE_OTHER);
+    set(
+        &mut response,
+        header::LOCATION,
+        format!("{}{path}", frame.base),
+    );
+    set(&mut response, header::CACHE_CONTROL, "no-store");
+    response
+}
+
+fn asset_response(request: &ApiRequest, asset: &'static Asset) -> Response<Body> {
+    let mut response = Response::new(Body::from(asset.content));
+    set(&mut response, header::CONTENT_TYPE, asset.media_type);
+    set(&mut response, NO_SNIFF, "nosniff");
+    // A node of another release may be asked for the version that this one does not have.
+    let is_this_version = request.query.get("v") == Some(&asset.version());
+    let keep = if is_this_version {
+        "public, max-age=31536000, immutable"
+    } else {
+        "no-cache"
+    };
+    set(&mut response, header::CACHE_CONTROL, keep);
+    response
+}

@@ -1,0 +1,134 @@
+//! Forms that change something. They are accepted only from this page: a form on another site would be sent with the
+//! visitor's session, or from a network that other sites cannot reach.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use http::{HeaderName, StatusCode, header};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use roadstead_api::{Api, ApiRequest, Query, read_form};
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_util::unix_seconds;
+use sha2::Sha256;
+
+use super::PageError;
+
+/// A hundred selected tags with their digests take 20 KiB.
+const FORM_BYTES: usize = 64 << 10;
+
+/// The label under which the key is derived.
+const KEY: &str = "forms of the page, 1";
+
+/// As long as a session: a form that is left open overnight asks for another try.
+const LIFETIME: Duration = Duration::from_hours(12);
+
+/// Sent by browsers over TLS and to this machine (Fetch Metadata Request Headers).
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// The fields of a form from this page.
+pub(super) struct Form(Query);
+
+impl Form {
+    pub(super) async fn read(
+        api: &Api,
+        request: &ApiRequest,
+        body: Incoming,
+    ) -> Result<Self, PageError> {
+        let refused = |text: &str| {
+            let title = "Please try again";
+            PageError::Refused(StatusCode::FORBIDDEN, title, text.to_owned())
+        };
+        if !is_same_origin(api, request) {
+            return Err(refused(&other_site(request)));
+        }
+        let fields = read_form(body, FORM_BYTES).await?;
+        let token = fields.get("token").unwrap_or_default();
+        if !is_valid(api, request.user(), token) {
+            return Err(refused(
+                "The page was open for too long, or you logged in or out since. Go back and reload it.",
+            ));
+        }
+        Ok(Self(fields))
+    }
+
+    /// The first value of a field; empty without one.
+    pub(super) fn field(&self, name: &str) -> &str {
+        self.0.get(name).unwrap_or_default()
+    }
+
+    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.all(name)
+    }
+}
+
+/// Over plain HTTP, a proxy that changes `Host` makes the page's own forms look foreign.
+fn other_site(request: &ApiRequest) -> String {
+    let refusal = "This form was sent by another site.";
+    let (None, Some(origin)) = (request.header(FETCH_SITE), request.header(header::ORIGIN)) else {
+        return refusal.to_owned();
+    };
+    let host = request.via.host.as_deref().unwrap_or_default();
+    format!(
+        "{refusal} It came from {origin}, and the registry was asked as {host}. If both are this registry, the proxy \
+         must pass on the Host header with its port (nginx: proxy_set_header Host $http_host), or http.host must be \
+         the public URL."
+    )
+}
+
+/// Browsers name the page that sent a form; other clients name none, and need the token like them.
+fn is_same_origin(api: &Api, request: &ApiRequest) -> bool {
+    if let Some(site) = request.header(FETCH_SITE) {
+        return matches!(site, "same-origin" | "none");
+    }
+    let Some(origin) = request.header(header::ORIGIN) else {
+        return true;
+    };
+    // Without the scheme: a proxy that ends TLS may not tell it.
+    let Some((_, origin)) = origin.split_once("://") else {
+        return false;
+    };
+    let configured = api.registry.config().http.host.as_deref();
+    let configured = configured.and_then(|url| Some(url.split_once("://")?.1));
+    let mut own = request.via.host.as_deref().into_iter().chain(configured);
+    own.any(|own| own.trim_end_matches('/').eq_ignore_ascii_case(origin))
+}
+
+/// Proves that the user of a form got it from this registry. All nodes accept it.
+pub(super) fn form_token(api: &Api, user: Option<&str>) -> String {
+    let expires = now(api).saturating_add(LIFETIME.as_secs());
+    let keys = api.registry.content.backend.keys.keys_for(KEY);
+    let key = keys.first().copied().unwrap_or_default();
+    let mac = signature(&key, user, expires).finalize().into_bytes();
+    URL_SAFE_NO_PAD.encode([&expires.to_be_bytes()[..], &mac].concat())
+}
+
+fn is_valid(api: &Api, user: Option<&str>, token: &str) -> bool {
+    let decoded = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
+    let Some((expires, mac)) = decoded.split_first_chunk() else {
+        return false;
+    };
+    let expires = u64::from_be_bytes(*expires);
+    let keys = api.registry.content.backend.keys.keys_for(KEY);
+    let mut keys = keys.iter();
+    now(api) < expires && keys.any(|key| signature(key, user, expires).verify_slice(mac).is_ok())
+}
+
+fn signature(key: &[u8], user: Option<&str>, expires: u64) -> Hmac<Sha256> {
+    let keyed = Hmac::<Sha256>::new_from_slice(key).expect("an HMAC takes a key of any length");
+    let (kind, user) = user.map_or((b"0", ""), |user| (b"1", user));
+    keyed
+        .chain_update(expires.to_be_bytes())
+        .chain_update(kind)
+        .chain_update(user)
+}
+
+fn now(api: &Api) -> u64 {
+    unix_seconds(api.options.telemetry.now())
+}
+
+/// A value in a query.
+pub(super) fn encode(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}

@@ -1,0 +1,338 @@
+//! The visitor of a page, and the login.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use roadstead_api::error::ErrorResponse;
+use roadstead_api::{Api, ApiRequest, UI_PATH, authorize};
+use roadstead_auth::{ChallengeReason, Denied, Granted, IssuedToken, RequiredAccess, SessionStamp};
+use roadstead_content::RegistryError;
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::forwarded_prefix;
+
+use super::form::{Form, form_token};
+use super::{PageResult, html_response, message, redirect};
+use crate::format::plain;
+use crate::frame::Frame;
+use crate::path::PagePath;
+use crate::render;
+use crate::views::message::LoginView;
+
+const COOKIE: &str = "roadstead-session";
+
+/// The time for the storage to say whether a session has ended. The status page waits no longer in an outage.
+pub(super) const CHECK_WITHIN: Duration = Duration::from_secs(5);
+
+/// Why a visitor sees no content.
+#[derive(Debug)]
+pub(super) enum NoVisitor {
+    LoginNeeded,
+    /// The registry has users, but none with a password here.
+    NoLogin,
+    /// The credentials in the request are wrong.
+    Denied(ErrorResponse),
+    /// The session is genuine, but the storage does not say whether it was ended.
+    Unchecked(RegistryError),
+}
+
+/// Finds the user of a request and their permissions: by its session, or by its credentials as for the API. The session
+/// comes first, since a proxy may pass on credentials of its own.
+pub(super) async fn admit(
+    api: &Api,
+    request: &mut ApiRequest,
+    path: &PagePath,
+) -> Result<(), NoVisitor> {
+    let authenticator = &api.options.authenticator;
+    // Those credentials would count as wrong passwords, and soon block the login.
+    let is_login = matches!(
+        path,
+        PagePath::Login | PagePath::Oidc | PagePath::OidcCallback
+    );
+    let has_credentials = request.headers.contains_key(header::AUTHORIZATION) && !is_login;
+    let session = match session_of(api, request).await {
+        None => None,
+        Some((granted, session)) => match has_ended(api, &granted, session).await {
+            Ok(has_ended) => (!has_ended).then_some(granted),
+            Err(error) => {
+                authorize::record(request, granted);
+                return Err(NoVisitor::Unchecked(error));
+            }
+        },
+    };
+    let granted = match session {
+        None if has_credentials => {
+            let admitted = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
+            let denied = |denied| NoVisitor::Denied(authorize::denial_response(request, denied));
+            Some(admitted.map_err(denied)?)
+        }
+        session => session.or_else(|| authenticator.anonymous()),
+    };
+    let Some(granted) = granted else {
+        return Err(match authenticator.sessions() {
+            Some(_) => NoVisitor::LoginNeeded,
+            None => NoVisitor::NoLogin,
+        });
+    };
+    authorize::record(request, granted);
+    Ok(())
+}
+
+/// The genuine session in the cookie, which may have been ended.
+async fn session_of(api: &Api, request: &ApiRequest) -> Option<(Granted, SessionStamp)> {
+    let (sessions, session) = api
+        .options
+        .authenticator
+        .sessions()
+        .zip(cookie(&request.headers, COOKIE))?;
+    let granted = sessions.resume(session, authorize::client(request)).await?;
+    Some((granted, SessionStamp::of(session)?))
+}
+
+async fn has_ended(
+    api: &Api,
+    granted: &Granted,
+    session: SessionStamp,
+) -> Result<bool, RegistryError> {
+    let check = Box::pin(
+        api.registry
+            .logins
+            .ended_sessions
+            .has_ended(granted, session),
+    );
+    let answer = tokio::time::timeout(CHECK_WITHIN, check).await;
+    Ok(answer.map_err(|_elapsed| RegistryError::Busy("the storage does not answer"))??)
+}
+
+/// Whether the session by which the request was admitted, if any, has not ended since.
+pub(super) async fn is_still_valid(api: &Api, request: &ApiRequest) -> bool {
+    if let Some((granted, session)) = session_of(api, request).await
+        && matches!(has_ended(api, &granted, session).await, Ok(false))
+    {
+        return true;
+    }
+    if !request.headers.contains_key(header::AUTHORIZATION) {
+        return false;
+    }
+    let by_credentials = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
+    by_credentials.is_ok_and(|granted| granted.token_owner() == request.user())
+}
+
+pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
+    let configured = request.base.split_once("://");
+    let (scheme, host) = configured.unwrap_or_else(|| {
+        let host = request.via.host.as_deref().unwrap_or_default();
+        (request.via.scheme, host)
+    });
+    let has_login = api.options.authenticator.sessions().is_some();
+    let (path, trusted) = (request.uri.path(), &api.registry.config().proxies.trusted);
+    let removed = forwarded_prefix(&request.headers, path, request.other_end, trusted);
+    Frame {
+        base: format!(
+            "{}{}{UI_PATH}",
+            removed.unwrap_or_default(),
+            request.prefix.trim_end_matches('/')
+        ),
+        host: host.to_owned(),
+        is_plain_http: scheme == "http",
+        user: request.user().map(
+            |user| match request.granted.as_ref().and_then(Granted::label) {
+                Some(label) => format!("{user} ({label})"),
+                None => user.to_owned(),
+            },
+        ),
+        has_login,
+        shows_tokens: has_login
+            && request
+                .granted
+                .as_ref()
+                .and_then(Granted::token_owner)
+                .is_some(),
+        shows_status: request.granted.as_ref().is_some_and(Granted::administers),
+        form_token: form_token(api, request.user()),
+        now: api.options.telemetry.now(),
+    }
+}
+
+fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    cookies(headers).find_map(|(found, value)| (found == name).then_some(value))
+}
+
+/// Names and values. Browsers send the oldest first.
+pub(super) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    let cookies = headers.get_all(header::COOKIE).into_iter();
+    let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
+    let pairs = cookies.flat_map(|cookies| cookies.split(';'));
+    pairs.filter_map(|pair| pair.trim().split_once('='))
+}
+
+/// The form, and the answer to it.
+pub(super) async fn log_in(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    body: Incoming,
+) -> PageResult {
+    let Some(sessions) = api.options.authenticator.sessions() else {
+        return Ok(redirect(frame, "/"));
+    };
+    let form = |status, problem: Option<String>, user: &str, then: &str| {
+        login_form(api, frame, status, problem, user, then)
+    };
+    if request.method != Method::POST {
+        let then = request.query.get("then").unwrap_or_default();
+        return Ok(form(StatusCode::OK, None, "", then));
+    }
+    let sent = Form::read(api, request, body).await?;
+    let (user, then) = (sent.field("user"), sent.field("then"));
+    let client = authorize::client(request);
+    match sessions.open(user, sent.field("password"), client).await {
+        Ok(session) => {
+            tracing::info!(audit = "login", user, "logged in on the page");
+            Ok(logged_in(frame, &session, then))
+        }
+        Err(denied) => {
+            let (status, problem) = login_problem(&denied);
+            Ok(form(status, Some(problem), user, then))
+        }
+    }
+}
+
+pub(super) fn login_form(
+    api: &Api,
+    frame: &Frame,
+    status: StatusCode,
+    problem: Option<String>,
+    user: &str,
+    then: &str,
+) -> Response<Body> {
+    let oidc = api.registry.config().ui.oidc.as_ref();
+    let view = LoginView {
+        frame,
+        problem,
+        user: user.to_owned(),
+        then: then.to_owned(),
+        provider: oidc.map(|oidc| oidc.name.as_str()),
+    };
+    html_response(status, render(&view))
+}
+
+/// Only a path of this page: a link to the login must not lead to another site.
+pub(super) fn destination(then: &str) -> String {
+    let path = PagePath::parse(then);
+    if path.is_content() {
+        path.to_string()
+    } else {
+        "/".to_owned()
+    }
+}
+
+pub(super) fn logged_in(frame: &Frame, session: &IssuedToken, then: &str) -> Response<Body> {
+    let mut response = redirect(frame, &destination(then));
+    set_cookie(&mut response, frame, COOKIE, Some(session));
+    response
+}
+
+/// No 401: a browser would need a challenge, and ask for the password itself.
+fn login_problem(denied: &Denied) -> (StatusCode, String) {
+    match denied {
+        Denied::Challenge {
+            reason: ChallengeReason::Token(refused),
+            ..
+        } => (StatusCode::FORBIDDEN, format!("No login: {refused}.")),
+        Denied::Challenge { .. } | Denied::Forbidden { .. } => (
+            StatusCode::FORBIDDEN,
+            "The user or the password is wrong.".to_owned(),
+        ),
+        Denied::Throttled { retry_after } => {
+            let seconds = retry_after.as_secs().max(1);
+            let text = format!(
+                "Too many wrong passwords. Try again in {}.",
+                plain(&format!("{seconds}s"))
+            );
+            (StatusCode::TOO_MANY_REQUESTS, text)
+        }
+        Denied::Unavailable(_) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Too many logins at once. Try again in a moment.".to_owned(),
+        ),
+    }
+}
+
+pub(super) async fn log_out(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    body: Incoming,
+) -> PageResult {
+    let mut response = redirect(frame, "/");
+    if request.method == Method::POST {
+        let _verified = Form::read(api, request, body).await?;
+        if let Some((granted, session)) = session_of(api, request).await {
+            let user = granted.user();
+            match api
+                .registry
+                .logins
+                .ended_sessions
+                .end(&granted, session)
+                .await
+            {
+                Ok(()) => tracing::info!(audit = "logout", user, "logged out on the page"),
+                Err(error) => {
+                    tracing::warn!(audit = "logout", user, %error, "could not record a logout in the storage; a copy of the session's cookie works at other nodes until it expires");
+                    let text = "You are logged out in this browser, but the storage did not record it. A copy of this login may work until it expires.";
+                    response = message(
+                        frame,
+                        StatusCode::FAILED_DEPENDENCY,
+                        "Logged out here only",
+                        text,
+                    );
+                }
+            }
+        }
+        set_cookie(&mut response, frame, COOKIE, None);
+    }
+    Ok(response)
+}
+
+/// Sets a cookie, or removes it.
+///
+/// `Lax` sends the cookie with links from other sites, so that they open without a login, and never with their forms.
+pub(super) fn set_cookie(
+    response: &mut Response<Body>,
+    frame: &Frame,
+    name: &str,
+    token: Option<&IssuedToken>,
+) {
+    let (value, age) = token.map_or(("", 0), |token| {
+        (token.token.as_str(), token.expires_in.as_secs())
+    });
+    let secure = if frame.is_plain_http { "" } else { "; Secure" };
+    let path = &frame.base;
+    let cookie =
+        format!("{name}={value}; Path={path}; Max-Age={age}; HttpOnly; SameSite=Lax{secure}");
+    if let Ok(cookie) = HeaderValue::try_from(cookie) {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_session_is_found_among_other_cookies() {
+        let session_in = |cookies: &[&'static str]| {
+            let mut headers = HeaderMap::new();
+            for cookie in cookies {
+                headers.append(header::COOKIE, cookie.parse().unwrap());
+            }
+            cookie(&headers, COOKIE).map(str::to_owned)
+        };
+        assert_eq!(session_in(&[]), None);
+        assert_eq!(session_in(&["a=b; roadstead-sessions=x"]), None);
+        let found = Some("t_-1".to_owned());
+        assert_eq!(session_in(&["a=b; roadstead-session=t_-1; c"]), found);
+        assert_eq!(session_in(&["a=b", "roadstead-session=t_-1"]), found);
+    }
+}

@@ -1,0 +1,223 @@
+//! The state of the registry, for visitors who may do everything.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use roadstead_api::node_reports::{self, NodeReport, NodeReports};
+use roadstead_api::{Api, Viewer};
+use roadstead_metadata_client::{
+    ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
+    wrong_clocks,
+};
+use roadstead_repository::NodeFiles;
+use roadstead_storage_driver::StoreError;
+use tokio::time::timeout;
+
+use crate::frame::Frame;
+use crate::render;
+use crate::views::status::{CollectionStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView};
+
+/// Without a quorum, the metadata service takes longer to answer than a visitor waits.
+const WITHIN: Duration = Duration::from_secs(3);
+
+/// The report of each node, by its address. A single registry has no address here.
+type Reports = Vec<(String, NodeReport)>;
+
+pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
+    let backend = &api.registry.content.backend;
+    let metadata = &*backend.metadata;
+    let (uploads, collection, view, now, members, stored, replication) = tokio::join!(
+        answer(metadata.open_sessions()),
+        answer(metadata.collection(None, Duration::ZERO)),
+        answer(metadata.cluster_view()),
+        answer(metadata.now()),
+        timeout(WITHIN, metadata.members()),
+        answer(Box::pin(stored_state(api))),
+        Box::pin(super::replication::report(api, viewer)),
+    );
+    let (now, view) = (now.unwrap_or(Timestamp(0)), view.unwrap_or_default());
+    let interval = api.registry.config().gc.interval;
+    let members = members.unwrap_or_default();
+    let is_degraded = api.options.health.is_degraded();
+    let is_store_read = stored.is_some();
+    let (published, mut problems) = stored.unwrap_or_else(|| {
+        let unread = "The storage does not answer, so further problems may be missing here";
+        (
+            NodeReports::new(),
+            Vec::from_iter((!is_degraded).then(|| unread.to_owned())),
+        )
+    });
+    let clocks = wrong_clocks(&members);
+    problems.extend(clocks.iter().map(|it| format!("The {it}")));
+    let reports = reports(api, &view, published);
+    let shared: BTreeSet<&String> = reports.iter().flat_map(|(_, it)| &it.problems).collect();
+    problems.extend(shared.into_iter().cloned());
+    if let Some((_, own)) = reports.iter().find(|(address, _)| address.is_empty()) {
+        let checks = own.failing_checks.iter();
+        problems.extend(checks.map(|check| format!("The health check {check} fails")));
+    }
+    if is_store_read && !backend.lease.is_unlimited() {
+        let differences = roadstead_retention::retention_differences(&*backend.store, &view.nodes);
+        let differences = answer(Box::pin(differences)).await.unwrap_or_default();
+        problems.extend(
+            differences
+                .iter()
+                .map(|it| format!("Retention removes nothing: the {it}")),
+        );
+    }
+    render(&StatusView {
+        frame,
+        problems,
+        replication,
+        is_read_only: backend.is_read_only(),
+        is_degraded,
+        refuses_pushes: reports.iter().any(|(_, report)| report.refuses_pushes),
+        uploads,
+        collection: collection.map(|state| collection_status(state.as_ref(), interval, now)),
+        mirrors: mirrors(api, &reports),
+        gateways: api.gateways.states(),
+        nodes: nodes(&view, &members, &reports, now),
+        members: members.iter().map(member).collect(),
+    })
+}
+
+async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
+    timeout(WITHIN, call).await.ok()?.ok()
+}
+
+/// The reports of nodes, and sentences about problems that are recorded in the storage.
+async fn stored_state(api: &Api) -> Result<(NodeReports, Vec<String>), StoreError> {
+    let backend = &api.registry.content.backend;
+    let reports = node_reports::read(&*backend.store).await?;
+    backend.damage.catch_up().await;
+    let is_damaged = backend.damage.count() + backend.damage.broken_references() > 0;
+    let damage = "The storage has damaged or missing content, which `roadstead verify` names";
+    Ok((
+        reports,
+        Vec::from_iter(is_damaged.then(|| damage.to_owned())),
+    ))
+}
+
+/// This node's own report is the present one.
+fn reports(api: &Api, view: &ClusterView, mut published: NodeReports) -> Reports {
+    let (epoch, mut own) = (
+        api.registry.content.backend.lease.epoch(),
+        Some(NodeReport::of(api)),
+    );
+    let mut reports = Reports::new();
+    for node in view.nodes.values() {
+        let report = own.take_if(|_| Some(node.epoch) == epoch);
+        let report = report.or_else(|| published.remove(&NodeFiles::lease_name(node)));
+        reports.push((node.address.clone(), report.unwrap_or_default()));
+    }
+    reports.extend(own.map(|own| (String::new(), own)));
+    reports.sort_by(|one, other| one.0.cmp(&other.0));
+    reports
+}
+
+fn collection_status(
+    state: Option<&CollectionState>,
+    interval: Option<Duration>,
+    now: Timestamp,
+) -> CollectionStatus {
+    let run = state.and_then(CollectionState::run);
+    let ripe = run.and_then(CollectionRun::reap_after);
+    CollectionStatus {
+        interval,
+        condemned: run.map_or(0, |run| run.condemned().len()),
+        removing: run.map_or(0, |run| run.reaping().len()),
+        left: ripe.map(|ripe| since(now, ripe)),
+        is_running: run.is_some(),
+    }
+}
+
+fn since(earlier: Timestamp, later: Timestamp) -> Duration {
+    Duration::from_millis(later.0.saturating_sub(earlier.0))
+}
+
+fn nodes(
+    view: &ClusterView,
+    members: &[MemberAnswer],
+    reports: &Reports,
+    now: Timestamp,
+) -> Vec<NodeStatus> {
+    let statuses = || {
+        members
+            .iter()
+            .filter_map(|(_, answer)| answer.as_ref().ok())
+    };
+    let report = |address: &str| reports.iter().find(|it| it.0 == address).map(|it| &it.1);
+    let mut nodes: Vec<NodeStatus> = view
+        .nodes
+        .values()
+        .map(|node| NodeStatus {
+            address: node.address.clone(),
+            version: node.version.clone(),
+            is_draining: node.draining,
+            is_degraded: statuses().any(|status| status.degraded_nodes.contains(&node.address)),
+            refuses_pushes: report(&node.address).is_some_and(|it| it.refuses_pushes),
+            failing_checks: report(&node.address)
+                .map(|it| it.failing_checks.clone())
+                .unwrap_or_default(),
+            joined: since(node.joined, now),
+        })
+        .collect();
+    nodes.sort_unstable_by(|one, other| one.address.cmp(&other.address));
+    nodes
+}
+
+fn member((address, answer): &MemberAnswer) -> MemberStatus {
+    let (role, has_failed) = match answer {
+        Ok(status) => role(status),
+        // The log has the reason, which may name addresses.
+        Err(_) => ("no answer".to_owned(), true),
+    };
+    let status = answer.as_ref().ok();
+    MemberStatus {
+        address: address.clone(),
+        version: status.map(|status| status.version.clone()),
+        role,
+        has_failed,
+        running: status.map(|status| Duration::from_secs(status.up_seconds)),
+    }
+}
+
+fn role(status: &StatusResponse) -> (String, bool) {
+    if !status.failure.is_empty() {
+        return (format!("stopped: {}", status.failure), true);
+    }
+    if status.leader == Some(status.id) {
+        return ("leader".to_owned(), false);
+    }
+    let own = status.members.iter().find(|member| member.id == status.id);
+    match (status.leader, own) {
+        (None, _) => ("knows no leader".to_owned(), true),
+        (Some(_), Some(own)) if own.voter => ("voter".to_owned(), false),
+        (Some(_), _) => ("learner".to_owned(), false),
+    }
+}
+
+fn mirrors(api: &Api, reports: &Reports) -> Vec<MirrorStatus> {
+    let mirrors = api.registry.mirrors.states().map(|(settings, _own)| {
+        let prefix = settings
+            .prefix
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let nodes_with = |works: bool| {
+            let having = reports
+                .iter()
+                .filter(|(_, it)| it.mirrors.get(&prefix) == Some(&works));
+            having
+                .map(|(address, _)| address.clone())
+                .collect::<Vec<_>>()
+        };
+        MirrorStatus {
+            url: settings.remote_url.to_string(),
+            has_answered: !nodes_with(true).is_empty(),
+            failing_at: nodes_with(false),
+            prefix,
+        }
+    });
+    mirrors.collect()
+}

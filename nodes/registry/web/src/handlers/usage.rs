@@ -1,0 +1,37 @@
+//! Where the space is, for visitors who may do everything.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_api::{Api, Viewer};
+
+use super::Web;
+use crate::browse::ROWS;
+use crate::frame::Frame;
+use crate::render;
+use crate::views::usage::{SpaceSummary, UsageView};
+
+/// The visitor came for these numbers, so the page waits longer for them than a list does.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) async fn usage(api: &Api, web: &Web, viewer: Viewer, frame: &Frame) -> String {
+    let counter = Arc::clone(&web.browser.counter);
+    let mirrors = Arc::clone(&api.registry.content.backend.mirrored);
+    let audience = viewer.audience();
+    let count = async move {
+        let usage = counter.count().await?;
+        let untagged = counter.count_untagged(&mirrors).await?;
+        let objects = usage.total.manifests + usage.total.tags;
+        let summary = SpaceSummary::of(&usage, &untagged, ROWS, |it| viewer.may_read(Some(it)));
+        Ok((summary, objects))
+    };
+    let (space, quotas) = tokio::join!(
+        web.space.get(audience, frame.now, Box::pin(count)),
+        api.registry.content.quotas.status(TIMEOUT),
+    );
+    render(&UsageView {
+        frame,
+        space,
+        quotas,
+    })
+}

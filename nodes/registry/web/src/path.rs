@@ -1,0 +1,193 @@
+//! The paths of the page.
+//!
+//! ```text
+//! /                       repositories; ?q= searches
+//! /team/                  repositories whose names begin with team/
+//! /team/app               tags of a repository
+//! /team/app:1.2           image, by tag
+//! /team/app@sha256:...    image, by digest
+//! /-/download/team/app@sha256:...    a blob, as a file
+//! /-/login, /-/logout, /-/delete, /-/status, /-/style.css
+//! /-/oidc, /-/oidc/callback, /-/tokens, /-/usage, /-/retention, /-/replication
+//! ```
+//! A repository's name never begins with a hyphen, so `/-/` is free for everything else.
+
+use std::fmt;
+
+use roadstead_oci::{Digest, Name, Reference};
+
+use crate::asset::Asset;
+
+/// A path below that of the page.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum PagePath {
+    /// The page's own path without its final slash.
+    WithoutSlash,
+    /// Repositories, all or those below a namespace.
+    Repositories(Option<Name>),
+    Repository(Name),
+    Image(Name, Reference),
+    /// A blob of a repository.
+    Download(Name, Digest),
+    Usage,
+    Retention,
+    Replication,
+    Login,
+    /// Leads to the OIDC provider.
+    Oidc,
+    /// The browser returns from the provider.
+    OidcCallback,
+    Tokens,
+    Logout,
+    Delete,
+    Status,
+    Asset(&'static Asset),
+    Unknown,
+}
+
+impl PagePath {
+    /// `path` is what follows the page's own path: empty, or beginning with a slash.
+    pub(crate) fn parse(path: &str) -> Self {
+        let Some(path) = path.strip_prefix('/') else {
+            return if path.is_empty() {
+                Self::WithoutSlash
+            } else {
+                Self::Unknown
+            };
+        };
+        if path.is_empty() {
+            return Self::Repositories(None);
+        }
+        if let Some(blob) = path.strip_prefix("-/download/") {
+            return match Self::of_content(blob) {
+                Some(Self::Image(name, Reference::Digest(digest))) => Self::Download(name, digest),
+                _ => Self::Unknown,
+            };
+        }
+        if let Some(own) = path.strip_prefix("-/") {
+            return match own {
+                "usage" => Self::Usage,
+                "retention" => Self::Retention,
+                "replication" => Self::Replication,
+                "login" => Self::Login,
+                "oidc" => Self::Oidc,
+                "oidc/callback" => Self::OidcCallback,
+                "tokens" => Self::Tokens,
+                "logout" => Self::Logout,
+                "delete" => Self::Delete,
+                "status" => Self::Status,
+                asset => Asset::find(asset).map_or(Self::Unknown, Self::Asset),
+            };
+        }
+        Self::of_content(path).unwrap_or(Self::Unknown)
+    }
+
+    fn of_content(path: &str) -> Option<Self> {
+        if let Some(namespace) = path.strip_suffix('/') {
+            return Some(Self::Repositories(Some(namespace.parse().ok()?)));
+        }
+        if let Some((name, digest)) = path.split_once('@') {
+            let digest = Reference::Digest(digest.parse().ok()?);
+            return Some(Self::Image(name.parse().ok()?, digest));
+        }
+        if let Some((name, tag)) = path.split_once(':') {
+            let tag = Reference::Tag(tag.parse().ok()?);
+            return Some(Self::Image(name.parse().ok()?, tag));
+        }
+        Some(Self::Repository(path.parse().ok()?))
+    }
+
+    /// Whether a browser may be sent there after a login.
+    pub(crate) fn is_content(&self) -> bool {
+        matches!(
+            self,
+            Self::Repositories(_)
+                | Self::Repository(_)
+                | Self::Image(..)
+                | Self::Status
+                | Self::Tokens
+                | Self::Usage
+                | Self::Retention
+                | Self::Replication
+        )
+    }
+}
+
+/// The path that leads here.
+impl fmt::Display for PagePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::WithoutSlash | Self::Unknown | Self::Repositories(None) => f.write_str("/"),
+            Self::Repositories(Some(namespace)) => write!(f, "/{namespace}/"),
+            Self::Repository(name) => write!(f, "/{name}"),
+            Self::Image(name, Reference::Tag(tag)) => write!(f, "/{name}:{tag}"),
+            Self::Image(name, Reference::Digest(digest)) => write!(f, "/{name}@{digest}"),
+            Self::Download(name, digest) => write!(f, "/-/download/{name}@{digest}"),
+            Self::Usage => f.write_str("/-/usage"),
+            Self::Retention => f.write_str("/-/retention"),
+            Self::Replication => f.write_str("/-/replication"),
+            Self::Login => f.write_str("/-/login"),
+            Self::Oidc => f.write_str("/-/oidc"),
+            Self::OidcCallback => f.write_str("/-/oidc/callback"),
+            Self::Tokens => f.write_str("/-/tokens"),
+            Self::Logout => f.write_str("/-/logout"),
+            Self::Delete => f.write_str("/-/delete"),
+            Self::Status => f.write_str("/-/status"),
+            Self::Asset(asset) => write!(f, "/-/{}", asset.name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_named_like_images() {
+        let name = |text: &str| text.parse::<Name>().unwrap();
+        let digest = format!("sha256:{}", "ab".repeat(32));
+        for (path, expected) in [
+            ("", PagePath::WithoutSlash),
+            ("/", PagePath::Repositories(None)),
+            ("/a/b/", PagePath::Repositories(Some(name("a/b")))),
+            ("/a/b", PagePath::Repository(name("a/b"))),
+            (
+                "/a/b:V1.2",
+                PagePath::Image(name("a/b"), Reference::Tag("V1.2".parse().unwrap())),
+            ),
+            (
+                &format!("/a@{digest}"),
+                PagePath::Image(name("a"), Reference::Digest(digest.parse().unwrap())),
+            ),
+            ("/-/login", PagePath::Login),
+        ] {
+            assert_eq!(PagePath::parse(path), expected, "{path}");
+            if !path.is_empty() {
+                assert_eq!(expected.to_string(), path);
+            }
+        }
+        assert!(matches!(
+            PagePath::parse("/-/style.css"),
+            PagePath::Asset(_)
+        ));
+    }
+
+    #[test]
+    fn malformed_paths_are_unknown() {
+        for path in [
+            "x",
+            "/A",
+            "/a:",
+            "/a@sha256:1",
+            "/a b",
+            "/-/",
+            "/-/x",
+            "/-",
+            "/a//",
+            "/:x",
+            "/<x>",
+        ] {
+            assert_eq!(PagePath::parse(path), PagePath::Unknown, "{path}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Deletions: a page that names what will go, and one that says what went.
+
+use askama::Template;
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_repository::Hold;
+
+use crate::format;
+use crate::frame::Frame;
+use crate::views::marks::hold;
+use crate::views::repositories::Amount;
+
+/// A tag that will be deleted, unless it points to another manifest by then.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SelectedTag {
+    pub tag: Tag,
+    pub digest: Digest,
+}
+
+/// Asks whether to delete.
+#[derive(Debug, Template)]
+#[template(path = "delete.html")]
+pub(crate) struct DeletionQuestion<'a> {
+    pub frame: &'a Frame,
+    pub name: Name,
+    /// The tags to delete; with `is_whole`, the newest of them.
+    pub tags: Vec<SelectedTag>,
+    /// The number of all tags to delete.
+    pub count: Amount,
+    /// The immutable ones among all tags to delete.
+    pub immutable: Vec<Tag>,
+    /// Whether the repository goes, with all its tags and manifests.
+    pub is_whole: bool,
+    /// Whether the visitor has confirmed a question that named other tags.
+    pub has_changed: bool,
+}
+
+/// An image that will be deleted.
+#[derive(Debug, Clone)]
+pub(crate) struct SelectedImage {
+    pub digest: Digest,
+    pub tags: Vec<Tag>,
+    pub untagged: Option<Hold>,
+}
+
+/// Asks whether to delete images with their tags, platforms and attachments.
+#[derive(Debug, Template)]
+#[template(path = "delete-images.html")]
+pub(crate) struct ImageDeletionQuestion<'a> {
+    pub frame: &'a Frame,
+    pub name: Name,
+    pub images: Vec<SelectedImage>,
+    /// The number of platforms and attachments that go with them.
+    pub parts: usize,
+    pub immutable: Vec<Tag>,
+    /// Identifies what goes.
+    pub fingerprint: Digest,
+    /// Whether the visitor has confirmed a question that named something else.
+    pub has_changed: bool,
+}
+
+impl SelectedImage {
+    /// Its first tags, or why it may be needed without one.
+    fn remark(&self) -> String {
+        const NAMED: usize = 8;
+        let tags: Vec<&str> = self.tags.iter().take(NAMED).map(Tag::as_str).collect();
+        match self.tags.len() {
+            0 => hold(self.untagged).unwrap_or_else(|| "untagged".to_owned()),
+            1..=NAMED => tags.join(", "),
+            all => format!("{}, and {} more", tags.join(", "), all - NAMED),
+        }
+    }
+}
+
+impl ImageDeletionQuestion<'_> {
+    fn what(&self) -> String {
+        format::count(self.images.len(), "image")
+    }
+
+    fn immutable_warning(&self) -> Option<String> {
+        immutable_warning(&self.immutable)
+    }
+}
+
+fn immutable_warning(tags: &[Tag]) -> Option<String> {
+    let first = tags.first()?;
+    Some(match tags.len() {
+        1 => format!("{first} is immutable. After the deletion, it can get another image."),
+        count => format!(
+            "{} tags are immutable, such as {first}. After the deletion, they can get other images.",
+            format::number(count)
+        ),
+    })
+}
+
+/// A tag that was not deleted, with the reason.
+#[derive(Debug)]
+pub(crate) struct UndeletedTag {
+    pub tag: Tag,
+    pub why: String,
+}
+
+/// Says what was deleted.
+#[derive(Debug, Template)]
+#[template(path = "deleted.html")]
+pub(crate) struct DeletionAnswer<'a> {
+    pub frame: &'a Frame,
+    pub name: Name,
+    pub deleted: Vec<Tag>,
+    pub failed: Vec<UndeletedTag>,
+    /// The number of deleted images.
+    pub images: usize,
+    /// Whether the repository was to go. It still exists if something was pushed meanwhile.
+    pub is_whole: bool,
+    /// Whether the deletion continues in the background.
+    pub continues: bool,
+}
+
+impl DeletionQuestion<'_> {
+    /// Identifies what the question names.
+    pub(crate) fn fingerprint(&self) -> Digest {
+        let tags = self
+            .tags
+            .iter()
+            .map(|it| format!("{}@{}", it.tag, it.digest));
+        let named: Vec<String> = tags.chain([self.count.text()]).collect();
+        Digest::of(Algorithm::Sha256, named.join(" ").as_bytes())
+    }
+
+    fn is_immutable(&self, selected: &SelectedTag) -> bool {
+        self.immutable.contains(&selected.tag)
+    }
+
+    fn immutable_warning(&self) -> Option<String> {
+        immutable_warning(&self.immutable)
+    }
+
+    /// `3 tags`
+    fn what(&self) -> String {
+        let plural = if self.count.is_one() { "" } else { "s" };
+        format!("{} tag{plural}", self.count.text())
+    }
+
+    /// Whether there are more tags than those that are named.
+    fn has_more(&self) -> bool {
+        self.count.more || self.count.counted > self.tags.len()
+    }
+}
+
+impl DeletionAnswer<'_> {
+    fn title(&self) -> String {
+        match (self.is_whole, self.continues, self.deleted.len()) {
+            (_, true, _) => format!("Deleting from {}", self.name),
+            (true, false, _) => format!("Deleted {}", self.name),
+            _ if self.images > 0 => format!(
+                "Deleted {} of {}",
+                format::count(self.images, "image"),
+                self.name
+            ),
+            (false, false, 0) => "Nothing was deleted".to_owned(),
+            (false, false, 1) => format!("Deleted 1 tag of {}", self.name),
+            (false, false, count) => {
+                format!("Deleted {} tags of {}", format::number(count), self.name)
+            }
+        }
+    }
+}

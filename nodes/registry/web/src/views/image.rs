@@ -1,0 +1,371 @@
+//! An image, a chart or a model: what it is, what is attached to it, and what it consists of.
+
+use std::cmp::Reverse;
+use std::time::SystemTime;
+
+use askama::Template;
+use roadstead_oci::{Digest, Name, Reference, Tag};
+
+use super::marks::{Attached, ImageTags, Mark};
+use super::repository::MirrorOrigin;
+use super::{Crumb, last_part, namespaces_above};
+use crate::about::About;
+use crate::attachment::{AttachedFile, Attachment, AttachmentKind, label};
+use crate::commands::{PullCommand, pull_commands};
+use crate::config::{ImageConfig, ImageProperty};
+use crate::format;
+use crate::frame::Frame;
+use crate::manifest::{ArtifactKind, ContentLink, PageManifest};
+use crate::path::PagePath;
+use crate::report::Report;
+use crate::text::{NAME, shown};
+
+/// Rows of each table. Layers and annotations can be as long as a manifest.
+const ROWS: usize = 500;
+
+/// In the view of a platform, the part of an attachment of its index.
+pub(crate) const WHOLE_INDEX: &str = "all platforms";
+
+/// The displayed details of one image.
+#[derive(Debug)]
+pub(crate) struct ImageContent {
+    pub digest: Digest,
+    pub tags: ImageTags,
+    /// Whether the repository has too many tags to read them for each view.
+    pub is_large: bool,
+    pub(crate) are_tags_known: bool,
+    pub(crate) media_type: String,
+    /// When the tag was moved to this image, or else when the manifest was pushed.
+    pub(crate) pushed: Option<SystemTime>,
+    pub(crate) pulled: Option<SystemTime>,
+    /// `None` for manifests of formats that the page cannot read.
+    pub(crate) manifest: Option<PageManifest>,
+    /// For an index, that of its first platform.
+    pub(crate) config: Option<ImageConfig>,
+    pub(crate) about: About,
+    pub(crate) platforms: Vec<PlatformRow>,
+    pub(crate) parent: Option<ParentIndex>,
+    /// The manifest that this one is attached to.
+    pub(crate) subject: Option<Digest>,
+    pub(crate) attachments: Vec<Attachment>,
+    /// The number of further attachments.
+    pub(crate) unlisted: usize,
+    /// A later visit may find more attachments or findings.
+    pub(crate) is_incomplete: bool,
+}
+
+/// The index that contains a platform.
+#[derive(Debug)]
+pub(crate) struct ParentIndex {
+    pub(crate) digest: Digest,
+    pub(crate) tag: Option<Tag>,
+}
+
+#[derive(Debug)]
+pub(crate) struct PlatformRow {
+    pub(crate) digest: Digest,
+    pub(crate) platform: String,
+    pub(crate) size: Option<u64>,
+    pub(crate) is_stored: bool,
+}
+
+#[derive(Debug, Template)]
+#[template(path = "image.html")]
+pub(crate) struct ImageView<'a> {
+    pub frame: &'a Frame,
+    pub name: Name,
+    /// As in the path: a tag or a digest.
+    pub reference: Reference,
+    pub image: ImageContent,
+    pub mirror: Option<MirrorOrigin>,
+    pub may_delete: bool,
+}
+
+/// A row of the table of layers: a step of the build, a layer, or both.
+#[derive(Debug)]
+struct LayerRow<'a> {
+    text: String,
+    layer: Option<&'a ContentLink>,
+}
+
+/// The counts of a report, with the attachment that has them.
+#[derive(Debug)]
+struct Scan<'a> {
+    report: &'a Report,
+    attachment: &'a Attachment,
+    time: Option<SystemTime>,
+}
+
+impl ImageContent {
+    pub(crate) fn new(digest: Digest, media_type: String) -> Self {
+        Self {
+            digest,
+            tags: ImageTags::default(),
+            is_large: false,
+            are_tags_known: false,
+            media_type,
+            pushed: None,
+            pulled: None,
+            manifest: None,
+            config: None,
+            about: About::default(),
+            platforms: Vec::new(),
+            parent: None,
+            subject: None,
+            attachments: Vec::new(),
+            unlisted: 0,
+            is_incomplete: false,
+        }
+    }
+}
+
+impl Attachment {
+    fn title(&self) -> String {
+        match &self.report {
+            Some(report) => format!("Vulnerability report ({})", report.scanner),
+            None => self.label.clone(),
+        }
+    }
+}
+
+impl ParentIndex {
+    /// `:v1` or `@sha256:…`, for a path; and the same for a reader.
+    fn references(&self) -> (String, String) {
+        match &self.tag {
+            Some(tag) => (format!(":{tag}"), tag.to_string()),
+            None => (format!("@{}", self.digest), format::short(&self.digest)),
+        }
+    }
+}
+
+impl ImageView<'_> {
+    fn crumbs(&self) -> Vec<Crumb> {
+        namespaces_above(&self.name)
+    }
+
+    fn repository(&self) -> &str {
+        last_part(&self.name)
+    }
+
+    fn title(&self) -> String {
+        match &self.reference {
+            Reference::Tag(tag) => format!("{}:{tag}", last_part(&self.name)),
+            Reference::Digest(digest) => {
+                format!("{}@{}", last_part(&self.name), format::short(digest))
+            }
+        }
+    }
+
+    fn kind(&self) -> &ArtifactKind {
+        self.image
+            .manifest
+            .as_ref()
+            .map_or(&ArtifactKind::Image, |it| &it.kind)
+    }
+
+    fn label(&self) -> String {
+        self.image
+            .manifest
+            .as_ref()
+            .map_or_else(|| self.image.media_type.clone(), label)
+    }
+
+    fn marks(&self) -> Vec<Mark> {
+        let ImageContent {
+            attachments,
+            platforms,
+            tags,
+            ..
+        } = &self.image;
+        let is_signed = |part: Option<&str>| {
+            let mut signatures = attachments
+                .iter()
+                .filter(|it| it.kind == AttachmentKind::Signature);
+            signatures.any(|it| it.part.as_deref() == part)
+        };
+        let all = self.image.manifest.iter().flat_map(PageManifest::platforms);
+        let are_all_signed = !platforms.is_empty()
+            && platforms.len() == all.count()
+            && platforms.iter().all(|it| is_signed(Some(&it.platform)));
+        tags.marks(Attached {
+            signature: is_signed(None) || is_signed(Some(WHOLE_INDEX)) || are_all_signed,
+            ..Attached::of(attachments)
+        })
+    }
+
+    fn other_tags(&self) -> Vec<&Tag> {
+        let tags = self.image.tags.shown.iter();
+        tags.filter(|it| Some(*it) != self.tag()).collect()
+    }
+
+    /// The most common one.
+    fn commands(&self) -> Vec<PullCommand> {
+        let mut all = pull_commands(self.frame, &self.name, &self.reference, self.kind());
+        all.truncate(1);
+        all
+    }
+
+    /// Those of other clients, and that for exactly this image.
+    fn other_commands(&self) -> Vec<PullCommand> {
+        let commands =
+            |reference| pull_commands(self.frame, &self.name, reference, self.kind()).into_iter();
+        let digest = Reference::Digest(self.image.digest.clone());
+        let exact = commands(&digest).take(usize::from(self.tag().is_some()));
+        let exact = exact.map(|it| PullCommand {
+            client: "by digest",
+            ..it
+        });
+        commands(&self.reference).skip(1).chain(exact).collect()
+    }
+
+    /// The configuration, unless it is that of a platform below an index.
+    fn own_config(&self) -> Option<&ImageConfig> {
+        self.image
+            .config
+            .as_ref()
+            .filter(|_| *self.kind() != ArtifactKind::Index)
+    }
+
+    fn platform(&self) -> Option<&str> {
+        self.own_config()
+            .map(|it| it.platform.as_str())
+            .filter(|it| !it.is_empty())
+    }
+
+    fn built(&self) -> Option<SystemTime> {
+        let of_config = self.image.config.as_ref().and_then(|it| it.created);
+        of_config.or_else(|| self.image.manifest.as_ref()?.created())
+    }
+
+    fn size(&self) -> Option<u64> {
+        let manifest = self.image.manifest.as_ref();
+        manifest
+            .filter(|it| it.kind != ArtifactKind::Index)
+            .map(PageManifest::size)
+    }
+
+    /// The newest report of each scanner for each platform. A blank one hides no other.
+    fn scans(&self) -> Vec<Scan<'_>> {
+        let all = self.image.attachments.iter().filter_map(|attachment| {
+            let report = attachment.report.as_ref()?;
+            Some(Scan {
+                report,
+                attachment,
+                time: report.scanned.or(attachment.created),
+            })
+        });
+        let mut all: Vec<Scan<'_>> = all.collect();
+        all.sort_by_key(|it| {
+            let rank = (it.report.is_blank, Reverse(it.time));
+            (&it.attachment.part, &it.report.scanner, rank)
+        });
+        all.dedup_by_key(|it| (&it.attachment.part, &it.report.scanner));
+        all
+    }
+
+    fn has_ambiguous_scan(&self) -> bool {
+        self.scans().iter().any(|it| it.report.is_ambiguous())
+    }
+
+    /// The platforms without a counted report, unless a report is about the whole image.
+    fn unscanned(&self) -> Vec<&str> {
+        let scans = self.scans();
+        let has_report = |platform: &str| {
+            let mut parts = scans.iter().map(|it| it.attachment.part.as_deref());
+            parts.any(|part| part.is_none_or(|it| it == platform))
+        };
+        let platforms = self.image.platforms.iter().map(|it| it.platform.as_str());
+        platforms.filter(|it| !has_report(it)).collect()
+    }
+
+    /// Whether the newest attachment that calls itself a report has no counts.
+    fn has_uncounted_report(&self) -> bool {
+        let mut all = self.image.attachments.iter();
+        let newest = all.find(|it| it.kind == AttachmentKind::Report);
+        !self.image.is_incomplete && newest.is_some_and(|it| it.report.is_none())
+    }
+
+    fn download(&self, file: &AttachedFile) -> String {
+        let path = PagePath::Download(self.name.clone(), file.digest.clone());
+        format!("{}{path}?as={}", self.frame.base, file.name)
+    }
+
+    /// The layers of other content than images, with their titles or types.
+    fn files(&self) -> Vec<(String, AttachedFile)> {
+        let manifest = self
+            .image
+            .manifest
+            .iter()
+            .filter(|it| it.kind != ArtifactKind::Image);
+        let layers = manifest.flat_map(|it| &it.layers).take(ROWS);
+        let files = layers.map(|layer| {
+            let kind = match layer.media_type.as_str() {
+                "application/vnd.cncf.helm.chart.content.v1.tar+gzip" => "Chart archive",
+                other => other
+                    .strip_prefix("application/vnd.ollama.image.")
+                    .unwrap_or(other),
+            };
+            let title = shown(layer.title().unwrap_or(kind), NAME);
+            (title, AttachedFile::new(layer, self.repository()))
+        });
+        files.collect()
+    }
+
+    /// The steps of the build with their layers. Without a history that fits, the layers alone.
+    fn layers(&self) -> Vec<LayerRow<'_>> {
+        let manifest = self.image.manifest.as_ref();
+        let Some(manifest) = manifest.filter(|it| it.kind == ArtifactKind::Image) else {
+            return Vec::new();
+        };
+        let history = self.own_config().map(|config| config.history.as_slice());
+        let history = history.unwrap_or_default();
+        let with_layer = history.iter().filter(|step| step.has_layer).count();
+        let mut layers = manifest.layers.iter();
+        if history.is_empty() || with_layer != manifest.layers.len() {
+            return layers
+                .take(ROWS)
+                .map(|layer| LayerRow {
+                    text: shown(&layer.media_type, NAME),
+                    layer: Some(layer),
+                })
+                .collect();
+        }
+        let steps = history.iter().take(ROWS).map(|step| LayerRow {
+            text: step.command.clone(),
+            layer: step.has_layer.then(|| layers.next()).flatten(),
+        });
+        steps.collect()
+    }
+
+    /// The lists of named values, with their titles.
+    fn setting_lists(&self) -> [(String, &[ImageProperty]); 3] {
+        let (config, manifest) = (self.image.config.as_ref(), self.image.manifest.as_ref());
+        let labels =
+            match config.filter(|it| self.own_config().is_none() && !it.platform.is_empty()) {
+                Some(of_platform) => format!("Labels of {}", of_platform.platform),
+                None => "Labels".to_owned(),
+            };
+        [
+            (
+                "Configuration".to_owned(),
+                first(self.own_config().map_or(&[], |config| &config.settings)),
+            ),
+            (labels, first(config.map_or(&[], |config| &config.labels))),
+            (
+                "Annotations".to_owned(),
+                first(manifest.map_or(&[], |manifest| &manifest.annotations)),
+            ),
+        ]
+    }
+
+    fn tag(&self) -> Option<&Tag> {
+        match &self.reference {
+            Reference::Tag(tag) => Some(tag),
+            Reference::Digest(_) => None,
+        }
+    }
+}
+
+fn first(settings: &[ImageProperty]) -> &[ImageProperty] {
+    &settings[..settings.len().min(ROWS)]
+}

@@ -1,0 +1,126 @@
+//! The marks of an image, in its row and in its view.
+
+use roadstead_oci::Tag;
+use roadstead_repository::Hold;
+
+use crate::attachment::{Attachment, AttachmentKind};
+use crate::format;
+
+/// The attachments that get a mark.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Attached {
+    pub(crate) signature: bool,
+    pub(crate) sbom: bool,
+}
+
+impl Attached {
+    pub(crate) fn of(files: &[Attachment]) -> Self {
+        let has = |kind| files.iter().any(|it| it.kind == kind);
+        Self {
+            signature: has(AttachmentKind::Signature),
+            sbom: has(AttachmentKind::Sbom),
+        }
+    }
+}
+
+/// The tags of an image that have a mark. An image may have a hundred thousand.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SomeTags {
+    pub(crate) count: usize,
+    first: Option<Tag>,
+}
+
+impl SomeTags {
+    pub(crate) fn of(tags: &[Tag]) -> Self {
+        Self {
+            count: tags.len(),
+            first: tags.first().cloned(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, tag: &Tag) {
+        self.count += 1;
+        self.first.get_or_insert_with(|| tag.clone());
+    }
+}
+
+/// The tags of an image.
+#[derive(Debug, Default)]
+pub(crate) struct ImageTags {
+    pub(crate) shown: Vec<Tag>,
+    /// The number of all.
+    pub(crate) all: usize,
+    pub(crate) immutable: SomeTags,
+    /// Those that retention no longer keeps; none of them for an untagged image.
+    pub(crate) due: Option<SomeTags>,
+}
+
+#[derive(Debug)]
+pub(super) struct Mark {
+    pub(super) class: &'static str,
+    pub(super) text: String,
+    pub(super) title: &'static str,
+}
+
+impl ImageTags {
+    pub(super) fn unnamed(&self) -> usize {
+        self.all.saturating_sub(self.shown.len())
+    }
+
+    pub(super) fn marks(&self, attached: Attached) -> Vec<Mark> {
+        let mut marks = Vec::new();
+        let mut add = |class, text: String, title| marks.push(Mark { class, text, title });
+        if attached.signature {
+            add(
+                "signed",
+                "signed".to_owned(),
+                "A signature is attached. Roadstead does not verify it.",
+            );
+        }
+        if attached.sbom {
+            add(
+                "sbom",
+                "SBOM".to_owned(),
+                "A list of the software in it is attached.",
+            );
+        }
+        if self.immutable.count > 0 {
+            add(
+                "immutable",
+                self.about(&self.immutable, "immutable"),
+                "No push can point the tag to another image.",
+            );
+        }
+        if let Some(due) = &self.due {
+            add(
+                "due",
+                self.about(due, "due for removal"),
+                "The rules of retention no longer keep it.",
+            );
+        }
+        marks
+    }
+
+    /// `immutable`, or `v1 immutable` if that does not hold for all tags.
+    fn about(&self, some: &SomeTags, what: &str) -> String {
+        match (some.count, &some.first) {
+            (count, _) if count >= self.all || count == 0 => what.to_owned(),
+            (1, Some(one)) if one.as_str().len() <= 20 => format!("{one} {what}"),
+            _ => format!("some tags {what}"),
+        }
+    }
+}
+
+/// Why an untagged image should stay.
+pub(super) fn hold(state: Option<Hold>) -> Option<String> {
+    match state? {
+        Hold::Restorable(left) => Some(format!(
+            "its tag can be restored for {}",
+            format::duration(left)
+        )),
+        Hold::InUse(_) => Some("in use: pulled by digest".to_owned()),
+        Hold::Attached => Some("attached to an image in another repository".to_owned()),
+        Hold::Released => Some("goes with the next garbage collection".to_owned()),
+        _ => None,
+    }
+}

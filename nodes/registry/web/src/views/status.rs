@@ -1,0 +1,196 @@
+//! The state of the registry, for people who run it.
+
+use std::time::Duration;
+
+use askama::Template;
+use roadstead_api::GatewayStatus;
+use roadstead_replication::{PeerReport, SiteReport};
+
+use crate::format;
+use crate::frame::Frame;
+
+/// The garbage collection.
+#[derive(Debug, Default)]
+pub(crate) struct CollectionStatus {
+    /// The time between two collections. `None` if none starts by itself.
+    pub interval: Option<Duration>,
+    /// Unreferenced objects that are about to be removed, and those that are being removed.
+    pub condemned: usize,
+    pub removing: usize,
+    /// Until the removal begins.
+    pub left: Option<Duration>,
+    pub is_running: bool,
+}
+
+/// A mirrored registry.
+#[derive(Debug)]
+pub(crate) struct MirrorStatus {
+    /// The repositories here; empty for all.
+    pub prefix: String,
+    pub url: String,
+    /// Whether it answered the last request of some node.
+    pub has_answered: bool,
+    /// The nodes whose last request failed; for a single registry, an empty name.
+    pub failing_at: Vec<String>,
+}
+
+/// A registry process of a cluster.
+#[derive(Debug)]
+pub(crate) struct NodeStatus {
+    pub address: String,
+    pub version: String,
+    pub is_draining: bool,
+    /// Its storage fails.
+    pub is_degraded: bool,
+    pub refuses_pushes: bool,
+    pub failing_checks: Vec<String>,
+    /// Since it joined.
+    pub joined: Duration,
+}
+
+/// A member of the metadata service.
+#[derive(Debug)]
+pub(crate) struct MemberStatus {
+    pub address: String,
+    /// `None` if it does not answer.
+    pub version: Option<String>,
+    /// `leader`, `voter` or `learner`, or the reason why it has stopped.
+    pub role: String,
+    pub has_failed: bool,
+    pub running: Option<Duration>,
+}
+
+#[derive(Debug, Template)]
+#[template(path = "status.html")]
+pub(crate) struct StatusView<'a> {
+    pub frame: &'a Frame,
+    /// Sentences about problems that the other fields do not show.
+    pub problems: Vec<String>,
+    pub is_read_only: bool,
+    /// The storage of this process fails.
+    pub is_degraded: bool,
+    /// At some node, the storage has refused an operation that pushes need.
+    pub refuses_pushes: bool,
+    /// `None` while the metadata service does not answer.
+    pub uploads: Option<usize>,
+    pub collection: Option<CollectionStatus>,
+    /// `None` without replication.
+    pub replication: Option<Result<SiteReport, String>>,
+    pub mirrors: Vec<MirrorStatus>,
+    pub gateways: Vec<GatewayStatus>,
+    pub nodes: Vec<NodeStatus>,
+    pub members: Vec<MemberStatus>,
+}
+
+impl StatusView<'_> {
+    fn peers(&self) -> &[PeerReport] {
+        match &self.replication {
+            Some(Ok(report)) => &report.peers,
+            Some(Err(_)) | None => &[],
+        }
+    }
+
+    fn lag(peer: &PeerReport) -> String {
+        let lag = peer.lag_seconds.map(Duration::from_secs);
+        lag.map(format::duration).unwrap_or_default()
+    }
+
+    /// The gravest first. Commands stand in backticks.
+    fn all_problems(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        if self.uploads.is_none() {
+            all.push(
+                "The metadata service does not answer: pulls go on, and pushes are refused"
+                    .to_owned(),
+            );
+        }
+        if self.is_degraded && !self.nodes.iter().any(|node| node.is_degraded) {
+            all.push(
+                "The storage fails: last-known content is served, and pushes are refused"
+                    .to_owned(),
+            );
+        }
+        all.extend(self.nodes.iter().filter_map(NodeStatus::problem));
+        if self.refuses_pushes && !self.nodes.iter().any(|node| node.refuses_pushes) {
+            all.push(
+                "The storage refuses an operation that pushes need; the log names it".to_owned(),
+            );
+        }
+        let failed = self.members.iter().filter(|member| member.has_failed);
+        all.extend(
+            failed.map(|it| format!("Member {} of the metadata service: {}", it.address, it.role)),
+        );
+        all.extend(self.problems.iter().cloned());
+        if let Some(Err(reason)) = &self.replication {
+            all.push(format!(
+                "The status of replication cannot be read: {reason}"
+            ));
+        }
+        all.extend(self.peers().iter().filter_map(|peer| {
+            let problem = peer.problems.first()?;
+            Some(format!("Replication from {}: {problem}", peer.status.name))
+        }));
+        let failing = self.mirrors.iter().filter(|it| !it.failing_at.is_empty());
+        all.extend(failing.map(|it| {
+            format!(
+                "The mirrored registry {} {}: cached images are served",
+                it.url,
+                it.failure()
+            )
+        }));
+        all
+    }
+}
+
+impl MirrorStatus {
+    fn failure(&self) -> String {
+        match self.failing_at.join(", ").as_str() {
+            "" => "fails".to_owned(),
+            nodes => format!("fails at {nodes}"),
+        }
+    }
+}
+
+impl NodeStatus {
+    fn problem(&self) -> Option<String> {
+        let address = &self.address;
+        if self.is_degraded {
+            Some(format!(
+                "The storage fails at node {address}: it serves last-known content, and refuses pushes"
+            ))
+        } else if self.refuses_pushes {
+            Some(format!(
+                "The storage refuses node {address} an operation that pushes need; its log names it"
+            ))
+        } else {
+            let checks = self.failing_checks.join(", ");
+            (!checks.is_empty()).then(|| {
+                format!("Node {address} is out of service; failing health checks: {checks}")
+            })
+        }
+    }
+}
+
+impl CollectionStatus {
+    fn text(&self) -> String {
+        let objects = |count: usize| format::count(count, "object");
+        if self.removing > 0 {
+            return format!("removing {}", objects(self.removing));
+        }
+        if !self.is_running {
+            return "not running".to_owned();
+        }
+        let condemned = objects(self.condemned);
+        match self.left {
+            Some(left) => format!("removes {condemned} in {}", format::duration(left)),
+            None => format!("found {condemned} without references, and waits for open requests"),
+        }
+    }
+
+    fn schedule(&self) -> String {
+        self.interval.map_or_else(
+            || "only on request".to_owned(),
+            |interval| format!("every {}", format::duration(interval)),
+        )
+    }
+}
