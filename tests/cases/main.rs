@@ -3,6 +3,7 @@
 mod acme;
 mod api;
 mod auth;
+mod browsers;
 mod cache;
 mod cdn;
 mod check;
@@ -36,7 +37,6 @@ mod optimize;
 mod outgoing;
 mod ownership;
 mod packages;
-mod page;
 mod proxies;
 mod raw;
 mod reference;

@@ -10,8 +10,8 @@ use roadstead_tests::{Options, Registry, Run, Site, scratch};
 use serde_json::json;
 
 use crate::operations::Receiver;
-use crate::page::delete_repository;
 use crate::replication::sites::{APP, image, referrer};
+use crate::web::delete_repository;
 
 /// A registry with an endpoint for webhooks.
 struct Watched(Site, Receiver);

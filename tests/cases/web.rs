@@ -1,121 +1,180 @@
-//! Browsers, and untidy paths written by people and scripts: at a registry, and through a gateway.
+//! The web UI at `/ui/`.
 
-use std::net::SocketAddr;
+#![expect(clippy::panic, reason = "a missing text fails the test")]
 
-use roadstead_tests::gateway::unused_address;
-use roadstead_tests::{Client, Gateway, Options, Registry, scratch};
+mod access;
+mod administration;
+mod answers;
+mod browser;
+mod cluster;
+mod content;
+mod deletion;
+mod images;
+mod logout;
+mod oidc;
+mod providers;
+mod proxies;
+mod reload;
+mod search;
+mod tokens;
+
+use roadstead_tests::{Answer, Client, Options, Registry};
 use tempfile::TempDir;
 
-/// A registry that requires a login and allows one other origin, and a gateway in front of it.
+/// Ann may do everything, bob may pull from `shop/`, and anonymous visitors may pull from `public/`.
 struct Guarded {
     registry: Registry,
-    gateway: Gateway,
     _home: TempDir,
 }
 
 impl Guarded {
     fn start() -> Self {
-        let home = scratch();
+        Self::with(Options::default())
+    }
+
+    fn with(options: Options) -> Self {
+        let rules = "
+    - {users: [ann], repositories: ['**'], actions: ['*']}
+    - {users: [bob], repositories: ['shop/**'], actions: [pull]}
+    - {anonymous: true, repositories: ['public/**'], actions: [pull]}";
+        Self::with_rules(options, rules)
+    }
+
+    fn with_rules(options: Options, rules: &str) -> Self {
+        let home = roadstead_tests::scratch();
         let file = home.path().join("htpasswd");
-        let hash = bcrypt::hash("secret", 4).expect("a hash");
-        std::fs::write(&file, format!("ann:{hash}\n")).expect("a file");
+        let line = |user: &str| {
+            let hash = bcrypt::hash("secret", 4).expect("a hash");
+            format!("{user}:{hash}\n")
+        };
+        std::fs::write(&file, line("ann") + &line("bob")).expect("a file");
         let yaml = format!(
-            "auth: {{htpasswd: {{realm: r, path: '{}'}}}}",
+            "auth: {{htpasswd: {{realm: r, path: '{}'}}}}
+access:
+  rules:{rules}",
             file.display()
         );
-        let node = unused_address();
-        let options = Options::default()
-            // The file ends within `http`.
-            .yaml("  headers: {Access-Control-Allow-Origin: ['https://ui.example.test']}")
-            .yaml(&yaml)
-            .at(node);
-        let registry = Registry::roadstead(options);
-        let gateway = Gateway::start(&[node], "  health: {interval: 200ms, slowstart: 0}\n", "");
-        gateway.wait_until(node, "up");
         Self {
-            registry,
-            gateway,
+            registry: Registry::roadstead(options.yaml(&yaml)),
             _home: home,
         }
     }
-
-    /// A client of the registry, and one of the gateway.
-    fn clients(&self) -> [(Client, SocketAddr); 2] {
-        [
-            (self.registry.client(), self.registry.addr()),
-            (self.gateway.client(), self.gateway.addr()),
-        ]
-    }
 }
 
-#[test]
-fn a_cors_preflight_needs_no_login_and_grants_no_access() {
-    let guarded = Guarded::start();
-    for (client, _) in guarded.clients() {
-        for path in [
-            "/v2/",
-            "/v2/_catalog",
-            "/v2/a/tags/list",
-            "/v2/a/manifests/v1",
-        ] {
-            let asked = client.call("OPTIONS", path);
-            let asked = asked.header("origin", "https://ui.example.test");
-            let asked = asked.header("access-control-request-method", "GET");
-            let asked = asked.header("access-control-request-headers", "authorization");
-            let answer = asked.send().expect_status(200);
-            let origin = answer.expect_header("access-control-allow-origin");
-            assert_eq!(origin, "https://ui.example.test");
-            assert!(answer.body.is_empty(), "{}", answer.text());
-            client.call("OPTIONS", path).send().expect_status(401);
-            let get = client.call("GET", path);
-            let get = get.header("origin", "https://ui.example.test");
-            let get = get.header("access-control-request-method", "GET");
-            get.send().expect_status(401);
+/// A visitor with the cookie of a login.
+pub(crate) struct Visitor {
+    client: Client,
+    cookie: String,
+}
+
+impl Visitor {
+    pub(crate) fn anonymous(client: Client) -> Self {
+        let cookie = String::new();
+        Self { client, cookie }
+    }
+
+    /// Logs in with the form of the page.
+    #[track_caller]
+    fn log_in(client: Client, user: &str, password: &str) -> Self {
+        let mut visitor = Self::anonymous(client);
+        let form = visitor.get("/ui/-/login").expect_status(200);
+        let fields = [("user", user), ("password", password), ("then", "/")];
+        let answer = visitor.submit(&form, "/ui/-/login", &fields);
+        visitor.keep_cookie(&answer.expect_status(303));
+        visitor
+    }
+
+    /// Replaces the visitor's cookie by the first one of an answer.
+    #[track_caller]
+    fn keep_cookie(&mut self, answer: &Answer) {
+        let cookie = answer.headers["set-cookie"].to_str().expect("text");
+        let (pair, attributes) = cookie.split_once("; ").expect("attributes");
+        for attribute in ["HttpOnly", "SameSite=Lax", "Path=/ui"] {
+            assert!(attributes.contains(attribute), "{cookie}");
         }
+        pair.clone_into(&mut self.cookie);
     }
-}
 
-#[test]
-fn an_untidy_path_is_redirected_to_the_protected_tidy_path() {
-    let guarded = Guarded::start();
-    for (client, addr) in guarded.clients() {
-        for (untidy, tidy) in [
-            ("//v2/_catalog", "/v2/_catalog"),
-            ("//v2/_catalog?n=5", "/v2/_catalog?n=5"),
-            ("/v2//app/tags/list", "/v2/app/tags/list"),
-            ("/v2/./", "/v2/"),
-            ("/v2/x/../_catalog", "/v2/_catalog"),
-            ("/%2fv2/_catalog", "/v2/_catalog"),
-            ("/v2/%2e%2e/v2/_catalog", "/v2/_catalog"),
-            ("/livez/../v2/_catalog", "/v2/_catalog"),
-            ("//evil.example.test/%2e%2e", "/"),
-        ] {
-            // Not with a client that tidies paths itself.
-            let answer = crate::raw::Raw::at(addr);
-            let get = format!("GET {untidy} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-            let answer = answer.send(get.as_bytes()).answer();
-            assert_eq!(answer.status, 301, "{untidy}");
-            let moved = format!("\r\nlocation: {tidy}\r\n");
-            assert!(
-                answer.head.to_lowercase().contains(&moved),
-                "{untidy}: {}",
-                answer.head
-            );
-            if tidy != "/" {
-                client.get(tidy).expect_status(401);
-            }
+    #[track_caller]
+    pub(crate) fn get(&self, path: &str) -> Answer {
+        let call = self.client.call("GET", path);
+        call.header("cookie", &self.cookie).send()
+    }
+
+    /// Sends a form with the token of the page that has it.
+    #[track_caller]
+    pub(crate) fn submit(&self, page: &Answer, path: &str, fields: &[(&str, &str)]) -> Answer {
+        let token = token_in(page);
+        let fields: Vec<(&str, &str)> = [("token", token.as_str())]
+            .into_iter()
+            .chain(fields.iter().copied())
+            .collect();
+        self.post(path, &fields, &[])
+    }
+
+    #[track_caller]
+    fn post(&self, path: &str, fields: &[(&str, &str)], headers: &[(&str, &str)]) -> Answer {
+        let encode = |text: &str| {
+            text.replace('%', "%25")
+                .replace('&', "%26")
+                .replace('+', "%2B")
+        };
+        let pairs = fields.iter();
+        let pairs = pairs.map(|(name, value)| format!("{name}={}", encode(value)));
+        let body = pairs.collect::<Vec<_>>().join("&");
+        let mut call = self.client.call("POST", path);
+        for (name, value) in headers {
+            call = call.header(name, value);
         }
+        call.header("cookie", &self.cookie)
+            .header("content-type", "application/x-www-form-urlencoded")
+            .body(body)
+            .send()
     }
 }
 
-#[test]
-fn an_oversized_credential_gets_an_explanation() {
-    let guarded = Guarded::start();
-    for (client, _) in guarded.clients() {
-        let token = format!("Bearer {}", "x".repeat(20_000));
-        let answer = client.call("GET", "/v2/").header("authorization", &token);
-        let answer = answer.send().expect_status(431);
-        assert!(answer.text().contains("16384"), "{}", answer.text());
+/// The cookie of a new session.
+#[track_caller]
+pub(crate) fn session_cookie(client: Client, user: &str, password: &str) -> String {
+    Visitor::log_in(client, user, password).cookie
+}
+
+#[track_caller]
+fn token_in(page: &Answer) -> String {
+    between(page, "name=\"token\" value=\"", '"')
+}
+
+/// The first text between these marks.
+#[track_caller]
+fn between(page: &Answer, before: &str, end: char) -> String {
+    let text = page.text();
+    let found = text
+        .split_once(before)
+        .and_then(|(_, rest)| rest.split_once(end));
+    let Some((found, _)) = found else {
+        panic!("{before:?} is missing:\n{text}");
+    };
+    found.to_owned()
+}
+
+/// The places of these texts in a page, which must be in this order.
+#[track_caller]
+fn assert_in_order(page: &Answer, texts: &[&str]) {
+    let text = page.text();
+    let mut rest = text.as_str();
+    for wanted in texts {
+        let Some((_, after)) = rest.split_once(wanted) else {
+            panic!("{wanted:?} is missing, or earlier than the others:\n{text}");
+        };
+        rest = after;
     }
-    assert!(guarded.registry.log().contains("16384 are allowed"));
+}
+
+/// Deletes a repository in the web UI.
+pub(crate) fn delete_repository(client: Client, name: &str) {
+    let visitor = Visitor::anonymous(client);
+    let page = visitor.get(&format!("/ui/{name}"));
+    let fields = [("name", name), ("what", "repository"), ("sure", "yes")];
+    let answer = visitor.submit(&page, "/ui/-/delete", &fields);
+    answer.expect_status(200);
 }

@@ -9,7 +9,7 @@ use roadstead_tests::{Gateway, Options, Signer, wait_until};
 
 use super::access_tokens::{created, status, token};
 use super::{guarded, guarded_with};
-use crate::page::session_cookie;
+use crate::web::session_cookie;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 

@@ -12,7 +12,7 @@ use super::figures::debug_of;
 use super::nodes::{Cluster, DEADLINE, Node};
 use crate::auth::access_tokens::{status, token};
 use crate::metadata::group::Group;
-use crate::page::session_cookie;
+use crate::web::session_cookie;
 
 const HTTP: &str =
     "http:\n  addr: 127.0.0.1:0\n  debug: {addr: '127.0.0.1:0', prometheus: {enabled: true}}\n";

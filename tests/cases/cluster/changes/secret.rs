@@ -44,7 +44,7 @@ impl Signed {
             upload: path_of(patched.location()),
             content,
             bearer: format!("Bearer {token}"),
-            cookie: crate::page::session_cookie(node.clone(), "ann", "secret"),
+            cookie: crate::web::session_cookie(node.clone(), "ann", "secret"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Claims and sessions. `tests/cases/page/oidc.rs` has the login at a provider.
+//! Claims and sessions. `tests/cases/web/oidc.rs` has the login at a provider.
 
 use std::time::UNIX_EPOCH;
 

@@ -5,7 +5,7 @@ use roadstead_tests::{Answer, Content, Document, Family, Options, Registry};
 use serde_json::json;
 
 use super::{attach, image, page, push, rows, sign};
-use crate::page::{Visitor, assert_in_order, between};
+use crate::web::{Visitor, assert_in_order, between};
 
 /// Asks to delete an image of `a`, or confirms a question.
 pub(super) fn delete(registry: &Registry, image: &Document, question: Option<&Answer>) -> Answer {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Site, documented, log_in, returning, rules, sections};
 use crate::auth::access_tokens::status;
 use crate::cluster::nodes::{Cluster, DEADLINE};
-use crate::page::oidc::assert_refused;
+use crate::web::oidc::assert_refused;
 
 fn everyone() -> Value {
     json!([{"users": ["oidc:*"], "actions": ["catalog"]}])

@@ -5,9 +5,9 @@ use roadstead_tests::registry::command;
 use serde_json::json;
 
 use super::{AS_BOTH, AS_MEMBER, AS_USER, Site, rules};
-use crate::page::oidc::assert_refused;
-use crate::page::tokens::TOKENS;
-use crate::page::{assert_in_order, between};
+use crate::web::oidc::assert_refused;
+use crate::web::tokens::TOKENS;
+use crate::web::{assert_in_order, between};
 
 const BOB: &str = "oidc:bob@example.com";
 

@@ -6,8 +6,8 @@ use roadstead_tests::Options;
 use roadstead_tests::oidc::{MockProvider, ProviderProfile};
 
 use super::{Site, documented, rules};
-use crate::page::oidc::assert_refused;
-use crate::page::{Visitor, assert_in_order};
+use crate::web::oidc::assert_refused;
+use crate::web::{Visitor, assert_in_order};
 
 const PROFILE: ProviderProfile = ProviderProfile::Keycloak;
 

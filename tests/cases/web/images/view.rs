@@ -4,7 +4,7 @@ use roadstead_tests::{Document, Options, Registry, Repository};
 use serde_json::{Value, json};
 
 use super::{attach, blob, image, page, push, rows, sign};
-use crate::page::{Guarded, Visitor, assert_in_order, between};
+use crate::web::{Guarded, Visitor, assert_in_order, between};
 
 /// An image with this configuration, and its entry in an index.
 fn platform(repository: &Repository, config: &Value) -> (Document, Value) {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::deletion::delete;
 use super::{image, page, rows, sign};
-use crate::page::assert_in_order;
+use crate::web::assert_in_order;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
