@@ -2,15 +2,15 @@
 
 use std::collections::HashSet;
 
-use crate::doubt::Doubt;
 use crate::mistake::{Mistake, ValueOrigin, Warning};
+use crate::suspect::SuspectSetting;
 
 /// The mistakes and warnings so far.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) mistakes: Vec<Mistake>,
     pub(crate) warnings: Vec<Warning>,
-    pub(crate) doubts: Vec<Doubt>,
+    pub(crate) suspects: Vec<SuspectSetting>,
     /// Access rules outside `access`: mistakes, if the configuration has no others.
     pub(crate) lost_access: Vec<Mistake>,
     /// Settings that were meant as a protection, with its key. The reason is empty if they stand at that key.

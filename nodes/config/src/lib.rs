@@ -14,7 +14,6 @@ mod checks;
 mod cluster;
 mod config_path;
 mod disk_cache;
-mod doubt;
 mod environment;
 mod findings;
 mod gateway;
@@ -42,6 +41,7 @@ mod s3;
 mod schema;
 mod secret;
 mod storage;
+mod suspect;
 mod tls;
 mod trusted_proxies;
 mod ui;
@@ -62,7 +62,6 @@ pub use config_path::{
     AmbiguousConfig, ProgramName, ShippedConfig, config_path, is_release_2_path,
 };
 pub use disk_cache::DiskCacheSettings;
-pub use doubt::{Doubt, Doubts};
 pub use environment::{
     AzureVariables, GoogleVariables, ProxyVariables, SHORT_TIMES_VARIABLE, SystemdVariables,
     TraceCollector, aws_ca_bundle, azure_variables, google_variables, proxy_variables,
@@ -100,6 +99,7 @@ pub use scalar::parse_period;
 pub use schema::{Sensitivity, Setting, is_file_content, settings};
 pub use secret::Secret;
 pub use storage::{CacheKind, DriverKind, StorageSettings, UploadPurging};
+pub use suspect::{SuspectSetting, SuspectSettings};
 pub use tls::{
     CertificateFiles, CertificateSource, CipherSuite, ClientAuth, ClientCertificates, TlsSettings,
     TlsVersion,
@@ -112,10 +112,10 @@ pub use validation::{
 };
 pub use verify::VerifySettings;
 
-use doubt::StrictSection;
 use findings::Findings;
 use node::{ConfigNode, NodeValue};
 use reader::SettingReader;
+use suspect::StrictSection;
 
 /// The only version of the format.
 const VERSION: &str = "0.1";
@@ -187,7 +187,7 @@ pub struct Config {
     /// bucket. Default: a directory beside the default storage root.
     pub metadata_dir: Option<PathBuf>,
     /// The doubtful settings, whose sections remove nothing.
-    pub doubts: Doubts,
+    pub suspects: SuspectSettings,
 }
 
 /// A valid configuration with its warnings.
@@ -203,11 +203,11 @@ pub struct LoadedConfig {
 
 impl LoadedConfig {
     /// Fails if a setting is doubtful.
-    pub fn without_doubts(self) -> Result<Self, Mistakes> {
-        if self.config.doubts.all().is_empty() {
+    pub fn without_suspects(self) -> Result<Self, Mistakes> {
+        if self.config.suspects.all().is_empty() {
             return Ok(self);
         }
-        let mistakes = self.config.doubts.after(Vec::new());
+        let mistakes = self.config.suspects.after(Vec::new());
         let mut warnings = self.warnings;
         warnings.retain(|warning| !mistakes.iter().any(|it| warning.is_about_key_of(it)));
         Err(Mistakes { mistakes, warnings })
@@ -310,7 +310,7 @@ impl Config {
                 files: findings.files,
             })
         } else {
-            let mistakes = config.doubts.after(mistakes);
+            let mistakes = config.suspects.after(mistakes);
             Err(Mistakes { mistakes, warnings })
         }
     }
@@ -339,8 +339,8 @@ impl Config {
         config.replication = ReplicationSettings::read(reader, &others);
         replication::refuse_unknown_keys(&mut findings);
         checks::settle_guards(&tree, &config.auth, config.access.is_some(), &mut findings);
-        switch_off(&mut config, std::mem::take(&mut findings.doubts));
-        findings.mistakes.extend(config.doubts.of_mirror_access());
+        switch_off(&mut config, std::mem::take(&mut findings.suspects));
+        findings.mistakes.extend(config.suspects.of_mirror_access());
         (config, findings)
     }
 
@@ -391,7 +391,7 @@ impl Config {
             metadata: MetadataMember::read(reader),
             gateway: GatewaySettings::read(reader),
             metadata_dir: reader.text("metadata.dir").map(PathBuf::from),
-            doubts: Doubts::default(),
+            suspects: SuspectSettings::default(),
         }
     }
 }
@@ -428,35 +428,35 @@ fn built_in(yaml: &'static str) -> ConfigNode {
     document.expect("a built-in configuration is YAML").root
 }
 
-/// Records the doubts, and changes their sections so that they remove nothing.
-fn switch_off(config: &mut Config, doubts: Vec<Doubt>) {
+/// Records the suspect settings, and changes their sections so that they remove nothing.
+fn switch_off(config: &mut Config, suspects: Vec<SuspectSetting>) {
     let mirrors: Vec<_> = config
         .mirrors
         .iter()
         .filter_map(|it| it.prefix.clone())
         .collect();
-    let doubts = Doubts::new(doubts, config.proxy.is_some(), &mirrors);
-    if doubts.has(StrictSection::Retention)
-        || doubts.has(StrictSection::Immutable) && config.retention.is_some()
+    let suspects = SuspectSettings::new(suspects, config.proxy.is_some(), &mirrors);
+    if suspects.has(StrictSection::Retention)
+        || suspects.has(StrictSection::Immutable) && config.retention.is_some()
     {
         config.retention = Some(RetentionSettings::keeping_all(config.retention.take()));
     }
-    if doubts.has(StrictSection::Gc) {
+    if suspects.has(StrictSection::Gc) {
         config.gc.interval = None;
     }
-    if doubts.has(StrictSection::UploadPurging) {
+    if suspects.has(StrictSection::UploadPurging) {
         config.storage.upload_purging.enabled = false;
     }
     for mirror in config.proxy.iter_mut().chain(&mut config.mirrors) {
         let is_doubtful = match &mirror.prefix {
-            Some(prefix) => doubts.eviction(prefix).is_some(),
-            None => doubts.has(StrictSection::Proxy),
+            Some(prefix) => suspects.eviction(prefix).is_some(),
+            None => suspects.has(StrictSection::Proxy),
         };
         if is_doubtful {
             (mirror.ttl, mirror.max_size) = (None, None);
         }
     }
-    config.doubts = doubts;
+    config.suspects = suspects;
 }
 
 #[cfg(test)]

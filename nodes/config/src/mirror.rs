@@ -188,7 +188,7 @@ impl MirrorSettings {
         patterns::check_repositories(reader, "repositories");
         patterns::check_repositories(reader, "pinned");
         let max_size = byte_limit(reader, "maxsize");
-        doubt_bare_size(reader, "maxsize");
+        suspect_bare_size(reader, "maxsize");
         let bandwidth = byte_limit(reader, "bandwidth");
         let realms = reader.list("realms", host_name);
         let (ca_cert, identity) = (reader.path("cacert"), identity(reader));
@@ -245,13 +245,13 @@ fn byte_limit(reader: &mut SettingReader<'_>, key: &str) -> Option<u64> {
 }
 
 /// Reports the size of a cache or a quota that was surely meant to have a unit.
-pub(crate) fn doubt_bare_size(reader: &mut SettingReader<'_>, key: &str) {
+pub(crate) fn suspect_bare_size(reader: &mut SettingReader<'_>, key: &str) {
     if let Some(found) = reader.located(key)
         && let Ok(bytes @ 1..PLAUSIBLE_BARE_BYTES) = scalar::integer(found.text)
     {
         let reason =
             format!("has no unit, and counts bytes; write for example {bytes}MB or {bytes}GB");
-        reader.doubt(&found, reason);
+        reader.suspect(&found, reason);
     }
 }
 

@@ -95,7 +95,7 @@ fn check(reader: &mut SettingReader<'_>, key: &str, kind: PatternKind) {
             .any(|it| found.text.contains(it));
         match kind.flaw(found.text) {
             Some(reason) if is_expression || !kind.can_match(found.text) => {
-                reader.doubt(&found, reason);
+                reader.suspect(&found, reason);
             }
             Some(reason) => reader.warning(key, format!("{:?} {reason}", found.text)),
             None => {}

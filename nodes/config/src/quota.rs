@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use roadstead_oci::Name;
 
-use crate::mirror::doubt_bare_size;
+use crate::mirror::suspect_bare_size;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 
@@ -24,10 +24,10 @@ impl QuotaSettings {
             let example = "write a namespace, as in team, or / for all repositories";
             let prefix = quota.required("prefix", example, prefix);
             let limit = quota.required("limit", "write a size, as in 50GB", scalar::size);
-            doubt_bare_size(quota, "limit");
+            suspect_bare_size(quota, "limit");
             if let Some(found) = quota.located("limit").filter(|it| it.text == "0") {
                 let reason = "refuses every push; remove the quota for no limit, or write 0B";
-                quota.doubt(&found, reason);
+                quota.suspect(&found, reason);
             }
             let (prefix, limit) = prefix.zip(limit)?;
             if !seen.insert(prefix.clone()) {

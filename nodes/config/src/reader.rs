@@ -6,13 +6,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::doubt::{Doubt, StrictSection};
 use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin, Warning};
 use crate::node::ConfigNode;
 use crate::scalar::{self, InvalidValue};
 use crate::schema;
 use crate::secret::Secret;
+use crate::suspect::{StrictSection, SuspectSetting};
 
 /// Bytes of a key at least: a client that reaches a port can guess short ones.
 const SHORTEST_SECRET: usize = 16;
@@ -214,7 +214,7 @@ impl<'a> SettingReader<'a> {
         };
         let removes = StrictSection::of(&found.key).is_some() && key != "freshness";
         if removes && !scalar::means_nanoseconds(found.text) {
-            self.doubt(&found, reason);
+            self.suspect(&found, reason);
             return None;
         }
         let period = self.parse(&found, parse)?;
@@ -226,10 +226,13 @@ impl<'a> SettingReader<'a> {
 
     /// Reports a value that is probably not what its author meant. It switches off a section that removes content, and
     /// is a warning in other sections.
-    pub(crate) fn doubt(&mut self, found: &LocatedText<'_>, reason: impl Into<String>) {
+    pub(crate) fn suspect(&mut self, found: &LocatedText<'_>, reason: impl Into<String>) {
         let mistake = found.mistake(InvalidValue::new(reason));
         match StrictSection::of(&found.key) {
-            Some(section) => self.findings.doubts.push(Doubt::new(section, mistake)),
+            Some(section) => self
+                .findings
+                .suspects
+                .push(SuspectSetting::new(section, mistake)),
             None => self.findings.warnings.push(Warning::Unusable {
                 mistake,
                 instead: "it is used as it is written".to_owned(),

@@ -154,7 +154,7 @@ mod tests {
 
     fn load(retention: &str) -> Result<Option<RetentionSettings>, String> {
         let text = format!("version: 0.1\nstorage: inmemory\nretention: {retention}\n");
-        let loaded = Config::load(&text, []).and_then(LoadedConfig::without_doubts);
+        let loaded = Config::load(&text, []).and_then(LoadedConfig::without_suspects);
         let loaded = loaded.map_err(|mistakes| mistakes.to_string())?;
         assert_eq!(loaded.warnings, []);
         Ok(loaded.config.retention)

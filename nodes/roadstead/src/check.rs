@@ -97,9 +97,9 @@ fn judge(loaded: LoadedConfig, in_force: &mut Vec<InForce>) -> Result<LoadedConf
     }
     in_force.extend(roles.iter().map(|role| InForce::of(config, *role)));
     let clauses = InForce::clauses(in_force);
-    let certain = loaded.without_doubts();
-    certain.map_err(|doubts| {
-        anyhow!("{doubts}\na server would start, and log this as an error{clauses}")
+    let certain = loaded.without_suspects();
+    certain.map_err(|suspects| {
+        anyhow!("{suspects}\na server would start, and log this as an error{clauses}")
     })
 }
 

@@ -94,7 +94,7 @@ async fn cancel(config: &Config) -> Result<()> {
 }
 
 async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<Executor> {
-    if let Some(refusal) = config.doubts.collection().filter(|_| !is_dry_run) {
+    if let Some(refusal) = config.suspects.collection().filter(|_| !is_dry_run) {
         bail!(refusal);
     }
     // Read-only mode is for clients. A collection takes the lock or claim, which keeps a writing registry out.

@@ -108,7 +108,7 @@ pub(crate) fn run(
     if let MirrorSubcommand::Evict { images } = &command
         && let Some(refusal) = images
             .iter()
-            .find_map(|it| config.doubts.eviction(&it.repository))
+            .find_map(|it| config.suspects.eviction(&it.repository))
     {
         bail!(refusal);
     }

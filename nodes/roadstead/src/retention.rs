@@ -59,7 +59,7 @@ pub(crate) enum Action {
 
 pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     let config = &configuration::load_for_command(path)?;
-    if let Some(refusal) = config.doubts.retention()
+    if let Some(refusal) = config.suspects.retention()
         && matches!(action, Action::Preview | Action::Run)
     {
         bail!(refusal);

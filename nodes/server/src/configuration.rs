@@ -23,7 +23,7 @@ pub fn log_findings(loaded: &LoadedConfig) {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
-    for doubt in loaded.config.doubts.all() {
-        tracing::error!(section = doubt.section(), "{doubt}");
+    for suspect in loaded.config.suspects.all() {
+        tracing::error!(section = suspect.section(), "{suspect}");
     }
 }

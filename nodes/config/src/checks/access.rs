@@ -4,11 +4,11 @@
 
 use super::protections;
 use crate::auth::AuthSettings;
-use crate::doubt::{Doubt, StrictSection, is_within};
 use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::suggest::{is_mistyped, resembles};
+use crate::suspect::{StrictSection, SuspectSetting, is_within};
 
 const LISTS: [&str; 2] = ["rules", "identities"];
 
@@ -50,8 +50,8 @@ pub(super) fn in_access(
     let reason = format!("{fault}, so a rule may allow more than was meant; {remedy}");
     let mistake = Mistake::new(key, origin, reason);
     findings
-        .doubts
-        .push(Doubt::new(StrictSection::Access, mistake));
+        .suspects
+        .push(SuspectSetting::new(StrictSection::Access, mistake));
 }
 
 /// Looks at a key of the file that the format does not have.
@@ -141,8 +141,8 @@ pub(crate) fn settle_guards(
         let reason = "is empty, so every user may do everything; write rules, or remove it";
         let mistake = Mistake::new("access", empty.origin.clone(), reason);
         findings
-            .doubts
-            .push(Doubt::new(StrictSection::Access, mistake));
+            .suspects
+            .push(SuspectSetting::new(StrictSection::Access, mistake));
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
             (with("ref: main").as_str(), "", "may allow more"),
             (with("claims: {c: d}").as_str(), "", "may allow more"),
         ] {
-            let checked = load(yaml, variable).unwrap().without_doubts();
+            let checked = load(yaml, variable).unwrap().without_suspects();
             let refused = checked.unwrap_err().to_string();
             assert!(refused.contains(consequence), "{yaml}: {refused}");
         }
@@ -210,7 +210,7 @@ mod tests {
             ("auth: LOGIN\nold_auth: LOGIN", "REGISTRY_HTPASSWD_PATH"),
         ] {
             assert!(
-                load(yaml, variable).unwrap().without_doubts().is_ok(),
+                load(yaml, variable).unwrap().without_suspects().is_ok(),
                 "{yaml}"
             );
         }

@@ -2,11 +2,11 @@
 //! wrong indentation or spelling has put them.
 
 use super::{access, protections};
-use crate::doubt::{Doubt, StrictSection, is_within};
 use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::{ConfigNode, NodeValue, RepeatedKey};
 use crate::schema;
+use crate::suspect::{StrictSection, SuspectSetting, is_within};
 
 /// Switches that other registries have.
 const SWITCHES: [&str; 2] = ["dryrun", "enabled"];
@@ -97,7 +97,9 @@ pub(crate) fn unknown_key(
         };
         let mistake = Mistake::new(key, value.origin.clone(), reason);
         let mistake = mistake.suggest(meant.map(str::to_owned));
-        findings.doubts.push(Doubt::new(section, mistake));
+        findings
+            .suspects
+            .push(SuspectSetting::new(section, mistake));
     }
 }
 
@@ -155,7 +157,9 @@ pub(crate) fn unknown_variable(
             };
             let origin = ValueOrigin::Variable(variable.to_owned());
             let mistake = Mistake::new(&key, origin, reason).suggest(meant.map(str::to_owned));
-            findings.doubts.push(Doubt::new(section, mistake));
+            findings
+                .suspects
+                .push(SuspectSetting::new(section, mistake));
         }
     }
 }
@@ -188,7 +192,9 @@ pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Fin
             };
             let reason = format!("is repeated{first}; {remedy}");
             let mistake = Mistake::new(key, repeated.origin.clone(), reason);
-            findings.doubts.push(Doubt::new(section, mistake));
+            findings
+                .suspects
+                .push(SuspectSetting::new(section, mistake));
         }
     }
 }
@@ -202,7 +208,9 @@ pub(crate) fn ignored_sections(text: &str, from: usize, findings: &mut Findings)
         if let Some(section) = sections.find(|it| Some(it.parent_and_name().1) == name) {
             let reason = "is in a second document, which is not read; remove the --- above it";
             let mistake = Mistake::new(section.key(), ValueOrigin::Line(number), reason);
-            findings.doubts.push(Doubt::new(section, mistake));
+            findings
+                .suspects
+                .push(SuspectSetting::new(section, mistake));
         }
     }
 }
@@ -236,7 +244,9 @@ fn empty_below(section: StrictSection, key: &str, node: &ConfigNode, findings: &
             findings.warning(&key, &value.origin, "is empty; the default is used");
         } else if matters && value.is_blank() {
             let mistake = Mistake::new(&key, value.origin.clone(), EMPTY);
-            findings.doubts.push(Doubt::new(section, mistake));
+            findings
+                .suspects
+                .push(SuspectSetting::new(section, mistake));
         }
         empty_below(section, &key, value, findings);
     }

@@ -3,12 +3,12 @@
 //! Keys and variables that the format does not have are known by their words, so that spaces, quotes, capitals and the
 //! indentation do not matter. Each names the key that it means, and is doubtful if that key has no value in the end.
 
-use crate::doubt::{Doubt, StrictSection, is_within};
 use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::schema;
 use crate::suggest::{is_mistyped, resembles};
+use crate::suspect::{StrictSection, SuspectSetting, is_within};
 
 const CONTROLLERS: [&str; 3] = ["htpasswd", "token", "silly"];
 const READ_ONLY: &str = "storage.maintenance.readonly.enabled";
@@ -118,7 +118,9 @@ pub(crate) fn ignored(
     };
     if switch.is_some_and(|it| it.is_set() && !is_false(it)) {
         let mistake = Mistake::new(name, value.origin.clone(), IN_DATABASE);
-        findings.doubts.push(Doubt::new(StrictSection::Gc, mistake));
+        findings
+            .suspects
+            .push(SuspectSetting::new(StrictSection::Gc, mistake));
     }
     search(path, value, &mut |key, _, _| {
         let mistake = Mistake::new(name, value.origin.clone(), fault);
@@ -137,7 +139,7 @@ pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
     });
 }
 
-/// Makes a doubt of the first note about each protection that is not in force.
+/// Makes a suspect of the first note about each protection that is not in force.
 pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
     let find = |key: &str| key.split('.').try_fold(root, ConfigNode::get);
     let has_value = |it: &ConfigNode| {
@@ -175,7 +177,9 @@ pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
             "{}, so {consequence}; set {key} ({variable}), or remove this",
             mistake.reason
         );
-        findings.doubts.push(Doubt::new(section, mistake));
+        findings
+            .suspects
+            .push(SuspectSetting::new(section, mistake));
     }
 }
 

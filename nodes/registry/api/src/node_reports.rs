@@ -56,10 +56,10 @@ impl NodeReport {
         let gateways = api.gateways.states();
         let rules = api.options.authenticator.access_rules();
         let is_corrected = rules.is_some_and(|it| it.is_corrected());
-        let doubts = api.registry.config().doubts.all().iter();
-        let doubts = doubts.filter(|it| !(is_corrected && it.section() == "access"));
-        let doubts = doubts.map(|doubt| {
-            let section = doubt.section();
+        let suspects = api.registry.config().suspects.all().iter();
+        let suspects = suspects.filter(|it| !(is_corrected && it.section() == "access"));
+        let suspects = suspects.map(|suspect| {
+            let section = suspect.section();
             format!("The section {section} of the configuration has a doubtful setting, which roadstead check names")
         });
         let problems = gateways.iter().filter_map(GatewayStatus::problem);
@@ -70,7 +70,7 @@ impl NodeReport {
                 .options
                 .health
                 .obstacles(api.registry.config().probes.ready),
-            problems: problems.chain(doubts).collect(),
+            problems: problems.chain(suspects).collect(),
         }
     }
 }

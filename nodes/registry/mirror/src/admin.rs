@@ -146,8 +146,10 @@ impl MirrorAdmin {
             MirrorCommand::Pin { images } => (images, Action::Pin),
             MirrorCommand::Unpin { images } => (images, Action::Unpin),
             MirrorCommand::Evict { images } => {
-                let doubts = &self.backend().config.doubts;
-                if let Some(refusal) = images.iter().find_map(|it| doubts.eviction(&it.repository))
+                let suspects = &self.backend().config.suspects;
+                if let Some(refusal) = images
+                    .iter()
+                    .find_map(|it| suspects.eviction(&it.repository))
                 {
                     return Err(RegistryError::SwitchedOff(refusal).into());
                 }

@@ -134,7 +134,7 @@ impl RetentionPlanner {
     /// `None` without rules, and with doubtful ones.
     pub fn new(store: Arc<dyn Driver>, config: &Config) -> Option<Self> {
         let settings = config.retention.as_ref();
-        let settings = settings.filter(|_| config.doubts.retention().is_none())?;
+        let settings = settings.filter(|_| config.suspects.retention().is_none())?;
         let scope = RuledRepositories {
             rules: RetentionRules::new(&settings.rules),
             written: settings.rules.clone(),

@@ -102,7 +102,7 @@ impl Retention {
         expected: &RetentionFingerprint,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        if let Some(refusal) = self.config().doubts.retention() {
+        if let Some(refusal) = self.config().suspects.retention() {
             return Err(RegistryError::SwitchedOff(refusal));
         }
         if *expected != self.fingerprint() {

@@ -2,7 +2,7 @@
 //!
 //! Editors and copies may write a file in several steps. So a change is applied when two reads in a row return the same
 //! text, and on SIGHUP at once. If the new rules cannot be used, or have more doubtful settings, the previous ones
-//! stay in effect. A doubt that is in effect already does not stop a reload, which may withdraw a right.
+//! stay in effect. A suspect setting that is in effect already does not stop a reload, which may withdraw a right.
 
 use std::path::PathBuf;
 
@@ -27,7 +27,7 @@ struct AccessReload {
     /// The configuration in effect.
     current: Config,
     /// The number of doubtful settings in its access rules.
-    doubts: usize,
+    suspects: usize,
     role: ServerRole,
     accepts: fn(ServerRole, &Config) -> Result<()>,
     metrics: Metrics,
@@ -55,7 +55,7 @@ pub(super) fn start(
         file: file.clone(),
         rules,
         current: config.clone(),
-        doubts: config.doubts.of_access().count(),
+        suspects: config.suspects.of_access().count(),
         role,
         accepts,
         metrics: metrics.clone(),
@@ -110,11 +110,11 @@ impl AccessReload {
         let loaded = configuration::load_text(&self.file, text)?;
         let mut new = loaded.config.clone();
         (self.accepts)(self.role, &new)?;
-        let doubts: Vec<String> = new.doubts.of_access().map(ToString::to_string).collect();
-        if doubts.len() > self.doubts {
-            bail!("with the new ones, {}", doubts.join("; also "));
+        let suspects: Vec<String> = new.suspects.of_access().map(ToString::to_string).collect();
+        if suspects.len() > self.suspects {
+            bail!("with the new ones, {}", suspects.join("; also "));
         }
-        new.doubts.clone_from(&self.current.doubts);
+        new.suspects.clone_from(&self.current.suspects);
         let access = std::mem::replace(&mut new.access, self.current.access.clone());
         if new != self.current {
             tracing::warn!(
@@ -126,11 +126,11 @@ impl AccessReload {
             self.replace(access)?;
             configuration::log_findings(&loaded);
         }
-        self.doubts = doubts.len();
-        if doubts.is_empty() {
+        self.suspects = suspects.len();
+        if suspects.is_empty() {
             self.rules.mark_corrected();
         }
-        self.metrics.doubtful_settings("access", self.doubts);
+        self.metrics.doubtful_settings("access", self.suspects);
         Ok(())
     }
 

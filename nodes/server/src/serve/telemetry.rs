@@ -27,7 +27,7 @@ impl Telemetry {
             roadstead_telemetry::program_version(),
             roadstead_util::system_clock()(),
         );
-        for (section, count) in config.doubts.counts() {
+        for (section, count) in config.suspects.counts() {
             metrics.doubtful_settings(section, count);
         }
         let access_log = access_log::start(&config.log)?;

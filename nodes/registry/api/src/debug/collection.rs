@@ -62,7 +62,7 @@ pub(super) async fn start(State(debug): State<Debug>, request: Request) -> Respo
     if let Some(refused) = refuse(&debug, &request) {
         return refused;
     }
-    if let Some(refusal) = debug.registry.config().doubts.collection() {
+    if let Some(refusal) = debug.registry.config().suspects.collection() {
         return collection_response(StatusCode::CONFLICT, &refusal);
     }
     let query = Query::parse(request.uri().query().unwrap_or_default());

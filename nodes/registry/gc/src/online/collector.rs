@@ -56,7 +56,7 @@ impl Collector {
             lease: backend.lease.clone(),
             evictor: mirrors.evictor(),
             settings: backend.config.gc,
-            refusal: backend.config.doubts.collection(),
+            refusal: backend.config.suspects.collection(),
             metrics,
             notifier: backend.notifier.clone(),
             cancellation: Arc::default(),

@@ -58,7 +58,7 @@ pub(super) async fn preview(
     let mut view = RetentionView {
         frame,
         rules: settings.iter().flat_map(|it| &it.rules).map(rule).collect(),
-        problem: api.registry.config().doubts.retention(),
+        problem: api.registry.config().suspects.retention(),
         may_run: may_run(api),
         settings: retention.fingerprint().to_string(),
         differences,
@@ -134,7 +134,7 @@ pub(super) async fn answer(
         forget_counts(web);
         return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
     }
-    if let Some(refusal) = api.registry.config().doubts.retention() {
+    if let Some(refusal) = api.registry.config().suspects.retention() {
         return Err(PageError::Refused(
             StatusCode::CONFLICT,
             "Retention",

@@ -66,9 +66,9 @@ pub(crate) fn is_within(key: &str, outer: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
-/// A doubtful setting. Printed with its consequence.
+/// A setting that may not mean what it says; messages call it doubtful. Printed with its consequence.
 #[derive(Clone, Debug, Eq)]
-pub struct Doubt {
+pub struct SuspectSetting {
     section: StrictSection,
     /// The entry of `mirrors`, unless the setting concerns all.
     mirror: Option<Name>,
@@ -76,13 +76,13 @@ pub struct Doubt {
 }
 
 /// Without the line, which changes with edits of other sections.
-impl PartialEq for Doubt {
+impl PartialEq for SuspectSetting {
     fn eq(&self, other: &Self) -> bool {
         (self.section, &self.mistake.key) == (other.section, &other.mistake.key)
     }
 }
 
-impl Doubt {
+impl SuspectSetting {
     pub(crate) fn new(section: StrictSection, mistake: Mistake) -> Self {
         Self {
             section,
@@ -97,7 +97,7 @@ impl Doubt {
     }
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for SuspectSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.section, &self.mirror) {
             (StrictSection::Retention, _) => f.write_str("retention removes nothing"),
@@ -124,26 +124,30 @@ impl fmt::Display for Doubt {
 /// The doubtful settings of a configuration. Its sections schedule no removal already; code that removes on request
 /// asks here for the reason to refuse.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Doubts(Vec<Doubt>);
+pub struct SuspectSettings(Vec<SuspectSetting>);
 
-impl Doubts {
+impl SuspectSettings {
     /// Keeps each setting once, with the mirror that it concerns.
-    pub(crate) fn new(mut doubts: Vec<Doubt>, has_proxy: bool, mirrors: &[Name]) -> Self {
+    pub(crate) fn new(
+        mut suspects: Vec<SuspectSetting>,
+        has_proxy: bool,
+        mirrors: &[Name],
+    ) -> Self {
         let mut seen = HashSet::new();
-        doubts.retain(|it| seen.insert((it.section, it.mistake.key.clone())));
+        suspects.retain(|it| seen.insert((it.section, it.mistake.key.clone())));
         // Templates write `proxy` with empty values where no cache is wanted.
-        doubts.retain(|it| has_proxy || !is_within(&it.mistake.key, "proxy"));
-        for doubt in &mut doubts {
+        suspects.retain(|it| has_proxy || !is_within(&it.mistake.key, "proxy"));
+        for suspect in &mut suspects {
             let names = mirrors.iter();
             let names =
-                names.filter(|name| is_within(&doubt.mistake.key, &format!("mirrors.{name}")));
-            doubt.mirror = names.max_by_key(|name| name.as_str().len()).cloned();
+                names.filter(|name| is_within(&suspect.mistake.key, &format!("mirrors.{name}")));
+            suspect.mirror = names.max_by_key(|name| name.as_str().len()).cloned();
         }
-        Self(doubts)
+        Self(suspects)
     }
 
     /// In the order in which they were found.
-    pub fn all(&self) -> &[Doubt] {
+    pub fn all(&self) -> &[SuspectSetting] {
         &self.0
     }
 
@@ -155,13 +159,13 @@ impl Doubts {
             .chain(guards)
             .chain(["tls", "oidc", "readonly"].map(StrictSection::Protection))
             .map(|section| {
-                let doubts = self.0.iter().filter(|it| it.section == section);
-                (section.key(), doubts.count())
+                let suspects = self.0.iter().filter(|it| it.section == section);
+                (section.key(), suspects.count())
             })
     }
 
     /// Those of `access`, which a reload may change.
-    pub fn of_access(&self) -> impl Iterator<Item = &Doubt> {
+    pub fn of_access(&self) -> impl Iterator<Item = &SuspectSetting> {
         self.0
             .iter()
             .filter(|it| it.section == StrictSection::Access)
@@ -194,18 +198,18 @@ impl Doubts {
         })
     }
 
-    fn refusal(&self, concerns: impl Fn(&Doubt) -> bool) -> Option<String> {
-        let mut doubts = self.0.iter().filter(|it| concerns(it)).take(NAMED);
-        let mut texts = vec![doubts.next()?.to_string()];
-        texts.extend(doubts.map(|it| it.mistake.to_string()));
+    fn refusal(&self, concerns: impl Fn(&SuspectSetting) -> bool) -> Option<String> {
+        let mut suspects = self.0.iter().filter(|it| concerns(it)).take(NAMED);
+        let mut texts = vec![suspects.next()?.to_string()];
+        texts.extend(suspects.map(|it| it.mistake.to_string()));
         Some(texts.join("; also "))
     }
 
     /// These mistakes, and the doubtful settings that they do not name.
     pub(crate) fn after(&self, mut mistakes: Vec<Mistake>) -> Vec<Mistake> {
         let mut named: HashSet<String> = mistakes.iter().map(|it| it.key.clone()).collect();
-        let doubts = self.0.iter().map(|it| it.mistake.clone());
-        mistakes.extend(doubts.filter(|it| named.insert(it.key.clone())));
+        let suspects = self.0.iter().map(|it| it.mistake.clone());
+        mistakes.extend(suspects.filter(|it| named.insert(it.key.clone())));
         mistakes
     }
 

@@ -69,12 +69,12 @@ fn switched_off(config: &Config) -> String {
 
 /// Replaces a text in [`ALL`], and expects these parts to be off, and these words in the check.
 #[track_caller]
-fn assert_doubts(cases: &[(&str, &str, &str, &str)]) {
+fn assert_suspects(cases: &[(&str, &str, &str, &str)]) {
     for (from, to, off, words) in cases {
         assert!(ALL.contains(from), "{from}");
         let loaded = load(&ALL.replacen(from, to, 1), &[]);
         assert_eq!(switched_off(&loaded.config), *off, "{to}");
-        let mistakes = loaded.without_doubts().expect_err(to).to_string();
+        let mistakes = loaded.without_suspects().expect_err(to).to_string();
         assert!(mistakes.contains(words), "{to}: {mistakes}");
     }
 }
@@ -98,7 +98,7 @@ fn proper_settings_switch_nothing_off() {
             .replace("3d", "~"),
         ALL.replace("undo: 2w", "undo: 0\n  ignorepulls: []"),
     ] {
-        let loaded = load(&text, &[]).without_doubts();
+        let loaded = load(&text, &[]).without_suspects();
         let loaded = loaded.unwrap_or_else(|mistakes| panic!("{text}{mistakes}"));
         assert_eq!(switched_off(&loaded.config), "");
     }
@@ -106,7 +106,7 @@ fn proper_settings_switch_nothing_off() {
 
 #[test]
 fn an_unknown_key_switches_its_section_off() {
-    assert_doubts(&[
+    assert_suspects(&[
         (
             "undo: 2w",
             "dryrun: true",
@@ -146,7 +146,7 @@ fn an_unknown_key_switches_its_section_off() {
 
 #[test]
 fn a_misplaced_or_misspelt_key_switches_its_section_off() {
-    assert_doubts(&[
+    assert_suspects(&[
         (
             "        pushedwithin",
             "      pushedwithin",
@@ -228,7 +228,7 @@ fn a_misplaced_or_misspelt_key_switches_its_section_off() {
 #[test]
 fn a_repeated_key_switches_its_section_off() {
     let rules = format!("rules: [{RULE}]");
-    assert_doubts(&[
+    assert_suspects(&[
         (
             "undo: 2w",
             &rules,
@@ -270,7 +270,7 @@ fn a_repeated_key_switches_its_section_off() {
 
 #[test]
 fn an_empty_key_for_images_to_keep_switches_its_section_off() {
-    assert_doubts(&[
+    assert_suspects(&[
         (
             " 7 days",
             "",
@@ -283,7 +283,7 @@ fn an_empty_key_for_images_to_keep_switches_its_section_off() {
 
 #[test]
 fn a_number_without_its_unit_switches_its_section_off() {
-    assert_doubts(&[
+    assert_suspects(&[
         (
             "2w",
             "1209600",
@@ -302,7 +302,7 @@ fn a_number_without_its_unit_switches_its_section_off() {
 
 #[test]
 fn a_pattern_that_matches_nothing_switches_its_section_off() {
-    assert_doubts(&[
+    assert_suspects(&[
         (
             "[v*]",
             "['.*']",
@@ -355,7 +355,7 @@ fn variables_are_doubted_like_keys() {
         let loaded = load(ALL, &[(&name, value)]);
         assert_eq!(switched_off(&loaded.config), off, "{name}");
         let named = loaded
-            .without_doubts()
+            .without_suspects()
             .err()
             .map(|it| it.to_string().contains(&name));
         assert_eq!(named, (!off.is_empty()).then_some(true), "{name}");
@@ -374,7 +374,7 @@ fn a_doubtful_proxy_keeps_its_content() {
     assert!(config.proxy.unwrap().ttl.is_some());
     let config = load(text, &[("REGISTRY_PROXY_TTL", "168")]).config;
     assert_eq!(config.proxy.unwrap().ttl, None);
-    assert!(config.doubts.eviction(&"a/b".parse().unwrap()).is_some());
+    assert!(config.suspects.eviction(&"a/b".parse().unwrap()).is_some());
 }
 
 #[test]
@@ -397,7 +397,7 @@ fn sections_that_remove_nothing_get_warnings() {
         ("limits: {bodyidle: 3600000}", "counts nanoseconds: 3.6ms"),
     ] {
         let loaded = load(&format!("version: 0.1\nstorage: inmemory\n{yaml}\n"), &[]);
-        let warnings = loaded.without_doubts().unwrap().warnings;
+        let warnings = loaded.without_suspects().unwrap().warnings;
         assert!(
             warnings.iter().any(|it| it.to_string().contains(words)),
             "{warnings:?}"
