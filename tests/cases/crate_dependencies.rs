@@ -31,26 +31,26 @@ const ALLOWED: &str = "
     redirects: config http-client pem storage-driver
     cache: config oci telemetry
     auth: config http-client oci pem
-    events: config http-client oci storage-driver
+    webhooks: config http-client oci storage-driver
     repository: machine oci storage-driver
     tag-rules: config oci
     upstream: config http-client oci
     verify: config oci repository storage-driver
-    content: auth cache config disk-cache events http-server metadata-client oci redirects repository sharing storage-driver tag-rules telemetry verify
+    content: auth cache config disk-cache webhooks http-server metadata-client oci redirects repository sharing storage-driver tag-rules telemetry verify
     last-known: cache config content disk-cache metadata-client oci repository storage-driver telemetry
-    logins: auth config metadata-client oci storage-driver telemetry
+    tokens: auth config metadata-client oci storage-driver telemetry
     mirror: config content http-server metadata-client oci repository storage-driver telemetry upstream
-    replication: auth config content http-server logins metadata-client mirror oci repository storage-driver tag-rules upstream verify
+    replication: auth config content http-server tokens metadata-client mirror oci repository storage-driver tag-rules upstream verify
     archive: config content http-server oci repository storage-driver tag-rules
     admin: archive config content metadata-client mirror oci repository storage-driver verify
-    gc: admin config content events machine metadata-client mirror oci repository storage-driver telemetry
+    gc: admin config content webhooks machine metadata-client mirror oci repository storage-driver telemetry
     retention: admin config content metadata-client oci replication repository storage-driver tag-rules telemetry
     jobs: admin archive content gc metadata-client mirror oci replication retention storage-driver telemetry verify
-    api: admin admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication repository retention sharing storage-driver tag-rules telemetry
-    web: admin admission api auth config content http-server logins metadata-client mirror oci replication repository retention storage-driver tag-rules
-    server: acme admin api auth cache clouds config content disk-cache events gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
+    api: admin admission auth config content webhooks http-server jobs last-known tokens metadata-client mirror oci replication repository retention sharing storage-driver tag-rules telemetry
+    web: admin admission api auth config content http-server tokens metadata-client mirror oci replication repository retention storage-driver tag-rules
+    server: acme admin api auth cache clouds config content disk-cache webhooks gateway http-client http-server jobs listen tokens metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
-    roadstead: admin api archive auth check config content gc http-client jobs last-known listen logins metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
+    roadstead: admin api archive auth check config content gc http-client jobs last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
@@ -72,7 +72,7 @@ const ONLY_IN: &str = "
     aws-sdk-s3: s3
     aws-config: s3
     object_store: clouds
-    redb: events metadata-client metadata-server
+    redb: webhooks metadata-client metadata-server
     openraft: metadata-server
     prost: proto
     tonic: metadata-client metadata-server proto

@@ -16,8 +16,8 @@ use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use roadstead_auth::{AccessTokenSecret, AccountSource, HtpasswdFile, access_token_id};
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX, parse_period};
-use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
 use roadstead_metadata_client::AccessTokenId;
+use roadstead_tokens::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
 use serde_json::json;
 
 use crate::log::warn;

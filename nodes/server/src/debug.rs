@@ -5,12 +5,12 @@ use std::sync::Arc;
 use anyhow::Result;
 use roadstead_api::{Debug, Health, Registry};
 use roadstead_config::{DebugServer, HostPort};
-use roadstead_events::{EndpointStats, Events};
 use roadstead_listen::Listener;
 use roadstead_metadata_server::MemberMonitor;
 use roadstead_mirror::MirrorAdmin;
 use roadstead_telemetry::metrics::{EndpointFigures, Metrics, MirrorSpace};
 use roadstead_telemetry::startup;
+use roadstead_webhooks::{EndpointStats, Events};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::LeaseReader;

@@ -1,8 +1,8 @@
 //! The actor of a request, and the events of pulls and blobs. The writer of tags sends those of manifests and tags.
 
 use roadstead_content::{Cause, LinkChange, Origin, StoredManifest, TagUpdate};
-use roadstead_events::{Actor, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 use roadstead_oci::{Digest, Name, Reference};
+use roadstead_webhooks::{Actor, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 
 use crate::location;
 use crate::request::{ApiRequest, user_agent};

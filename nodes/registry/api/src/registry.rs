@@ -6,12 +6,12 @@ use roadstead_config::Config;
 use roadstead_content::Content;
 use roadstead_jobs::Jobs;
 use roadstead_last_known::{LastKnown, StartListing, StartListings};
-use roadstead_logins::{AccessTokenCache, Logins};
 use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_replication::{Peer, Records, Replication};
 use roadstead_retention::Retention;
 use roadstead_telemetry::metrics::{LastKnownMetrics, Metrics, RetentionMetrics};
+use roadstead_tokens::{AccessTokenCache, Logins};
 use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 

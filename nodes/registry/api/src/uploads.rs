@@ -3,9 +3,9 @@
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Chunk, RegistryError, UploadSession};
-use roadstead_events::EventKind;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
+use roadstead_webhooks::EventKind;
 
 use crate::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
 use crate::request::ApiRequest;

@@ -1,7 +1,7 @@
 //! Sessions of browsers: after a login with a password, a token that this registry signs takes the password's place.
 //!
 //! No session is stored, so every node with the same keys accepts it. Like the tokens for clients, it ends with a new
-//! password or the removal of the user. `roadstead-logins` records the sessions that were ended before they expire.
+//! password or the removal of the user. `roadstead-tokens` records the sessions that were ended before they expire.
 
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};

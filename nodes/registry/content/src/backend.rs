@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, ReadGeneration, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
-use roadstead_events::Notifier;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
@@ -22,6 +21,7 @@ use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_util::BUFFERS;
 use roadstead_verify::DamageRecords;
+use roadstead_webhooks::Notifier;
 use tokio_util::task::TaskTracker;
 
 use crate::changes::ChangeListeners;

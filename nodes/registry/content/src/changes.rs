@@ -7,9 +7,9 @@ use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use roadstead_events::Actor;
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_repository::RemovedTag;
+use roadstead_webhooks::Actor;
 
 /// Why tags change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use roadstead_config::ReplicationSettings;
 use roadstead_content::Content;
-use roadstead_logins::AccessTokenCache;
+use roadstead_tokens::AccessTokenCache;
 
 use crate::copy::Copier;
 use crate::deleted::Deletions;

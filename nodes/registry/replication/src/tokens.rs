@@ -1,5 +1,5 @@
 //! `tokens: true`: asks a peer for its access tokens and revocations, and decides which callers get this site's.
-//! `roadstead-logins` merges them.
+//! `roadstead-tokens` merges them.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_auth::Granted;
 use roadstead_config::{AuthSettings, MirrorCredentials, PeerSettings, ReplicationSettings};
-use roadstead_logins::{AccessTokenCache, TakenTokens};
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_tokens::{AccessTokenCache, TakenTokens};
 use roadstead_upstream::PullError;
 use roadstead_util::system_clock;
 use tokio::time::sleep;

@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use roadstead_logins::{TokenList, TokenOwner};
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
+use roadstead_tokens::{TokenList, TokenOwner};
 use roadstead_util::TimeFormat::{Day, Second};
 use serde_json::{Value, json};
 

@@ -8,11 +8,11 @@ use anyhow::{Context as _, Result, bail};
 use roadstead_admin::AdminClient;
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
-use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_metadata_client::{BUDGET, LogLocation, Metadata};
 use roadstead_server::storage;
 use roadstead_server::storage::log_copy::{self, UNREAD, at};
 use roadstead_server::wiring::metadata;
+use roadstead_tokens::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_util::{Clock, system_clock};
 
 use super::socket::SocketLog;

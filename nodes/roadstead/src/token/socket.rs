@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
-use roadstead_logins::AccessTokenLog;
 use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenOutcome, AccessTokens, Unavailable, decode_access_tokens,
 };
+use roadstead_tokens::AccessTokenLog;
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,10 +7,10 @@ use anyhow::Result;
 use roadstead_api::Registry;
 use roadstead_config::ClusterSettings;
 use roadstead_listen::Listener;
-use roadstead_logins::AccessTokenCache;
 use roadstead_metadata_client::{BUDGET, Lease, Metadata, RemoteMetadata};
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
+use roadstead_tokens::AccessTokenCache;
 use roadstead_util::Supervisor;
 
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies};

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use async_trait::async_trait;
 use roadstead_config::{Config, DriverKind, is_release_2_path};
-use roadstead_events::{
-    EnvelopeType, EventQueueLimits, EventSource, Events, HandoverOptions, LiveNodes,
-    NotificationOptions, NotificationService, Notifier, QueueLocation, Roster,
-};
 use roadstead_listen::Listener;
 use roadstead_metadata_client::Metadata;
 use roadstead_util::system_clock;
+use roadstead_webhooks::{
+    EnvelopeType, EventQueueLimits, EventSource, Events, HandoverOptions, LiveNodes,
+    NotificationOptions, NotificationService, Notifier, QueueLocation, Roster,
+};
 use uuid::Uuid;
 
 use crate::storage::OpenStorage;

@@ -1,4 +1,4 @@
-//! The access tokens that a registry knows. `roadstead-logins` has them from the storage and the metadata service.
+//! The access tokens that a registry knows. `roadstead-tokens` has them from the storage and the metadata service.
 
 use std::fmt;
 use std::sync::Arc;

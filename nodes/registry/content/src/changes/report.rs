@@ -1,7 +1,7 @@
 //! The webhook and the audit line of each cause.
 
-use roadstead_events::{EventKind, EventTarget, Notifier};
 use roadstead_oci::{Digest, Reference};
+use roadstead_webhooks::{EventKind, EventTarget, Notifier};
 use tracing::field::display;
 
 use super::{Cause, LinkChange, TagUpdate};

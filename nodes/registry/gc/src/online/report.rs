@@ -4,11 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_admin::AdminReply::{self, Collect};
-use roadstead_events::{Actor, EventKind, EventTarget, Notifier};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
 use roadstead_repository::{CollectEvent, DamagedEntry};
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
+use roadstead_webhooks::{Actor, EventKind, EventTarget, Notifier};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
 use crate::{MarkResult, UnneededObject};

@@ -5,12 +5,12 @@ mod races;
 use bytes::Bytes;
 use roadstead_config::Config;
 use roadstead_content::{Cause, Content, ManifestPush, Origin, TagMoves};
-use roadstead_logins::Logins;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Manifest, Reference};
 use roadstead_repository::removed_tags;
 use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, MemoryDriver};
+use roadstead_tokens::Logins;
 use roadstead_util::system_clock;
 
 use super::*;

@@ -14,8 +14,8 @@ use roadstead_auth::Granted;
 use roadstead_config::OIDC_PREFIX;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_logins::{AccessTokenError, NewAccessToken, TokenList};
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
+use roadstead_tokens::{AccessTokenError, NewAccessToken, TokenList};
 
 use super::form::Form;
 use super::{PageError, PageResult, Web, html_response, session};

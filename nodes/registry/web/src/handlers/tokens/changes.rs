@@ -2,8 +2,8 @@
 
 use http::StatusCode;
 use roadstead_api::ApiRequest;
-use roadstead_logins::{AccessTokenError, NewAccessToken, TokenList};
 use roadstead_metadata_client::AccessTokenRecord;
+use roadstead_tokens::{AccessTokenError, NewAccessToken, TokenList};
 
 use super::{MAX_DAYS, TokenMarks, TokenPage};
 use crate::handlers::form::Form;

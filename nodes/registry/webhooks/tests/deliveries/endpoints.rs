@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use roadstead_config::EventAction;
-use roadstead_events::{EnvelopeType, NotificationBuildError, RecordError};
+use roadstead_webhooks::{EnvelopeType, NotificationBuildError, RecordError};
 
 use super::*;
 

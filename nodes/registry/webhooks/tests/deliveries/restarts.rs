@@ -45,7 +45,7 @@ async fn events_before_the_run_are_stored_and_after_it_refused() {
     assert_eq!(taking.numbers(1).await, [0]);
     running.stop().await;
     let after = events.record(&event(1)).await;
-    assert_eq!(after, Err(roadstead_events::RecordError::Unavailable));
+    assert_eq!(after, Err(roadstead_webhooks::RecordError::Unavailable));
     events.record_later(&event(2));
     assert_eq!(events.stats()[0].metrics.lost, 1);
 }

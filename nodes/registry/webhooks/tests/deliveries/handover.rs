@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use roadstead_events::{HandoverOptions, LiveNodes, Roster};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, StoreError, StorePath,
 };
 use roadstead_util::system_clock;
+use roadstead_webhooks::{HandoverOptions, LiveNodes, Roster};
 
 use super::*;
 

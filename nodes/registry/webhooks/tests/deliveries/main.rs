@@ -17,11 +17,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use roadstead_config::{Endpoint, NotificationSettings, Secret};
-use roadstead_events::{
+use roadstead_mock_http::{Request, Response};
+use roadstead_webhooks::{
     EndpointStats, EnvelopeType, Event, EventActor, EventKind, EventQueueLimits, EventRequest,
     EventSource, EventTarget, Events, NotificationOptions, NotificationService, QueueLocation,
 };
-use roadstead_mock_http::{Request, Response};
 use time::macros::datetime;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
