@@ -37,6 +37,7 @@ pub(crate) async fn serve(
     };
     let listeners = listen("http.debug.addr", &debug.addr).await?;
     let (registry, health) = (Arc::clone(&sources.registry), sources.health.clone());
+    let reported = sources.events.clone();
     let metrics = debug.metrics_path.clone().map(|path| {
         startup::metrics_on(&path);
         (path, exposition(sources))
@@ -45,6 +46,7 @@ pub(crate) async fn serve(
         registry,
         health,
         metrics,
+        vars: Arc::new(move || vars(&reported)),
     });
     side_server::spawn(listeners, service, drain);
     Ok(())

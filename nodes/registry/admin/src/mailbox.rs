@@ -86,7 +86,7 @@ impl CommandFile {
             _ => Codec::Json,
         };
         let file = Self::write(store, codec, Uuid::new_v4(), envelope.clone()).await?;
-        Wakeup::wakeup(store, Addressee::Leader).await;
+        Wakeup::send(store, Addressee::Leader).await;
         Ok(file)
     }
 
@@ -219,7 +219,7 @@ impl CommandFile {
                 if is_overdue {
                     obstacle = self.fall_back(store, number).await.err();
                 }
-                Wakeup::wakeup(store, Addressee::Leader).await;
+                Wakeup::send(store, Addressee::Leader).await;
                 woken_at = Instant::now();
             }
             sleep(POLL_INTERVAL).await;

@@ -48,7 +48,7 @@ impl LastKnownState {
                 let link = Link::Tag(tag.clone());
                 match change {
                     TagChange::Written => {
-                        self.table.invalidate(name, true, |other, _| *other == link)
+                        self.table.invalidate(name, true, |other, _| *other == link);
                     }
                     TagChange::Removed => self.table.remove(name, &link),
                 }

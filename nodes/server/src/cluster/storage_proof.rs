@@ -100,7 +100,7 @@ impl StorageProof {
                 break Some(others);
             }
             if woken_at.is_none_or(|woken_at| woken_at.elapsed() >= WAKEUP_INTERVAL) {
-                Wakeup::wakeup(&*self.store, Addressee::AnyServer).await;
+                Wakeup::send(&*self.store, Addressee::AnyServer).await;
                 woken_at = Some(Instant::now());
             }
             silent.retain(|node| others.contains(node));

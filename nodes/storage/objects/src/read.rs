@@ -1,10 +1,10 @@
 //! Reading objects: bodies that detect stalls and missing bytes, and retries after a broken connection.
 
 use std::error::Error;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};

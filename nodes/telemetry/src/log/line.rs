@@ -1,7 +1,6 @@
 //! A log line before it is formatted.
 
 use std::borrow::Cow;
-use std::fmt::Display;
 use std::time::SystemTime;
 
 use tracing::Metadata;

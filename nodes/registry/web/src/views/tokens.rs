@@ -84,7 +84,6 @@ pub(crate) struct TokenQuestion<'a> {
 
 #[derive(Template)]
 #[template(path = "token.html")]
-#[expect(missing_debug_implementations, reason = "holds a secret")]
 pub(crate) struct TokenSecretView<'a> {
     pub frame: &'a Frame,
     pub name: &'a str,

@@ -53,20 +53,20 @@ async fn only_the_leader_takes_a_wakeup_for_the_leader() {
     let (leader, ..) = kept(&store, "cluster").await;
     follower.set_leading(Some(false));
     let (at_follower, mut at_leader) = (follower.subscribe(), leader.subscribe());
-    Wakeup::wakeup(&*store, Addressee::Leader).await;
+    Wakeup::send(&*store, Addressee::Leader).await;
     sleep(BEAT * 3).await;
     leader.set_leading(Some(true));
     timeout(SOON * 2, at_leader.changed())
         .await
         .unwrap()
         .unwrap();
-    Wakeup::wakeup(&*store, Addressee::Leader).await;
+    Wakeup::send(&*store, Addressee::Leader).await;
     let woken = timeout(LEADER_BEAT + SOON, at_leader.changed()).await;
     woken.unwrap().unwrap();
     assert!(!at_follower.has_changed().unwrap());
 
     leader.set_leading(None);
-    Wakeup::wakeup(&*store, Addressee::AnyServer).await;
+    Wakeup::send(&*store, Addressee::AnyServer).await;
     sleep(BEAT + SOON).await;
     assert!(at_follower.has_changed().unwrap() || at_leader.has_changed().unwrap());
 }
