@@ -84,6 +84,10 @@ fn a_collection_has_the_same_result_in_a_running_and_a_stopped_registry() {
         let count = |field: &str| real[field].as_array().map(Vec::len);
         assert_eq!((count("blobs"), count("layer_links")), (Some(4), Some(3)));
         assert_eq!(real["manifests"], manifests);
+        assert_eq!(dry["bytes"], bytes, "{dry}");
+        for field in ["blobs", "layer_links"] {
+            assert_eq!(dry[field].as_array().map(Vec::len), count(field), "{dry}");
+        }
         let sums = json!([real["online"], real["removed"], real["bytes"]]);
         assert_eq!(sums, json!([is_online, 8, bytes]), "{real}");
     }

@@ -12,7 +12,7 @@ pub enum MarkExtent<'a> {
     All,
     /// Those with one of these [keys](object_key).
     Within(&'a BTreeSet<u64>),
-    /// Only keys, of whole trees: of all that runs would remove one after the other, unless it was written later.
+    /// Whole trees, with their keys: all that runs would remove one after the other, unless it was written later.
     Survey {
         until: Timestamp,
     },

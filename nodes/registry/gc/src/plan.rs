@@ -46,7 +46,7 @@ pub struct MarkPolicy<'a> {
 
 #[derive(Debug, Default)]
 pub struct MarkResult {
-    /// Manifests, then links, then blobs. All of them may be removed at once.
+    /// Manifests, then links, then blobs. All of them may be removed at once, except those of a survey.
     pub unneeded: Vec<UnneededObject>,
     /// The result of a [survey](MarkExtent::Survey).
     pub keys: BTreeSet<u64>,
@@ -246,6 +246,10 @@ impl Planner<'_> {
                 object.filter(|_| modified.is_none_or(|time| Timestamp::from(time) <= until));
             let key = object.map(|object| object_key(&object, modified));
             self.plan.result.keys.extend(key);
+            // Runs leave a directory without a file alone.
+            if key.is_some() && modified.is_some() {
+                self.list(candidate);
+            }
             return key.is_some();
         }
         if self.is_online() {
@@ -262,6 +266,11 @@ impl Planner<'_> {
                 return false;
             }
         }
+        self.list(candidate)
+    }
+
+    /// Returns whether the limit has left room for it.
+    fn list(&mut self, candidate: Candidate) -> bool {
         let removals = match candidate.reason {
             GarbageReason::Untagged => &mut self.plan.revisions,
             GarbageReason::UnreferencedInRepository => &mut self.plan.layers,

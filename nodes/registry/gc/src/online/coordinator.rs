@@ -91,11 +91,23 @@ impl Coordinator {
         }
     }
 
-    /// Reports the objects that a collection would condemn now.
+    /// Reports the objects that a collection would remove in all its runs, if it were requested now.
     pub async fn preview(mut self, untagged: bool, output: &Output) -> Result<(), StopReason> {
         self.settings.untagged |= untagged;
         self.report.copy_to(vec![output.downgrade()]);
-        let marked = self.mark(None, MarkExtent::All).await?;
+        let until = self.collector.metadata.now().await?;
+        let mut marked = Box::pin(self.mark(None, MarkExtent::Survey { until })).await?;
+        // A request ends if its first run finds nothing. After that run's wait, no object is too young.
+        if !marked.unneeded.is_empty() {
+            let first = Box::pin(self.mark(None, MarkExtent::Within(&marked.keys))).await?;
+            if first.unneeded.is_empty() {
+                marked = first;
+            }
+        }
+        if marked.has_more {
+            let text = format!("only the first {CONDEMNED} objects of each kind are listed");
+            let _reader_gone = output.send(roadstead_admin::AdminReply::Warning(text));
+        }
         self.report.marked(&marked);
         Ok(())
     }
