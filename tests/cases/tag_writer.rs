@@ -112,11 +112,11 @@ fn commands_name_the_former_digest() {
     watched.push("kept", 1);
     watched.push("spare", 2);
     watched.command("audit=retention", true, &["retention", "run"]);
-    watched.command("audit=restore", false, &["retention", "restore", APP]);
+    watched.command("audit=restore", true, &["retention", "restore", APP]);
 
     let link = "docker/registry/v2/repositories/team/app/_manifests/tags/spare/current/link";
     fs::write(watched.0.root().join(link), image(9).root().digest.as_str()).unwrap();
-    watched.command("rewrote the damaged link", false, &["verify", "--repair"]);
+    watched.command("audit=repair", false, &["verify", "--repair"]);
 
     let layout = directory.path().join("layout").display().to_string();
     watched.0.command(&["export", &layout]).ok();
@@ -138,9 +138,10 @@ fn changes_of_a_peer_name_the_former_digest() {
         peer.repository(APP),
     );
     for seed in [1, 2] {
-        watched.expect("cause=Replica", true, || app.push("prod", &image(seed)));
+        watched.expect("audit=replication", true, || app.push("prod", &image(seed)));
     }
     watched.expect("audit=replication", true, || app.delete_manifest("prod"));
+    assert_eq!(watched.0.log().matches("audit=replication").count(), 3);
 }
 
 #[test]
@@ -151,14 +152,14 @@ fn a_mirror_changes_its_tags_through_the_writer_and_without_webhooks() {
         upstream.url()
     );
     let watched = Watched::start(&settings, &[]);
-    for seed in [1, 2] {
+    for (seed, marker) in [(1, "cause=Mirror"), (2, "audit=mirror")] {
         upstream.repository("app").push("prod", &image(seed));
         let cache = watched.0.repository("partner/app");
-        watched.expect("cause=Mirror", false, || {
+        watched.expect(marker, false, || {
             cache.assert_serves("prod", &image(seed));
         });
     }
-    watched.command("cause=Eviction", false, &["mirror", "evict", "partner/app"]);
+    watched.command("audit=mirror", false, &["mirror", "evict", "partner/app"]);
     // Its event is the first one of a tag.
     watched.push("own", 3);
 }

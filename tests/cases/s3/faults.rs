@@ -5,6 +5,7 @@ use roadstead_tests::{
 };
 
 use super::SOON;
+use crate::operations::Receiver;
 
 #[test]
 fn store_failures_cost_only_time() {
@@ -65,4 +66,40 @@ fn store_failures_cost_only_time() {
     wait_until("the health check passes", SOON, || {
         registry.client().get("/readyz").text().contains("ready")
     });
+}
+
+#[test]
+fn a_deletion_that_fails_midway_reports_the_removed_tags() {
+    let (seaweed, receiver) = (Seaweed::start(), Receiver::start());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "midway");
+    let options = Options::default().storage(storage);
+    let registry = Registry::roadstead(options.yaml(&receiver.endpoint_settings()));
+    let (repository, image) = (registry.repository("app"), Image::new(1).build());
+    for tag in ["a", "b", "c"] {
+        repository.push(tag, &image);
+    }
+    proxy.set(ProxyFault::Denied("DELETE", "/tags/b/"));
+    let digest = image.root().digest.as_str();
+    assert_ne!(repository.delete_manifest(digest).status, 202);
+    let events = std::iter::repeat_with(|| receiver.next());
+    let events: Vec<_> = events
+        .filter(|it| it["action"] == "delete")
+        .take(2)
+        .collect();
+    let is_audited = |tag: &str| {
+        let (log, field) = (registry.log(), format!(" tag={tag} "));
+        log.lines()
+            .any(|it| it.contains("audit=delete") && it.contains(&field))
+    };
+    for tag in ["a", "c"] {
+        assert!(
+            events.iter().any(|it| it["target"]["tag"] == tag),
+            "{events:?}"
+        );
+        wait_until("the audit log has the tag", SOON, || is_audited(tag));
+        repository.manifest(tag).expect_status(404);
+    }
+    assert!(!is_audited("b"));
+    repository.assert_serves("b", &image);
 }

@@ -18,6 +18,7 @@ impl ApiRequest {
             actor: Box::new(self.actor()),
             client: self.other_end.address,
             is_quiet: false,
+            has_own_audit: false,
         }
     }
 

@@ -40,6 +40,8 @@ pub struct Origin {
     pub client: Option<SocketAddr>,
     /// The change gets neither a webhook nor an audit line.
     pub is_quiet: bool,
+    /// The caller writes the audit line.
+    pub has_own_audit: bool,
 }
 
 impl Origin {
@@ -50,6 +52,7 @@ impl Origin {
             actor: Box::default(),
             client: None,
             is_quiet: false,
+            has_own_audit: false,
         }
     }
 

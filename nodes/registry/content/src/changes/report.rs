@@ -11,9 +11,9 @@ impl TagUpdate<'_> {
     pub async fn send_webhooks(&self, notifier: Option<&Notifier>, changes: &[LinkChange]) {
         use Cause as C;
         let action = match self.origin.cause {
-            C::Push | C::Import | C::TagReferrers | C::Replica => EventKind::Push,
+            C::Push | C::Import | C::TagReferrers | C::Replica | C::Restore => EventKind::Push,
             C::Deletion | C::WebDeletion | C::PeerDeletion | C::Retention => EventKind::Delete,
-            C::Restore | C::Repair | C::Mirror | C::Eviction => return,
+            C::Repair | C::Mirror | C::Eviction => return,
         };
         let Some(notifier) = notifier.filter(|_| !self.origin.is_quiet) else {
             return;
@@ -50,7 +50,7 @@ impl TagUpdate<'_> {
             Reference::Tag(tag) => (Some(tag.as_str()), None, ':'),
             Reference::Digest(digest) => (None, Some(digest.as_str()), '@'),
         };
-        match Some(cause).filter(|_| !self.origin.is_quiet) {
+        match Some(cause).filter(|_| !self.origin.is_quiet && !self.origin.has_own_audit) {
             Some(Cause::Push) => {
                 tracing::info!(audit = "push", %repository, %reference, digest, previous_digest, "manifest pushed");
             }
@@ -71,7 +71,17 @@ impl TagUpdate<'_> {
                 tracing::info!(audit = "replication", peer = self.origin.actor.peer.as_deref(), %image, previous_digest, "replication: followed a peer's deletion; `roadstead retention restore` undoes it");
             }
             Some(Cause::Repair) => {
-                tracing::warn!(%repository, tag, digest, previous_digest, "rewrote the damaged link of a tag");
+                tracing::warn!(audit = "repair", %repository, tag, digest, previous_digest, "rewrote the damaged link of a tag");
+            }
+            Some(Cause::Replica) if tag.is_some() && change.old != change.new => {
+                let image = format!("{repository}:{reference}");
+                tracing::info!(audit = "replication", peer = self.origin.actor.peer.as_deref(), %image, digest, previous_digest, "replication: followed a peer's push");
+            }
+            Some(Cause::Mirror) if previous_digest.is_some() => {
+                tracing::info!(audit = "mirror", %repository, tag, digest, previous_digest, "mirror: moved a tag");
+            }
+            Some(Cause::Eviction) if tag.is_some() => {
+                tracing::info!(audit = "mirror", %repository, tag, previous_digest, "mirror: evicted a tag");
             }
             Some(Cause::Mirror | Cause::Eviction | Cause::Replica) | None => {
                 tracing::debug!(?cause, %repository, %reference, digest, previous_digest, "link changed");

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Existing, FileVersion, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Existing, FileVersion, StoreError, layout};
 use tokio::task::JoinHandle;
 
 use super::Tags;
-use super::writer::TagEditor;
+use super::writer::{TagEditor, currents};
 use crate::abandoned_requests::refuse_abandoned;
 use crate::backend::gc_guard::GcGuard;
 use crate::changes::{Cause, Origin};
@@ -118,9 +118,4 @@ impl Tags {
         creation?;
         editor.write(guard, digest, replaced, tags).await
     }
-}
-
-fn currents(name: &Name, tags: &[Tag]) -> Vec<StorePath> {
-    let links = tags.iter().map(|tag| layout::tag_current(name, tag));
-    links.collect()
 }

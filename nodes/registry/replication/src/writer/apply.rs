@@ -110,7 +110,7 @@ impl ReplicationWriter {
         step.save().await?;
         let writing = writes
             .iter()
-            .map(|(work, write, seen)| self.write(inbox, work, &write.image, seen));
+            .map(|(work, write, seen)| self.write(inbox, work, write, seen));
         let results = join_all(writing.collect::<Vec<_>>()).await;
         let images: Vec<&ImageKey> = writes.iter().map(|it| &it.0.image).collect();
         let (links, time) = (self.read_links(&images).await?, self.store_time().await?);
@@ -146,12 +146,13 @@ impl ReplicationWriter {
         &self,
         inbox: &Inbox,
         work: &Work,
-        image: &CopiedImage,
+        LinkWrite { image, loser, .. }: &LinkWrite,
         (seen, link): &(FileVersion, Option<Digest>),
     ) -> Result<(), RegistryError> {
         let (name, tag) = (&work.image.0, work.image.1.tag());
         let origin = self.site.copier.origin(Cause::Replica, &inbox.peer);
-        let origin = origin.quiet_if(tag.is_none() && image.was_here);
+        let mut origin = origin.quiet_if(tag.is_none() && image.was_here);
+        origin.has_own_audit = loser.is_some();
         let moves = tag.map(|_| TagMoves::from_version(seen.clone()).replacing(link.clone()));
         let (manifests, bytes) = (&self.site.content.manifests, image.bytes.clone());
         manifests
