@@ -217,10 +217,11 @@ impl TestMirror {
     /// Waits until the data is gone.
     async fn until_gone(&self, digest: &Digest, within: Duration) {
         let step = within / TICKS;
-        // A busy machine needs more steps, which then are short.
+        // A busy machine needs more steps, which then are short. They take a minute of real time, since a sync may stall.
+        let short = std::iter::repeat_n(step.min(SECOND) / 30, 30);
         let steps = (0..TICKS)
             .map(|_| step)
-            .chain((0..MORE_TICKS).map(|_| step.min(SECOND)));
+            .chain((0..MORE_TICKS).flat_map(|_| short.clone()));
         for step in steps {
             if !self.has_data(digest).await {
                 return;
