@@ -16,7 +16,7 @@ use anyhow::{Result, bail};
 use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Secret};
 use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::{
-    BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseKeeper,
+    BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseRenewer,
     Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook, boot_clock,
 };
 use roadstead_storage_driver::Driver;
@@ -169,7 +169,7 @@ impl StartingNode {
 impl JoiningNode {
     /// Joins the cluster. Waits for the metadata service without a time limit; fails if the configuration differs
     /// from that of the other nodes.
-    pub async fn join(&self, backend: &Backend, address: &str) -> Result<LeaseKeeper> {
+    pub async fn join(&self, backend: &Backend, address: &str) -> Result<LeaseRenewer> {
         let config = &*backend.config;
         backend.collection.set_cluster_id(self.cluster.0);
         let id = self.proof.node;
@@ -194,7 +194,7 @@ impl JoiningNode {
                 }
                 let description = self.description(backend, config, address).await;
                 let (lease, metadata) = (&backend.lease, Arc::clone(&self.metadata));
-                LeaseKeeper::join_for(
+                LeaseRenewer::join_for(
                     lease,
                     metadata,
                     id,

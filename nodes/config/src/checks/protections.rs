@@ -139,7 +139,7 @@ pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
     });
 }
 
-/// Makes a suspect of the first note about each protection that is not in force.
+/// Reports each protection that is not in force as a suspect setting, by its first finding.
 pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
     let find = |key: &str| key.split('.').try_fold(root, ConfigNode::get);
     let has_value = |it: &ConfigNode| {

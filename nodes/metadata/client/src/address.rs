@@ -9,7 +9,7 @@ use roadstead_util::FailureStreak;
 use tokio::time::sleep;
 
 use crate::boot_clock::BootClock;
-use crate::lease_keeper::{JoinError, LEASE, LEASE_MARGIN};
+use crate::lease_renewer::{JoinError, LEASE, LEASE_MARGIN};
 use crate::{ClusterView, Metadata};
 
 /// Whether the process of that node is known to have ended, because it ran on the same machine.

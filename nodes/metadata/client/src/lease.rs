@@ -58,8 +58,8 @@ impl Lease {
         self.is_pending.store(false, Ordering::SeqCst);
     }
 
-    /// The same lease for its keeper, to which it counts at once.
-    pub(crate) fn for_keeper(&self) -> Self {
+    /// The same lease for its renewer, to which it counts at once.
+    pub(crate) fn for_renewer(&self) -> Self {
         Self {
             is_pending: Arc::default(),
             ..self.clone()
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_pending_lease_is_held_only_when_it_is_renewed_and_confirmed() {
         let pending = Lease::pending();
-        let (kept, clone) = (pending.for_keeper(), pending.clone());
+        let (kept, clone) = (pending.for_renewer(), pending.clone());
         kept.renew(7, boot_clock()(), Duration::from_hours(1));
         assert_eq!((kept.epoch(), clone.epoch()), (Some(7), None));
         pending.confirm();

@@ -8,7 +8,7 @@ mod boot_clock;
 mod deferred;
 mod journal;
 mod lease;
-mod lease_keeper;
+mod lease_renewer;
 mod local;
 mod metered;
 mod remote;
@@ -39,8 +39,8 @@ pub use address::{AddressHolder, HasEnded};
 pub use boot_clock::{BootClock, boot_clock};
 pub use deferred::MAX_DEFERRED;
 pub use lease::Lease;
-pub use lease_keeper::{
-    EpochHook, JoinError, LEASE, LEASE_MARGIN, LeaseHooks, LeaseKeeper, NodeDescription, Renewal,
+pub use lease_renewer::{
+    EpochHook, JoinError, LEASE, LEASE_MARGIN, LeaseHooks, LeaseRenewer, NodeDescription, Renewal,
     SecretsHook,
 };
 pub use local::{LocalMetadata, LogLocation, LogOpenError, read_state};

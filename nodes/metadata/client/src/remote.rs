@@ -34,7 +34,7 @@ use self::leader_clock::LeaderClock;
 pub use self::retry::LEADER;
 use self::retry::admin_error;
 use crate::boot_clock::BootClock;
-use crate::lease_keeper::RENEW_WITHIN;
+use crate::lease_renewer::RENEW_WITHIN;
 use crate::metered::{ProposalMeter, Proposals};
 use crate::transport::{Connect, InvalidAddress};
 use crate::{
@@ -289,7 +289,7 @@ impl Metadata for RemoteMetadata {
                 epoch
             }
         );
-        // The lease keeper gives up after this time, and would not log the reason of a later failure.
+        // The lease renewer gives up after this time, and would not log the reason of a later failure.
         let budget = self.budget.min(RENEW_WITHIN);
         let answer = self.leader()?.call(budget, Duration::ZERO, ask).await?;
         self.clock.set(answer.present);

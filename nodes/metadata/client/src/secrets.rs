@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use roadstead_machine::{Machine, Timestamp};
 
-use crate::lease_keeper::{LEASE, LEASE_MARGIN};
+use crate::lease_renewer::{LEASE, LEASE_MARGIN};
 
 /// A signing secret, with times relative to the answer that brought it.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]

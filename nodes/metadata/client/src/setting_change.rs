@@ -7,7 +7,7 @@ use std::time::Duration;
 use roadstead_machine::{SecretId, is_weaker_auth};
 use tokio::time::Instant;
 
-/// The connection between a node's lease keeper and the rest of the node, for changes of settings.
+/// The connection between a node's lease renewer and the rest of the node, for changes of settings.
 #[derive(Debug, Clone, Default)]
 pub struct ChangeHooks {
     pub previous_secret: Option<PreviousSecret>,

@@ -158,7 +158,7 @@ async fn find(
     digest: &roadstead_oci::Digest,
 ) -> Result<FoundBlob, ErrorResponse> {
     let (known, blobs) = (&api.registry.last_known, &api.registry.content.blobs);
-    let ticket = known.ticket();
+    let stamp = known.stamp();
     let found = match &request.mirrored {
         Some(mirrored) => {
             let found = if request.is_head() {
@@ -175,8 +175,8 @@ async fn find(
         None => blobs.find(name, digest).await,
     };
     match &found {
-        Ok(found) => known.found_blob(ticket, name, digest, found),
-        Err(RegistryError::BlobUnknown { .. }) => known.missed_blob(ticket, name, digest),
+        Ok(found) => known.found_blob(stamp, name, digest, found),
+        Err(RegistryError::BlobUnknown { .. }) => known.missed_blob(stamp, name, digest),
         Err(_) => {}
     }
     match found {

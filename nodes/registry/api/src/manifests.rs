@@ -178,19 +178,19 @@ async fn find(
     reference: &Reference,
 ) -> Result<StoredManifest, ErrorResponse> {
     let known = &api.registry.last_known;
-    let ticket = known.ticket();
+    let stamp = known.stamp();
     let found = if let Some(mirrored) = &request.mirrored {
         let found = Box::pin(mirrored.repository.manifest(reference)).await;
         if let Err(MirrorError::Registry(RegistryError::ManifestUnknown { .. })) = found
             && !stale::has_store_failed(api)
         {
-            known.missed_manifest(ticket, name, reference);
+            known.missed_manifest(stamp, name, reference);
         }
         found?
     } else {
         let found = api.registry.content.manifests.find(name, reference).await;
         if let Err(RegistryError::ManifestUnknown { .. }) = found {
-            known.missed_manifest(ticket, name, reference);
+            known.missed_manifest(stamp, name, reference);
         }
         match found {
             Ok(found) => found,
@@ -200,7 +200,7 @@ async fn find(
             }
         }
     };
-    known.found_manifest(ticket, name, reference, &found);
+    known.found_manifest(stamp, name, reference, &found);
     Ok(found)
 }
 
@@ -270,7 +270,7 @@ async fn store_manifest(
         let peers = &site.read_through;
         Box::pin(peers.refuse_replacement(name, tags, &push.bytes)).await?;
     }
-    let (ticket, origin) = (known.ticket(), &request.origin(Cause::Push));
+    let (stamp, origin) = (known.stamp(), &request.origin(Cause::Push));
     let manifests = &api.registry.content.manifests;
     let again = read_through::of(api, request).map(|peers| (peers, push.clone()));
     let mut pushed = manifests.push_from(push, origin, None).await;
@@ -283,7 +283,7 @@ async fn store_manifest(
         }
     }
     let pushed = quota::explained(api, request, pushed).await?;
-    known.pushed_manifest(ticket, name, &pushed.digest, tags);
+    known.pushed_manifest(stamp, name, &pushed.digest, tags);
     Ok(pushed)
 }
 

@@ -118,10 +118,10 @@ pub(crate) async fn refuse(
         return Some(content.unknown(name, Missing::NotMirrored).into());
     }
     let was_public = || has_store_failed(api) && known.was_public(name);
-    let ticket = known.ticket();
+    let stamp = known.stamp();
     let is_public = repository.is_public(&content, was_public).await;
     if let Ok(is_public) = is_public {
-        known.found_public(ticket, name, is_public);
+        known.found_public(stamp, name, is_public);
     }
     match is_public {
         Ok(true) => None,

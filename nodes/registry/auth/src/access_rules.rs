@@ -67,7 +67,7 @@ impl AccessRules {
         self.0.write().is_corrected = true;
     }
 
-    /// Whether the doubts of the start about these rules have ended.
+    /// Whether a reload has corrected the suspect settings that these rules had at the start.
     pub fn is_corrected(&self) -> bool {
         self.0.read().is_corrected
     }

@@ -22,7 +22,7 @@ pub struct LastKnown {
 
 /// The moment before a request reads or writes the store.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct LinkTicket(ReadStamp);
+pub struct LinkStamp(ReadStamp);
 
 /// An answer from the known links.
 #[derive(Debug)]
@@ -83,14 +83,14 @@ impl LastKnown {
         self.state.as_ref().is_some_and(|it| it.health.is_failing())
     }
 
-    pub fn ticket(&self) -> LinkTicket {
-        LinkTicket(self.state.as_ref().map(|it| it.stamp()).unwrap_or_default())
+    pub fn stamp(&self) -> LinkStamp {
+        LinkStamp(self.state.as_ref().map(|it| it.stamp()).unwrap_or_default())
     }
 
     /// Records the answer to a pull.
     pub fn found_manifest(
         &self,
-        ticket: LinkTicket,
+        stamp: LinkStamp,
         name: &Name,
         reference: &Reference,
         found: &StoredManifest,
@@ -115,74 +115,72 @@ impl LastKnown {
             }
             return;
         }
-        remember(state, ticket, name, &Link::Manifest(digest.clone()), None);
+        remember(state, stamp, name, &Link::Manifest(digest.clone()), None);
         if let Some(tag) = tag {
-            remember(state, ticket, name, &tag, Some(digest));
+            remember(state, stamp, name, &tag, Some(digest));
         }
     }
 
     /// Records a push. Without a disk cache it does not count as a use: builds push more images than are pulled.
-    pub fn pushed_manifest(&self, ticket: LinkTicket, name: &Name, digest: &Digest, tags: &[Tag]) {
+    pub fn pushed_manifest(&self, stamp: LinkStamp, name: &Name, digest: &Digest, tags: &[Tag]) {
         let Some(state) = &self.state else { return };
         let manifest = Finding {
             name,
             link: &Link::Manifest(digest.clone()),
             target: None,
             used: if state.disk.is_enabled() {
-                ticket.0.at()
+                stamp.0.at()
             } else {
                 0
             },
         };
-        state.confirm(ticket.0, manifest);
+        state.confirm(stamp.0, manifest);
         for tag in tags {
             let found = Finding {
                 link: &Link::Tag(tag.clone()),
                 target: Some(digest),
                 ..manifest
             };
-            state.table.confirm_push(ticket.0, found);
+            state.table.confirm_push(stamp.0, found);
         }
         state.pinned.announce(name);
     }
 
     /// Records the answer to a request for a blob.
-    pub fn found_blob(&self, ticket: LinkTicket, name: &Name, digest: &Digest, found: &FoundBlob) {
+    pub fn found_blob(&self, stamp: LinkStamp, name: &Name, digest: &Digest, found: &FoundBlob) {
         if let Some(state) = &self.state
             && state.disk.is_enabled()
             && found.is_stored()
             && found.digest == *digest
             && !state.health.is_failing()
         {
-            remember(state, ticket, name, &Link::Blob(digest.clone()), None);
+            remember(state, stamp, name, &Link::Blob(digest.clone()), None);
         }
     }
 
     /// Records whether the upstream of a mirror serves the repository without a login.
-    pub fn found_public(&self, ticket: LinkTicket, name: &Name, is_public: bool) {
+    pub fn found_public(&self, stamp: LinkStamp, name: &Name, is_public: bool) {
         let Some(state) = &self.state else { return };
         if !is_public {
             if state.table.get(name, &Link::Public).is_some() {
                 state.table.remove(name, &Link::Public);
             }
         } else if !state.health.is_failing() {
-            remember(state, ticket, name, &Link::Public, None);
+            remember(state, stamp, name, &Link::Public, None);
         }
     }
 
     /// Call it when the store lacks a manifest.
-    pub fn missed_manifest(&self, ticket: LinkTicket, name: &Name, reference: &Reference) {
+    pub fn missed_manifest(&self, stamp: LinkStamp, name: &Name, reference: &Reference) {
         if let Some(state) = &self.state {
-            state.table.deny(ticket.0, name, &link_of(reference));
+            state.table.deny(stamp.0, name, &link_of(reference));
         }
     }
 
     /// Call it when the store lacks a blob.
-    pub fn missed_blob(&self, ticket: LinkTicket, name: &Name, digest: &Digest) {
+    pub fn missed_blob(&self, stamp: LinkStamp, name: &Name, digest: &Digest) {
         if let Some(state) = &self.state {
-            state
-                .table
-                .deny(ticket.0, name, &Link::Blob(digest.clone()));
+            state.table.deny(stamp.0, name, &Link::Blob(digest.clone()));
         }
     }
 
@@ -264,7 +262,7 @@ async fn work(state: Arc<LastKnownState>) {
 /// Records a link that a client has used.
 fn remember(
     state: &LastKnownState,
-    ticket: LinkTicket,
+    stamp: LinkStamp,
     name: &Name,
     link: &Link,
     target: Option<&Digest>,
@@ -273,9 +271,9 @@ fn remember(
         name,
         link,
         target,
-        used: ticket.0.at(),
+        used: stamp.0.at(),
     };
-    if state.confirm(ticket.0, found) {
+    if state.confirm(stamp.0, found) {
         state.metrics.set_notes(state.table.count());
     }
 }

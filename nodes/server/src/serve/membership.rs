@@ -113,13 +113,13 @@ impl MembershipTask {
         let joining = Box::pin(async {
             let node = claiming.await?;
             self.identity.add_cluster(node.cluster.to_string());
-            let keeper = node.join(&self.backend, &self.address).await?;
-            anyhow::Ok((node, keeper))
+            let renewer = node.join(&self.backend, &self.address).await?;
+            anyhow::Ok((node, renewer))
         });
         let Some(joined) = self.drain.run_until_cancelled(joining).await else {
             return Ok(());
         };
-        let (node, keeper) = joined?;
+        let (node, renewer) = joined?;
         if node.is_claim_postponed() {
             // The missing claim keeps it from writing. With its lease, it acknowledges the deletions of other nodes.
             self.backend.lease.confirm();
@@ -135,7 +135,7 @@ impl MembershipTask {
             }
             confirmed.unwrap_or(Ok(()))
         });
-        let (confirmed, ()) = tokio::join!(confirming, keeper.keep(self.ended.clone()));
+        let (confirmed, ()) = tokio::join!(confirming, renewer.keep(self.ended.clone()));
         confirmed
     }
 }

@@ -12,7 +12,7 @@ use roadstead_machine::{
     ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, NodeId, Outcome,
 };
 use roadstead_metadata_client::{
-    LEASE, Lease, LeaseHooks, LeaseKeeper, Metadata, NodeDescription, RemoteMetadata, SecretsHook,
+    LEASE, Lease, LeaseHooks, LeaseRenewer, Metadata, NodeDescription, RemoteMetadata, SecretsHook,
     SigningSecrets,
 };
 use tokio::task::JoinHandle;
@@ -207,14 +207,14 @@ impl NodeTask {
     async fn run(self, elapsed: roadstead_metadata_client::BootClock) {
         self.begin().await;
         let heard: Arc<Mutex<Vec<u8>>> = Arc::default();
-        let keeper = loop {
+        let renewer = loop {
             let known = Arc::clone(&heard);
             let hook: SecretsHook = Arc::new(move |secrets: &SigningSecrets| {
                 let newest = secrets.all.last().map(|one| one.bytes.clone());
                 *known.lock() = newest.unwrap_or_default();
             });
             let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&self.remote);
-            let joined = LeaseKeeper::join(
+            let joined = LeaseRenewer::join(
                 metadata,
                 self.id,
                 self.description(),
@@ -227,7 +227,7 @@ impl NodeTask {
                 },
             );
             match joined.await {
-                Ok(keeper) => break keeper,
+                Ok(renewer) => break renewer,
                 Err(error) => truth::event(format_args!("{} cannot join: {error}", self.name)),
             }
             sleep(Duration::from_millis(200)).await;
@@ -235,7 +235,7 @@ impl NodeTask {
         truth::event(format_args!("{} has joined", self.name));
         *self.held.lock() = Some(HeldLease {
             id: self.id,
-            lease: keeper.lease(),
+            lease: renewer.lease(),
             heard,
             links: self.links.clone(),
         });
@@ -243,9 +243,9 @@ impl NodeTask {
             let (remote, sessions) = (Arc::clone(&self.remote), self.sessions.clone());
             Worker::new(remote, sessions).run(&self.ended)
         });
-        let lease = keeper.lease();
+        let lease = renewer.lease();
         tokio::join!(
-            keeper.keep(self.ended.clone()),
+            renewer.keep(self.ended.clone()),
             join_all(writers),
             self.links.run(&lease, &self.ended)
         );

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use roadstead_config::Config;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
-    ConfigFingerprint, LeaseHooks, LeaseKeeper, LocalMetadata, LogLocation, NodeDescription,
+    ConfigFingerprint, LeaseHooks, LeaseRenewer, LocalMetadata, LogLocation, NodeDescription,
     NodeId, boot_clock,
 };
 use roadstead_oci::Algorithm;
@@ -120,7 +120,7 @@ async fn only_the_oldest_node_purges() {
             },
         };
         let service = Arc::<LocalMetadata>::clone(&metadata);
-        let member = LeaseKeeper::join(
+        let member = LeaseRenewer::join(
             service,
             NodeId([n; 16]),
             joining,

@@ -9,7 +9,7 @@ use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::Config;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
-    ClusterCommand, Command, ConfigFingerprint, GcObject, LeaseHooks, LeaseKeeper, LocalMetadata,
+    ClusterCommand, Command, ConfigFingerprint, GcObject, LeaseHooks, LeaseRenewer, LocalMetadata,
     LogLocation, Metadata as _, NodeDescription, NodeId,
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
@@ -39,7 +39,7 @@ pub(crate) struct Node {
     id: NodeId,
     /// Seconds on its clock.
     pub(crate) clock: Arc<AtomicU64>,
-    _member: LeaseKeeper,
+    _member: LeaseRenewer,
 }
 
 pub(crate) fn name() -> Name {
@@ -96,7 +96,7 @@ impl TestCluster {
         };
         let elapsed = Arc::new(move || Duration::from_secs(seconds.load(Ordering::Relaxed)));
         let id = NodeId([n; 16]);
-        let member = LeaseKeeper::join(metadata(), id, joining, elapsed, hearing).await;
+        let member = LeaseRenewer::join(metadata(), id, joining, elapsed, hearing).await;
         let member = member.unwrap();
         Node {
             registry: Content::new(backend.with_lease(member.lease())),

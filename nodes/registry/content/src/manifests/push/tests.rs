@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roadstead_config::Config;
 use roadstead_metadata_client::{
-    BootClock, ConfigFingerprint, LEASE, LeaseHooks, LeaseKeeper, LocalMetadata, LogLocation,
+    BootClock, ConfigFingerprint, LEASE, LeaseHooks, LeaseRenewer, LocalMetadata, LogLocation,
     Metadata, NodeDescription, NodeId,
 };
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
@@ -39,7 +39,7 @@ async fn node(sleeps: &Arc<AtomicBool>) -> Arc<Content> {
             redis: None,
         },
     };
-    let joined = LeaseKeeper::join(
+    let joined = LeaseRenewer::join(
         Arc::clone(&metadata),
         NodeId([1; 16]),
         joining,

@@ -1,7 +1,7 @@
 //! Several nodes over one store, with one mirrored registry, or with one for each.
 
 use roadstead_metadata_client::{
-    ClusterCommand, Command, ConfigFingerprint, LeaseHooks, LeaseKeeper, NodeDescription, NodeId,
+    ClusterCommand, Command, ConfigFingerprint, LeaseHooks, LeaseRenewer, NodeDescription, NodeId,
     boot_clock,
 };
 
@@ -18,7 +18,7 @@ struct TestCluster {
 struct Node {
     mirror: TestMirror,
     id: NodeId,
-    _member: LeaseKeeper,
+    _member: LeaseRenewer,
 }
 
 impl TestCluster {
@@ -66,7 +66,7 @@ impl TestCluster {
             },
         };
         let (id, metadata) = (NodeId([n; 16]), Arc::<LocalMetadata>::clone(&self.metadata));
-        let member = LeaseKeeper::join(metadata, id, description, boot_clock(), hooks).await;
+        let member = LeaseRenewer::join(metadata, id, description, boot_clock(), hooks).await;
         let member = member.unwrap();
         let registry = Content::new(registry.backend.clone().with_lease(member.lease()));
         Node {

@@ -1,13 +1,13 @@
-//! The part of a lease keeper in a change of `http.secret` or `auth`.
+//! The part of a lease renewer in a change of `http.secret` or `auth`.
 
 use roadstead_machine::{ClusterCommand, ClusterOutcome, Command, Outcome, is_weaker_auth};
 use tokio::time::timeout;
 
-use super::{JoinError, LeaseKeeper, NodeDescription, RENEW_WITHIN, Renewal};
+use super::{JoinError, LeaseRenewer, NodeDescription, RENEW_WITHIN, Renewal};
 use crate::Unavailable;
 use crate::setting_change::steps;
 
-impl LeaseKeeper {
+impl LeaseRenewer {
     /// Asks for a renewal, and follows the changes of settings in the answer.
     pub(super) async fn ask_renewal(&mut self, epoch: u64) -> Result<Renewal, Unavailable> {
         let renewal = timeout(RENEW_WITHIN, self.metadata.renew(self.node, epoch)).await;

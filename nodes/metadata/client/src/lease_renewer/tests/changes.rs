@@ -11,7 +11,7 @@ async fn join(
     n: u8,
     auth: &str,
     has_previous: bool,
-) -> Result<LeaseKeeper, JoinError> {
+) -> Result<LeaseRenewer, JoinError> {
     let mut description = joining("s");
     description.address = format!("{n}:5000");
     auth.clone_into(&mut description.fingerprint.authentication);
@@ -22,7 +22,7 @@ async fn join(
         signs: Arc::new(|_is_previous| {}),
     });
     let metadata: Arc<dyn Metadata> = Arc::<Service>::clone(service);
-    LeaseKeeper::join(metadata, NodeId([n; 16]), description, elapsed(), hooks).await
+    LeaseRenewer::join(metadata, NodeId([n; 16]), description, elapsed(), hooks).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,8 +64,8 @@ async fn a_protected_node_that_returns_closes_a_cluster_that_an_open_node_has_be
     let open = join(&service, 1, "none", false).await.expect("alone");
     let open_auth = open.hooks.changes.auth.clone();
 
-    for keeper in [protected, open] {
-        tokio::spawn(keeper.keep(CancellationToken::new()));
+    for renewer in [protected, open] {
+        tokio::spawn(renewer.keep(CancellationToken::new()));
     }
     until("it is closed", || open_auth.superseded_for().is_some()).await;
     assert_eq!(auth.superseded_for(), None);

@@ -149,9 +149,9 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     timeout(Duration::from_mins(10), looked).await.expect(what);
 }
 
-async fn joined(service: &Arc<Service>) -> LeaseKeeper {
+async fn joined(service: &Arc<Service>) -> LeaseRenewer {
     let metadata: Arc<dyn Metadata> = Arc::<Service>::clone(service);
-    LeaseKeeper::join(
+    LeaseRenewer::join(
         metadata,
         NodeId([1; 16]),
         joining("s"),
@@ -236,7 +236,7 @@ async fn a_refused_node_names_the_setting_that_differs() {
         address: "b:5000".to_owned(),
         ..joining("another")
     };
-    let refused = LeaseKeeper::join(
+    let refused = LeaseRenewer::join(
         metadata,
         NodeId([2; 16]),
         other,
@@ -257,7 +257,7 @@ async fn a_late_join_of_a_killed_process_ends_no_lease() {
     let joins = service.proposed.lock().unwrap().split_off(before);
     let metadata: Arc<dyn Metadata> = Arc::<Service>::clone(&service);
     let node = NodeId([2; 16]);
-    let next = LeaseKeeper::join(
+    let next = LeaseRenewer::join(
         metadata,
         node,
         joining("s"),
@@ -283,14 +283,14 @@ async fn a_late_join_of_a_killed_process_ends_no_lease() {
 }
 
 /// Joins at the address of [`joined`]. `has_ended`: the first process is known to have ended.
-async fn join_beside(service: &Arc<Service>, has_ended: bool) -> Result<LeaseKeeper, JoinError> {
+async fn join_beside(service: &Arc<Service>, has_ended: bool) -> Result<LeaseRenewer, JoinError> {
     let metadata: Arc<dyn Metadata> = Arc::<Service>::clone(service);
     let hearing = LeaseHooks {
         has_ended: Some(Arc::new(move |_node| has_ended)),
         ..LeaseHooks::default()
     };
     let node = NodeId([2; 16]);
-    LeaseKeeper::join(metadata, node, joining("s"), elapsed(), hearing).await
+    LeaseRenewer::join(metadata, node, joining("s"), elapsed(), hearing).await
 }
 
 #[tokio::test(start_paused = true)]

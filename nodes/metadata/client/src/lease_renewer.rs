@@ -111,7 +111,7 @@ pub enum JoinError {
 
 /// Holds the lease of a joined node.
 #[derive(Debug)]
-pub struct LeaseKeeper {
+pub struct LeaseRenewer {
     node: NodeId,
     description: NodeDescription,
     metadata: Arc<dyn Metadata>,
@@ -126,7 +126,7 @@ pub struct LeaseKeeper {
     brings_auth: bool,
 }
 
-impl LeaseKeeper {
+impl LeaseRenewer {
     /// Joins with a unique node id.
     pub async fn join(
         metadata: Arc<dyn Metadata>,
@@ -148,11 +148,11 @@ impl LeaseKeeper {
         elapsed: BootClock,
         hooks: LeaseHooks,
     ) -> Result<Self, JoinError> {
-        let mut keeper = Self {
+        let mut renewer = Self {
             node,
             description,
             metadata,
-            lease: lease.for_keeper(),
+            lease: lease.for_renewer(),
             elapsed,
             epoch: 0,
             hooks,
@@ -160,13 +160,13 @@ impl LeaseKeeper {
             signs_with_previous: None,
             brings_auth: false,
         };
-        for setting in keeper.join_cluster().await? {
+        for setting in renewer.join_cluster().await? {
             tracing::warn!(
                 setting,
                 "{setting} differs: other nodes of the cluster have another value, so this node shares no cache entries with them"
             );
         }
-        Ok(keeper)
+        Ok(renewer)
     }
 
     /// The lease, for requests that write.
