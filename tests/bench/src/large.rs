@@ -21,8 +21,6 @@ const NAME: &str = "big/app";
 const DELAY: Duration = Duration::from_millis(20);
 /// The CNCF registry reads each tag for a deletion, one after the other.
 const WITHIN: Duration = Duration::from_mins(15);
-/// More requests in two seconds are background work, not the checks of idle nodes.
-const IDLE_REQUESTS: usize = 30;
 const QUOTA: &str = "quotas: [{prefix: big, limit: 100GB}]\n";
 
 /// The measured request.
@@ -55,7 +53,7 @@ pub(crate) fn measure(
     samples
 }
 
-/// `None` if the row is not for this server. The count of requests includes background work during the measured one.
+/// `None` if the row is not for this server. The count of requests includes searches and counts that run during the measured one.
 fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<Option<Sample>> {
     let Work::Large(request, tags) = row.work else {
         return Ok(None);
@@ -82,13 +80,13 @@ fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<O
         Server::start(kind, setting)?
     };
     let ask = || send(&server, request, &image, tags);
-    let requests = || bucket.server.log().len();
+    let requests = || requests_about_content(&bucket);
     if request == LargeRequest::LaterReferrers {
         for _ in 0..2 * cluster::NODES {
             let _measured_by_another_row = ask();
         }
         let (mut seen, begun) = (0, Instant::now());
-        while requests() - seen > IDLE_REQUESTS && begun.elapsed() < WITHIN {
+        while requests() > seen && begun.elapsed() < WITHIN {
             seen = requests();
             pause(Duration::from_secs(2));
         }
@@ -109,6 +107,14 @@ fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<O
         asked_store: Some(real_of(requests() - earlier)),
         ..Snapshot::look(&server)?.since(before, row, &done, done.wall)
     }))
+}
+
+/// Leaves out the checks and polls of the nodes themselves, whose number depends on the elapsed time.
+fn requests_about_content(bucket: &MockBucket) -> usize {
+    let log = bucket.server.log();
+    let is_about_content =
+        |line: &&String| !line.contains("roadstead") || line.contains("referrers");
+    log.iter().filter(is_about_content).count()
 }
 
 fn send(server: &Server, request: LargeRequest, image: &str, tags: usize) -> Result<()> {
