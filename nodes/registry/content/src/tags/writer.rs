@@ -224,7 +224,7 @@ impl TagEditor<'_> {
     ) -> Result<Vec<Tag>, StoreError> {
         // A bucket gets a call for each tag: a call that fails abandons its other requests, which may still take effect.
         let together = match self.backend.config.storage.driver {
-            DriverKind::Filesystem { .. } => tags.len().max(1),
+            DriverKind::Filesystem { .. } | DriverKind::InMemory => tags.len().max(1),
             _ => 1,
         };
         let mut others = Vec::new();
