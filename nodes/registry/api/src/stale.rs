@@ -25,7 +25,7 @@ pub(crate) fn has_store_failed(api: &Api) -> bool {
     known.is_enabled() && (known.is_outage() || has_setback())
 }
 
-/// The `fresh` response, or else the last-known one that `fallback` makes. In an outage that comes first, except for the tag
+/// The `fresh` response, or else the last-known response that `fallback` makes. In an outage that comes first, except for the tag
 /// of a mirror whose upstream works.
 pub(crate) async fn answer<F: Future<Output = Option<Stale<HandlerResult>>>>(
     api: &Api,

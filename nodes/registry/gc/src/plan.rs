@@ -208,7 +208,7 @@ async fn read_views(
     Ok(views)
 }
 
-/// A manifest whose link is this new may be one that a client is pushing, with its content still to come.
+/// A client may be pushing a manifest whose link is this new, with its content still to come.
 fn may_be_a_push(entry: &DamagedEntry, rules: &MarkRules) -> bool {
     let is_new = |linked: SystemTime| {
         let age = rules.now.duration_since(linked);

@@ -35,7 +35,7 @@ async fn a_command_that_was_taken_along_waits_for_its_outcome_after_it_is_due() 
     assert_eq!(waiting.await.unwrap().unwrap(), Outcome::UnknownSession);
 }
 
-/// After a failed call, or one that was dropped.
+/// After a failed or dropped call.
 #[tokio::test]
 async fn a_command_without_an_outcome_returns_to_its_proposer_when_it_is_due() {
     for has_failed in [true, false] {

@@ -45,7 +45,7 @@ impl RemoteMetadata {
     }
 }
 
-/// An outdated member that takes part in the group. One that newer members keep out must not stop their restarts.
+/// An outdated member that takes part in the group. A member that newer members keep out must not stop their restarts.
 fn outdated_member(members: &[StatusResponse]) -> Option<u64> {
     let refuses = |version: &str| !is_outdated(version) && release_number(version) != "1.0.0";
     let is_kept_out = members.iter().any(|member| refuses(&member.version));

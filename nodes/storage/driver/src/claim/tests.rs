@@ -243,7 +243,7 @@ async fn an_answer_in_the_last_moment_keeps_the_claim() {
     assert!(timeout(BEAT * 2, first.keep()).await.is_err(), "still held");
 }
 
-/// Servers of commit 542cfdd renew their claim, and take one that is not renewed for a dead server's.
+/// Servers of commit 542cfdd renew their claim, and take a claim that is not renewed for a dead server's.
 #[tokio::test(start_paused = true)]
 async fn a_server_of_the_previous_release_ends_when_its_claim_is_taken_back() {
     let store = store();
