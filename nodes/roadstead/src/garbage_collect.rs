@@ -12,7 +12,7 @@ use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_config::Config;
-use roadstead_content::mirror_scope;
+use roadstead_content::{hold_periods, mirror_scope};
 use roadstead_oci::Digest;
 use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_server::storage::{self, OpenStorage};
@@ -211,13 +211,15 @@ impl Collection<'_> {
         progress::step("marking");
         let store = progress::metered(Arc::clone(&storage.driver));
         let (options, mirrors, mut unwritten) = (self.options, mirror_scope(self.config), None);
+        let periods = hold_periods(self.config);
         let mut print = |event| {
             if let Err(error) = self.add(event) {
                 unwritten.get_or_insert(error);
             }
         };
-        let collecting =
-            async { Ok(roadstead_gc::collect(&*store, options, &mirrors, &mut print).await?) };
+        let collecting = async {
+            Ok(roadstead_gc::collect(&*store, options, &mirrors, periods, &mut print).await?)
+        };
         let collected = storage.while_claimed(Box::pin(collecting)).await;
         self.flush()?;
         let summary = collected?;

@@ -8,9 +8,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use roadstead_config::{Config, QuotaSettings};
-use roadstead_content::{
-    SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport, mirror_scope,
-};
+use roadstead_content::{SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport};
 use roadstead_server::storage;
 use serde_json::{Value, json};
 
@@ -87,7 +85,7 @@ async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
     progress::step("counting the repositories");
     let all = counter.count().await?;
     progress::step("counting the images without a tag");
-    let untagged = counter.count_untagged(&mirror_scope(config)).await;
+    let untagged = counter.count_untagged(config).await;
     if let Err(error) = &untagged {
         output::note(format!("could not count untagged images: {error}"));
     }

@@ -38,7 +38,7 @@ pub struct Content {
 impl Content {
     pub fn image_reader(&self) -> ImageReader {
         let backend = &self.backend;
-        ImageReader::new(&backend.store, &self.manifests.reader, &backend.mirrored)
+        ImageReader::new(&backend.store, &self.manifests.reader, &backend.config)
     }
 
     pub fn new(backend: Backend) -> Arc<Self> {

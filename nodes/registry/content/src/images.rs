@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures::future::try_join_all;
+use roadstead_config::Config;
 use roadstead_oci::{Digest, Name, References};
 use roadstead_repository::{
-    DigestId, Hold, HoldRecords, Inventory, ManifestGraph, MarkRules, MirrorScope,
+    DigestId, Hold, HoldPeriods, HoldRecords, Inventory, ManifestGraph, MarkRules, MirrorScope,
     PresentManifests, RepositoryView, holds,
 };
 use roadstead_storage_driver::Driver;
@@ -15,6 +16,7 @@ use tokio::sync::OnceCell;
 
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
+use crate::mirror_scope::{hold_periods, mirror_scope};
 
 /// Reads the repositories of one report. It reads the records once.
 #[derive(Debug)]
@@ -25,6 +27,7 @@ pub struct ImageReader {
     /// Manifests that are read at a time. A reader of a single repository may raise it.
     pub at_once: usize,
     mirrors: MirrorScope,
+    periods: HoldPeriods,
     records: OnceCell<HoldRecords>,
 }
 
@@ -49,19 +52,20 @@ pub struct UntaggedImage {
 }
 
 impl ImageReader {
-    pub fn new(store: &Arc<dyn Driver>, manifests: &ManifestReader, mirrors: &MirrorScope) -> Self {
+    pub fn new(store: &Arc<dyn Driver>, manifests: &ManifestReader, config: &Config) -> Self {
         Self {
             store: Arc::clone(store),
             manifests: manifests.clone(),
             present: PresentManifests::default(),
             at_once: 16,
-            mirrors: mirrors.clone(),
+            mirrors: mirror_scope(config),
+            periods: hold_periods(config),
             records: OnceCell::new(),
         }
     }
 
     pub async fn records(&self) -> Result<&HoldRecords, RegistryError> {
-        let read = || HoldRecords::read(&*self.store);
+        let read = || HoldRecords::read(&*self.store, self.periods);
         Ok(self.records.get_or_try_init(read).await?)
     }
 

@@ -54,7 +54,7 @@ pub use manifest_reader::{ManifestContent, ManifestReader};
 pub use manifests::push::{ManifestPush, PushedManifest};
 pub use manifests::{ManifestBody, Manifests, StoredManifest};
 pub use memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slots};
-pub use mirror_scope::mirror_scope;
+pub use mirror_scope::{hold_periods, mirror_scope};
 pub use missing::Missing;
 pub use pull_recorder::PullRecorder;
 pub use receive::{ChunkObserver, hash, stage_up_to};

@@ -13,8 +13,8 @@ use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldRecords, Inventory,
-    MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
+    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldPeriods, HoldRecords,
+    Inventory, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
 };
 use roadstead_storage_driver::Driver;
 
@@ -39,6 +39,7 @@ pub struct MarkPolicy<'a> {
     pub limit: usize,
     /// Repositories that cache another registry.
     pub mirrors: &'a MirrorScope,
+    pub periods: HoldPeriods,
     /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
     /// no such disks, and none of its directories outlives its content.
     pub may_be_empty: bool,
@@ -187,7 +188,7 @@ async fn read_views(
     let mut views = inventory.read_repositories(store, paths, mirrors).await?;
     // After the tags: retention lists a tag before it removes it.
     if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
-        let records = HoldRecords::read(store).await?;
+        let records = HoldRecords::read(store, policy.periods).await?;
         for view in &mut views {
             records.add_to(view, &mut inventory.digests);
             // Where untagged manifests stay anyway, an unreadable tag keeps no layers, and needs no warning.

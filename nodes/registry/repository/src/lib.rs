@@ -41,7 +41,7 @@ pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, 
 pub use node_files::{Departed, NodeFiles};
 pub use present::PresentManifests;
 pub use pull_times::{ManifestKey, ManifestUse, PullFormat, PullTimes};
-pub use records::HoldRecords;
+pub use records::{HoldPeriods, HoldRecords};
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
 pub use removed_tags::{RemovedTag, RemovedTagList, record_removed_tags, removed_tags, store_time};

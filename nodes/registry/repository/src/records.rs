@@ -14,6 +14,13 @@ use crate::removed_tags::{RemovedTag, removed_tags, store_time};
 use crate::store_copy::StoreCopy;
 use crate::view::{Hold, RepositoryView};
 
+/// The present settings. `None` if the configuration does not tell a period: then the stored ends hold.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct HoldPeriods {
+    pub in_use: Option<Duration>,
+    pub undo: Option<Duration>,
+}
+
 /// The records that keep or release images without a tag, at one moment.
 #[derive(Debug, Default)]
 pub struct HoldRecords {
@@ -24,13 +31,13 @@ pub struct HoldRecords {
 }
 
 impl HoldRecords {
-    pub async fn read(store: &dyn Driver) -> Result<Self, CollectError> {
+    pub async fn read(store: &dyn Driver, periods: HoldPeriods) -> Result<Self, CollectError> {
         let (mut records, lists) = (Self::default(), removed_tags(store).await?);
         for tag in lists.into_iter().flat_map(|list| list.tags) {
             let listed = records.removed.entry(tag.repository.clone());
             listed.or_default().push(tag);
         }
-        records.pulls = PullTimes::load(store).await?;
+        records.pulls = PullTimes::load(store, periods.in_use).await?;
         if !records.removed.is_empty() || records.pulls.manifests() > 0 {
             records.now = store_time(store).await?.into();
         }

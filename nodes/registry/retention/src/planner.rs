@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_config::{Config, RetentionRule};
+use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::{
     ImageReader, ManifestReader, RegistryError, RepositoryFilter, RepositoryNames, mirror_scope,
 };
@@ -48,7 +48,8 @@ pub struct RetentionPlanner {
 /// The repositories that a rule names. Mirrors have rules of their own.
 struct RuledRepositories {
     rules: RetentionRules,
-    written: Vec<RetentionRule>,
+    settings: RetentionSettings,
+    config: Config,
     mirrors: MirrorScope,
 }
 
@@ -107,9 +108,10 @@ struct KnownPulls {
 }
 
 impl KnownPulls {
-    async fn read(store: &dyn Driver) -> Result<Self, RegistryError> {
+    async fn read(planner: &RetentionPlanner) -> Result<Self, RegistryError> {
+        let store = &*planner.store;
         let now = store_time(store).await?;
-        let times = PullTimes::load(store).await?;
+        let times = PullTimes::load(store, Some(planner.scope.settings.in_use)).await?;
         let pulls_since = times.recorded_since(Timestamp::from(now)).into();
         Ok(Self {
             time: DecisionTime { now, pulls_since },
@@ -137,7 +139,8 @@ impl RetentionPlanner {
         let settings = settings.filter(|_| config.suspects.retention().is_none())?;
         let scope = RuledRepositories {
             rules: RetentionRules::new(&settings.rules),
-            written: settings.rules.clone(),
+            settings: settings.clone(),
+            config: config.clone(),
             mirrors: mirror_scope(config),
         };
         let scope = Arc::new(scope);
@@ -193,8 +196,8 @@ impl RetentionPlanner {
     /// Begins after the repository of this name.
     pub async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, RegistryError> {
         self.records.refresh().await?;
-        let pulls = KnownPulls::read(&*self.store).await?;
-        let images = ImageReader::new(&self.store, &self.reader, &self.scope.mirrors);
+        let pulls = KnownPulls::read(self).await?;
+        let images = ImageReader::new(&self.store, &self.reader, &self.scope.config);
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
@@ -204,7 +207,7 @@ impl RetentionPlanner {
             pulls,
             unreliable: UnreliableRecord::load(&*self.store).await?,
             copy: StoreCopy::find(&*self.store).await?,
-            unmatched: UnmatchedPatterns::new(&self.scope.written),
+            unmatched: UnmatchedPatterns::new(&self.scope.settings.rules),
         })
     }
 }
@@ -235,7 +238,7 @@ impl RepositoryWalk {
                 self.names.next(store, wanted).await?.map(|it| vec![it])
             };
             if self.pulls.read.elapsed() > PULLS_VALID {
-                self.pulls = KnownPulls::read(store).await?;
+                self.pulls = KnownPulls::read(wanted).await?;
             }
             let decisions = names.into_iter().flatten().map(|it| self.decide(it));
             self.ahead = join_all(decisions).await.into();

@@ -19,15 +19,18 @@ use crate::{AT_ONCE, Retention};
 const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Retention {
-    /// Notices whether the store was copied without its file times. To be called before requests are served.
+    /// Notices whether the store was copied without its file times, or `inuse` was changed. To be called before requests are served.
     pub async fn record_copy(&self) {
-        let check = StoreCopy::record(self.store(), self.settings().is_some());
+        let check = async {
+            StoreCopy::record(self.store(), self.settings().is_some()).await?;
+            Box::pin(self.content.pulls.apply_period()).await
+        };
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "the storage does not answer".to_owned(),
         };
-        tracing::warn!(%error, "retention: could not check whether the storage was copied");
+        tracing::warn!(%error, "retention: could not check whether the storage was copied, or inuse was changed");
     }
 
     /// Takes the manifests that were pushed again out of those that the garbage collection may remove.

@@ -14,7 +14,7 @@ use roadstead_content::{Cause, ManifestPush, Origin, RegistryError};
 use roadstead_gc::{MarkExtent, MarkPolicy, mark};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_repository::{Inventory, MirrorScope, removed_tags, store_time};
+use roadstead_repository::{HoldPeriods, Inventory, MirrorScope, removed_tags, store_time};
 use roadstead_storage_driver::{
     Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
@@ -245,6 +245,7 @@ async fn an_interrupted_run_loses_no_image() {
             only: None,
             limit: 1000,
             mirrors: &MirrorScope::None,
+            periods: HoldPeriods::default(),
             may_be_empty: false,
         };
         let marked = mark(&*store, &mut Inventory::default(), &policy, MarkExtent::All)

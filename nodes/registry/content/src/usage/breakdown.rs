@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use futures::future::try_join_all;
+use roadstead_config::Config;
 use roadstead_oci::Name;
-use roadstead_repository::{Hold, MirrorScope};
+use roadstead_repository::Hold;
 
 use super::UsageCounter;
 use crate::catalog::RepositoryNames;
@@ -54,11 +55,8 @@ impl KeptContent {
 
 impl UsageCounter {
     /// To be called after [`count`](Self::count), which reads the sizes.
-    pub async fn count_untagged(
-        &self,
-        mirrors: &MirrorScope,
-    ) -> Result<UntaggedReport, RegistryError> {
-        let reader = ImageReader::new(&self.store, &self.reader, mirrors);
+    pub async fn count_untagged(&self, config: &Config) -> Result<UntaggedReport, RegistryError> {
+        let reader = ImageReader::new(&self.store, &self.reader, config);
         let (mut report, mut total) = (UntaggedReport::default(), KeptContent::default());
         let mut names = RepositoryNames::new(None, "");
         while let Some(batch) = names.next_batch(&*self.store, self).await? {
@@ -81,9 +79,9 @@ impl UsageCounter {
     /// The same images without their sizes, for which no count is needed.
     pub async fn list_untagged(
         &self,
-        mirrors: &MirrorScope,
+        config: &Config,
     ) -> Result<Vec<(Name, UntaggedImage)>, RegistryError> {
-        let reader = ImageReader::new(&self.store, &self.reader, mirrors);
+        let reader = ImageReader::new(&self.store, &self.reader, config);
         let (mut names, mut all) = (RepositoryNames::new(None, ""), Vec::new());
         while let Some(batch) = names.next_batch(&*self.store, self).await? {
             let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_admin::{Output, PostedCommand, StopReason};
 use roadstead_config::{DriverKind, GcSettings};
-use roadstead_content::{Backend, CollectionTracker};
+use roadstead_content::{Backend, CollectionTracker, hold_periods};
 use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
 use roadstead_mirror::{Evictor, Mirrors};
+use roadstead_repository::HoldPeriods;
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
 use roadstead_webhooks::Notifier;
@@ -30,6 +31,7 @@ pub struct Collector {
     pub(super) state: CollectionTracker,
     pub(super) lease: Lease,
     pub evictor: Evictor,
+    pub(super) periods: HoldPeriods,
     pub(super) settings: GcSettings,
     /// The doubtful settings that have switched collections off.
     pub(super) refusal: Option<String>,
@@ -55,6 +57,7 @@ impl Collector {
             state: backend.collection.clone(),
             lease: backend.lease.clone(),
             evictor: mirrors.evictor(),
+            periods: hold_periods(&backend.config),
             settings: backend.config.gc,
             refusal: backend.config.suspects.collection(),
             metrics,

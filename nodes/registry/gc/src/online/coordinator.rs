@@ -326,6 +326,7 @@ impl Coordinator {
             only,
             limit: CONDEMNED,
             mirrors: evictor.repositories(),
+            periods: self.collector.periods,
             may_be_empty: !evictor.is_directory(),
         };
         // A request would end without the garbage of a repository that this mark skips.

@@ -75,6 +75,7 @@ impl Coordinator {
             only: Some(only),
             limit: CONDEMNED,
             mirrors: evictor.repositories(),
+            periods: self.collector.periods,
             may_be_empty: !evictor.is_directory(),
         };
         Ok(self.mark_by(&policy, MarkExtent::All).await?.unneeded)

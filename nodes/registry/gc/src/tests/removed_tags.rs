@@ -5,8 +5,8 @@ use std::time::Duration;
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::{
-    CollectOptions, ManifestKey, ManifestUse, PullTimes, RemovedTag, record_removed_tags,
-    removed_tags, store_time,
+    CollectOptions, HoldPeriods, ManifestKey, ManifestUse, PullTimes, RemovedTag,
+    record_removed_tags, removed_tags, store_time,
 };
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, layout};
 
@@ -60,7 +60,13 @@ impl TestStore {
             delete_untagged,
         };
         let mut print = |_event| {};
-        let collected = collect(&*self.driver, options, &self.mirrors, &mut print);
+        let collected = collect(
+            &*self.driver,
+            options,
+            &self.mirrors,
+            HoldPeriods::default(),
+            &mut print,
+        );
         collected.await.unwrap()
     }
 }

@@ -121,9 +121,15 @@ async fn check(images: Vec<RandomImage>, has_undo: bool, delete_untagged: bool) 
         dry_run: false,
         delete_untagged,
     };
-    collect(store, options, &MirrorScope::None, &mut |_line| {})
-        .await
-        .unwrap();
+    collect(
+        store,
+        options,
+        &MirrorScope::None,
+        HoldPeriods::default(),
+        &mut |_line| {},
+    )
+    .await
+    .unwrap();
     let kept = tagged(&registry).await;
     for (tag, image, digests) in pushed {
         assert!(

@@ -16,11 +16,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn usage(api: &Api, web: &Web, viewer: Viewer, frame: &Frame) -> String {
     let counter = Arc::clone(&web.browser.counter);
-    let mirrors = Arc::clone(&api.registry.content.backend.mirrored);
+    let registry = Arc::clone(&api.registry);
     let audience = viewer.audience();
     let count = async move {
         let usage = counter.count().await?;
-        let untagged = counter.count_untagged(&mirrors).await?;
+        let untagged = counter.count_untagged(registry.config()).await?;
         let objects = usage.total.manifests + usage.total.tags;
         let summary = SpaceSummary::of(&usage, &untagged, ROWS, |it| viewer.may_read(Some(it)));
         Ok((summary, objects))
