@@ -296,3 +296,36 @@ async fn clients_do_not_wait_for_the_publication_of_a_large_blob() {
         assert!(mirror.stores_blob("a/b", &digest).await);
     }
 }
+
+/// A directory that renames a segment to its blob, and then takes a minute for the syncs.
+#[derive(Debug, Default)]
+struct SlowSyncs {
+    is_renamed: AtomicBool,
+}
+
+impl Interceptor for SlowSyncs {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
+        match call.operation {
+            Operation::Publish => {
+                self.is_renamed.store(true, Ordering::Relaxed);
+                tokio::time::sleep(MINUTE).await;
+            }
+            Operation::OpenStaged if self.is_renamed.load(Ordering::Relaxed) => {
+                return Err(StoreError::Damaged);
+            }
+            _other => {}
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_misses_the_segment_waits_for_a_slow_publication() {
+    let store = Intercepted::with(store(), SlowSyncs::default());
+    let mirror = TestMirror::over(Arc::new(store), Arc::new(FakeUpstream::new()), proxy()).await;
+    let content = content(100);
+    let digest = mirror.upstream.add("a/b", content.clone());
+    let mut client = mirror.blob("a/b", &digest).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(read(&mut client, usize::MAX).await.unwrap() == content);
+}

@@ -23,7 +23,7 @@ use super::{ReaderGuard, Transfer, TransferState};
 /// 30 s.
 const FIRST_BYTES: Duration = Duration::from_secs(10);
 
-/// Attempts to open a segment. After the end of a download, its segments become a part of the blob.
+/// Attempts to open a segment while the store fails.
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -71,7 +71,7 @@ impl ArrivingBlob {
         }))
     }
 
-    /// The beginning of a range, from the store or from the upstream registry. `attempts` counts segments that were gone.
+    /// The beginning of a range, from the store or from the upstream registry. `attempts` counts failures to open a segment.
     async fn open_stored(
         &self,
         range: Range<u64>,
@@ -83,8 +83,10 @@ impl ArrivingBlob {
             let within = range.start - part.from..(range.end - part.from).min(part.segment.length);
             match store.open_staged(&part.segment.staging_key).await {
                 Ok(opened) => return Ok(Some(opened.object.read(within))),
+                // It has become a part of the blob. The download ends after the syncs, however long they take.
+                Err(StoreError::Damaged) if !now.is_final() => {}
                 Err(error) if *attempts >= ATTEMPTS => return Err(error),
-                Err(_published) => *attempts += 1,
+                Err(_failed) => *attempts += 1,
             }
         }
         match now {
