@@ -12,7 +12,7 @@ use roadstead_gc::collect;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Reference};
-use roadstead_repository::{CollectOptions, MirrorScope};
+use roadstead_repository::{CollectOptions, HoldPeriods, MirrorScope};
 use roadstead_storage_driver::{MemoryDriver, layout};
 use roadstead_util::system_clock;
 use serde_json::{Value, json};
