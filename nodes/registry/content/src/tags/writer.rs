@@ -5,7 +5,6 @@
 
 use futures::future::{BoxFuture, join_all};
 use roadstead_cache::TagChange;
-use roadstead_config::DriverKind;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
 use roadstead_repository::record_removed_tags;
@@ -21,8 +20,6 @@ use crate::backend::removal::end_announced_removal;
 use crate::cache_invalidation::AnnouncedRemoval;
 use crate::changes::{Cause, ContentChange, LinkChange, TagUpdate};
 use crate::error::RegistryError;
-
-const CONCURRENT_REMOVALS: usize = 16;
 
 type Editing<'e> = BoxFuture<'e, Result<(), RegistryError>>;
 
@@ -222,53 +219,28 @@ impl TagEditor<'_> {
         digest: &Digest,
         tags: &[Tag],
     ) -> Result<Vec<Tag>, StoreError> {
-        // A bucket gets a call for each tag: a call that fails abandons its other requests, which may still take effect.
-        let together = match self.backend.config.storage.driver {
-            DriverKind::Filesystem { .. } | DriverKind::InMemory => tags.len().max(1),
-            _ => 1,
-        };
-        let mut others = Vec::new();
-        for tags in tags.chunks(together * CONCURRENT_REMOVALS) {
-            let mut calls = Vec::new();
-            for group in tags.chunks(together) {
-                calls.push(self.remove_group(digest, group));
-            }
-            let (removed, results): (Vec<_>, Vec<_>) = join_all(calls).await.into_iter().unzip();
-            let result = results.into_iter().collect::<Result<(), _>>();
-            for (is_removed, tag) in removed.into_iter().flatten().zip(tags.iter().cloned()) {
-                if is_removed || result.is_err() {
-                    self.changes.push(LinkChange {
-                        is_confirmed: is_removed,
-                        ..LinkChange::new(Reference::Tag(tag), Some(digest.clone()), None)
-                    });
-                } else {
-                    others.push(tag);
-                }
-            }
-            result?;
-        }
-        Ok(others)
-    }
-
-    /// Returns which tags are gone, also after a failure: a repeated deletion would not find and report them.
-    async fn remove_group(
-        &self,
-        digest: &Digest,
-        tags: &[Tag],
-    ) -> (Vec<bool>, Result<(), StoreError>) {
         let (store, name) = (&self.backend.store, self.name);
         let directories: Vec<_> = tags.iter().map(|tag| layout::tag(name, tag)).collect();
         let (file, content) = (layout::CURRENT_LINK, digest.as_str().as_bytes());
         let removal = store.remove_each_if(&directories, file, content, layout::INDEXES);
-        let error = match removal.await {
-            Ok(removed) => return (removed, Ok(())),
-            Err(error) => error,
-        };
-        let links = currents(name, tags);
-        let read = store.get_each(&links, layout::LINK_LIMIT).await;
-        let read = read.unwrap_or_default();
-        let is_gone = |at: usize| matches!(read.get(at), Some(Err(StoreError::NotFound(_))));
-        ((0..tags.len()).map(is_gone).collect(), Err(error))
+        let (removal, mut read) = (removal.await, Vec::new());
+        if removal.is_err() {
+            // A repeated deletion would not find and report the tags that are gone.
+            let (links, limit) = (currents(name, tags), layout::LINK_LIMIT);
+            read = store.get_each(&links, limit).await.unwrap_or_default();
+        }
+        let mut others = Vec::new();
+        for (at, tag) in tags.iter().cloned().enumerate() {
+            if matches!(&removal, Ok(removed) if removed.get(at) != Some(&true)) {
+                others.push(tag);
+                continue;
+            }
+            let is_gone = matches!(read.get(at), Some(Err(StoreError::NotFound(_))));
+            let mut change = LinkChange::new(Reference::Tag(tag), Some(digest.clone()), None);
+            change.is_confirmed = removal.is_ok() || is_gone;
+            self.changes.push(change);
+        }
+        removal.map(|_| others)
     }
 }
 

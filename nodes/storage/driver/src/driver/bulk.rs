@@ -12,7 +12,7 @@ use super::files::DirectoryEntry;
 use crate::{Optional as _, StoreError, StorePath};
 
 /// Requests to a store at a time.
-const CONCURRENCY: usize = 16;
+pub(super) const CONCURRENCY: usize = 16;
 
 /// Reads about many files or directories at once.
 #[async_trait]
@@ -75,7 +75,7 @@ pub trait BulkReads: FileStore {
 }
 
 /// Sends the same request for each path, [`CONCURRENCY`] at a time.
-pub(super) async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
+async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
     paths: &'a [StorePath],
     request: impl Fn(&'a StorePath) -> F,
 ) -> Result<Vec<T>, StoreError> {

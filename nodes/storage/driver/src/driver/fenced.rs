@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 
 use super::FileStore;
 use super::files::Put;
@@ -28,7 +28,8 @@ pub trait FencedWrites: FileStore {
 
     /// Removes the file of that path from each of these directories if it has this content, and then the directory `beside`
     /// it; returns which it removed. Directories that are empty then go as well. Like [`remove_if`](Self::remove_if), but
-    /// faster for many: a file that another writer puts there meanwhile stays, or is put back.
+    /// faster for many: a file that another writer puts there meanwhile stays, or is put back. After a failure it
+    /// finishes the requests that it began, so the caller can read which files are gone.
     async fn remove_each_if(
         &self,
         directories: &[StorePath],
@@ -36,7 +37,7 @@ pub trait FencedWrites: FileStore {
         content: &[u8],
         beside: &str,
     ) -> Result<Vec<bool>, StoreError> {
-        super::bulk::each(directories, |directory| async move {
+        let remove = |directory: StorePath| async move {
             let below = |rest: &str| format!("{directory}/{rest}").parse::<StorePath>();
             let (Ok(file), Ok(beside)) = (below(file), below(beside)) else {
                 return Ok(false);
@@ -44,11 +45,16 @@ pub trait FencedWrites: FileStore {
             let removed = self.remove_if(&file, Expected::Content(content)).await?;
             if removed {
                 self.remove(&beside).await.optional()?;
-                self.prune(directory).await?;
+                self.prune(&directory).await?;
             }
-            Ok(removed)
-        })
-        .await
+            Ok::<_, StoreError>(removed)
+        };
+        let mut removed = Vec::new();
+        for some in directories.chunks(super::bulk::CONCURRENCY) {
+            let results = join_all(some.iter().cloned().map(remove)).await;
+            removed.extend(results.into_iter().collect::<Result<Vec<_>, _>>()?);
+        }
+        Ok(removed)
     }
 
     /// Whether the store keeps an existing file in [`put_new`](Self::put_new) and for [`Existing::Keep`], for all writers.
