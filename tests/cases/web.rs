@@ -146,7 +146,7 @@ fn token_in(page: &Answer) -> String {
 
 /// The first text between these marks.
 #[track_caller]
-fn between(page: &Answer, before: &str, end: char) -> String {
+pub(crate) fn between(page: &Answer, before: &str, end: char) -> String {
     let text = page.text();
     let found = text
         .split_once(before)

@@ -23,6 +23,7 @@ fn describe(hold: Hold) -> String {
         Hold::Restorable(left) => format!("untagged, and restorable for another {}", Age(left)),
         Hold::InUse(left) => format!("untagged, and in use for another {}", Age(left)),
         Hold::Attached => "attached to an image in another repository".to_owned(),
+        Hold::Damage => "untagged, and kept: damaged content may need it".to_owned(),
         Hold::Released => "untagged, and left to the garbage collection".to_owned(),
         _ => "untagged".to_owned(),
     }
@@ -48,6 +49,7 @@ pub(crate) async fn objects(config: &Config) -> Result<Value> {
             Hold::Restorable(left) => ("restorable", Some(left)),
             Hold::InUse(left) => ("inuse", Some(left)),
             Hold::Attached => ("attached", None),
+            Hold::Damage => ("damage", None),
             Hold::Released => ("released", None),
             _ => ("unused", None),
         };

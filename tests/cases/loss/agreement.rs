@@ -7,13 +7,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_until};
+use roadstead_tests::{Content, Family, Image, Options, Registry, Run, scratch, wait_until};
 use serde_json::Value;
 
 use super::files::copy_without_times;
 use super::world::DEADLINE;
 use crate::failures::rng::Rng;
 use crate::retention::runs::retention;
+use crate::web::Visitor;
 
 const RULES: &str = "gc: {window: 1s}\nretention: {interval: 0, undo: 1s, rules: \
     [{repositories: ['team/**'], tags: ['v*'], keep: {newest: 1}, removeuntagged: true}]}\n";
@@ -103,7 +104,7 @@ fn assert_agreement(config: &Path) -> Vec<Value> {
         };
         let state = &image["state"];
         assert_eq!(goes(&plain), state == "released", "{image}: {plain}");
-        let is_held = state == "restorable" || state == "inuse";
+        let is_held = state == "restorable" || state == "inuse" || state == "damage";
         assert!(!(is_held && goes(&untagged)), "{image}: {untagged}");
     }
     images.iter().map(|it| it["state"].clone()).collect()
@@ -183,9 +184,42 @@ fn a_released_image_is_reported_as_the_collector_treats_it_after_a_copy_and_besi
         fs::write(manifests.join(link), "").expect("a torn link");
         let states = assert_agreement(&config);
         assert!(
-            !states.is_empty() && states.iter().all(|it| it == "unused"),
+            !states.is_empty() && states.iter().all(|it| it == "damage"),
             "{states:?}"
         );
         fs::write(manifests.join(link), kept.root().digest.to_string()).expect("a link");
     }
+}
+
+#[test]
+fn an_image_that_an_index_in_another_repository_keeps_is_not_reported_as_released() {
+    let mut registry = Registry::roadstead(Options::default().yaml(RULES));
+    let (config, part) = (registry.config(), Image::new(1).build());
+    let (app, other) = (
+        registry.repository("team/app"),
+        registry.repository("other"),
+    );
+    app.push("old", &part);
+    app.push("v1", &Image::new(2).build());
+    other.push(
+        "all",
+        &Content::index(Family::Oci, std::slice::from_ref(&part)),
+    );
+    retention(&config, &["run"]);
+    let visitor = Visitor::anonymous(registry.client());
+    let shows = |text| {
+        visitor
+            .get("/ui/team/app?show=untagged")
+            .text()
+            .contains(text)
+    };
+    wait_until("it is released", DEADLINE, || shows("goes with the next"));
+    other
+        .delete_manifest(part.root().digest.as_str())
+        .expect_status(202);
+    let report = json(command(), "usage --untagged", &config).remove(0);
+    assert_eq!(report["images"][0]["state"], "attached");
+    wait_until("it is kept", DEADLINE, || shows("in another repository"));
+    registry.stop();
+    assert_eq!(assert_agreement(&config), ["attached"]);
 }

@@ -2,11 +2,14 @@
 
 use roadstead_mock_http::{BucketOptions, MockBucket};
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{Image, Options, Registry, Seaweed, registry, seaweed};
+use roadstead_tests::{
+    Content, Family, Image, Options, Registry, Seaweed, registry, seaweed, wait_until,
+};
 use serde_json::json;
 
 use super::{SOON, serve};
 use crate::cluster::nodes::Cluster;
+use crate::web::{Visitor, between};
 
 const LAYOUT: &str = "root/docker/registry/v2";
 const MANIFESTS: &str = "root/docker/registry/v2/repositories/app/_manifests";
@@ -181,4 +184,67 @@ fn an_export_of_one_image_reads_no_other() {
     within(&bucket, 100, || export.deadline(SOON).ok());
     let file = format!("out/blobs/{}", signature.root().digest).replace(':', "/");
     assert!(home.path().join(file).is_file());
+}
+
+/// A new process beside a saved search. The tags `v-kept` and `going` hold indexes, which share the first image.
+fn searched(yaml: &str) -> (MockBucket, Registry, [Content; 3]) {
+    let bucket = filled(BucketOptions::default(), 300);
+    let mut registry = serve_mock(&bucket, yaml);
+    let [shared, own] = [1, 2].map(|it| Image::new(it).build());
+    let going = Content::index(Family::Oci, &[shared.clone(), own.clone()]);
+    let app = registry.repository("app");
+    app.push(
+        "v-kept",
+        &Content::index(Family::Oci, std::slice::from_ref(&shared)),
+    );
+    app.push("going", &going);
+    app.referrers(&going.root().digest);
+    registry.stop();
+    registry.restart();
+    (bucket, registry, [shared, own, going])
+}
+
+#[test]
+fn a_deletion_beside_many_undeletable_tags_costs_listings() {
+    let rule = "immutable: [{repositories: [app], tags: ['v*'], deletable: false}]\n";
+    let (bucket, registry, [shared, _, going]) = searched(rule);
+    let app = registry.repository("app");
+    let delete = |it: &Content| app.delete_manifest(it.root().digest.as_str());
+    within(&bucket, 40, || delete(&going)).expect_status(202);
+    within(&bucket, 40, || delete(&shared)).expect_status(403);
+    for blob in shared.blobs() {
+        let path = format!("/v2/app/blobs/{}", blob.digest);
+        app.client().delete(&path).expect_status(403);
+    }
+}
+
+#[test]
+fn a_deletion_in_the_web_ui_costs_listings() {
+    let (bucket, registry, [shared, own, going]) = searched("");
+    let (app, visitor) = (
+        registry.repository("app"),
+        Visitor::anonymous(registry.client()),
+    );
+    registry.repository("small").push("v1", &own);
+    let page = visitor.get("/ui/small");
+    let submit = |image: &Content, named: &str| {
+        let fields = [
+            ("name", "app"),
+            ("what", "images"),
+            ("image", image.root().digest.as_str()),
+            ("sure", "yes"),
+            ("named", named),
+        ];
+        within(&bucket, 80, || {
+            visitor.submit(&page, "/ui/-/delete", &fields)
+        })
+    };
+    submit(&shared, "").expect_status(409);
+    let question = submit(&going, "").expect_status(200);
+    submit(&going, &between(&question, "name=\"named\" value=\"", '"')).expect_status(200);
+    wait_until("its own platform is gone", SOON, || {
+        app.manifest(own.root().digest.as_str()).status == 404
+    });
+    app.manifest(shared.root().digest.as_str())
+        .expect_status(200);
 }

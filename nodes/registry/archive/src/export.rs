@@ -1,6 +1,6 @@
 //! From the storage to a layout. It only reads, as a pull does, so a registry may serve the storage meanwhile.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{Content, RegistryError, RepositoryFilter, RepositoryNames, references};
+use roadstead_content::{Content, RegistryError, RepositoryFilter, RepositoryNames};
 use roadstead_oci::{Digest, Hasher, Name, References, Tag};
 use roadstead_repository::{read_revisions, read_tags};
 use roadstead_storage_driver::StoreError;
@@ -163,50 +163,36 @@ impl StoreSource<'_> {
             let tag = Some(tag);
             repository.add(Root { tag, digest }, is_selected);
         }
-        if repository.selected.is_empty() && !self.options.untagged {
-            return Ok(repository);
+        if !repository.selected.is_empty() || self.options.untagged {
+            Box::pin(self.add_untagged(&mut repository)).await?;
         }
-        let mut manifests = read_revisions(store, &name).await?;
-        manifests.retain(|(it, _)| !self.options.deleted.contains(&(name.clone(), it.clone())));
-        manifests.sort();
-        let manifests: Vec<Digest> = manifests.into_iter().map(|it| it.0).collect();
-        Box::pin(self.add_untagged(&mut repository, &manifests)).await?;
         Ok(repository)
     }
 
-    /// Adds the referrers of all that the selected tags lead to, or else all of the sorted `manifests`.
-    async fn add_untagged(
-        &self,
-        repository: &mut Repository,
-        manifests: &[Digest],
-    ) -> Result<(), RegistryError> {
+    /// Adds the referrers of all that the selected tags lead to, or else all manifests.
+    async fn add_untagged(&self, repository: &mut Repository) -> Result<(), RegistryError> {
         let (name, reader) = (repository.name.clone(), &self.content.manifests.reader);
-        let is_linked = |digest: &Digest| manifests.binary_search(digest).is_ok();
-        let (mut next, mut index, mut seen) = (manifests.to_vec(), None, HashSet::new());
-        if !self.options.untagged {
-            next = repository
-                .selected
-                .iter()
-                .map(|it| it.digest.clone())
-                .collect();
+        let manifests = read_revisions(&*self.content.backend.store, &name).await?;
+        let manifests: BTreeSet<Digest> = manifests.into_iter().map(|it| it.0).collect();
+        let is_deleted = |it: &Digest| self.options.deleted.contains(&(name.clone(), it.clone()));
+        let is_linked = |it: &Digest| manifests.contains(it) && !is_deleted(it);
+        let (mut next, mut index, mut seen) = (Vec::new(), None, HashSet::new());
+        if self.options.untagged {
+            next.extend(manifests.iter().filter(|it| is_linked(it)).cloned());
+        } else {
+            next.extend(repository.selected.iter().map(|it| it.digest.clone()));
             index = self.content.referrers.index_of(&name).await?;
         }
         while !next.is_empty() {
             next.retain(|it| seen.insert(it.clone()));
             for some in std::mem::take(&mut next).chunks(AT_ONCE) {
-                let read = try_join_all(some.iter().map(|it| references(reader, it))).await?;
+                let read = try_join_all(some.iter().map(|it| reader.references(it))).await?;
                 for (digest, read) in some.iter().zip(read) {
                     let read = read.unwrap_or_default();
                     next.extend(index.iter().flat_map(|it| it.referrers(digest, None)));
                     next.extend(repository.attached_to(digest).map(|it| it.digest.clone()));
                     // An index may list layers, which must not be read as manifests.
-                    let is_manifest = |it: &&Digest| {
-                        is_linked(it)
-                            || self
-                                .options
-                                .deleted
-                                .contains(&(name.clone(), (*it).clone()))
-                    };
+                    let is_manifest = |it: &&Digest| manifests.contains(*it) || is_deleted(it);
                     next.extend(read.manifests.iter().filter(is_manifest).cloned());
                     if !is_linked(digest) {
                         continue;
@@ -236,7 +222,7 @@ impl StoreSource<'_> {
             return Ok(false);
         }
         for entry in &index.manifests {
-            let entry = references(&self.content.manifests.reader, entry).await?;
+            let entry = self.content.manifests.reader.references(entry).await?;
             if entry.is_none_or(|it| it.subjects.is_empty()) {
                 return Ok(false);
             }

@@ -38,7 +38,9 @@ pub struct Content {
 impl Content {
     pub fn image_reader(&self) -> ImageReader {
         let backend = &self.backend;
-        ImageReader::new(&backend.store, &self.manifests.reader, &backend.config)
+        let mut new = ImageReader::new(&backend.store, &self.manifests.reader, &backend.config);
+        new.index = Some(Arc::clone(&self.referrers.0));
+        new
     }
 
     pub fn new(backend: Backend) -> Arc<Self> {

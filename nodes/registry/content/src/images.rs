@@ -1,22 +1,33 @@
 //! The holds of one repository, for reports: the collector's reader and rule, with manifests from the cache.
 
+use std::collections::HashMap;
 use std::slice;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
 use roadstead_config::Config;
-use roadstead_oci::{Digest, Name, References};
+use roadstead_oci::{Digest, Name};
 use roadstead_repository::{
-    DigestId, Hold, HoldPeriods, HoldRecords, Inventory, ManifestGraph, MarkRules, MirrorScope,
-    PresentManifests, RepositoryView, holds,
+    CollectError, DigestId, Hold, HoldPeriods, HoldRecords, Inventory, ManifestGraph, ManifestKey,
+    MarkRules, MirrorScope, PresentManifests, RepositoryView, holds, walk,
 };
 use roadstead_storage_driver::Driver;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
 use crate::mirror_scope::{hold_periods, mirror_scope};
+use crate::referrers::SubjectIndex;
+
+/// Manifests that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// A server reads other repositories no longer than this for a page.
+const OTHERS_WITHIN: Duration = Duration::from_secs(10);
+
+type StoreHolds = HashMap<ManifestKey, Hold>;
 
 /// Reads the repositories of one report. It reads the records once.
 #[derive(Debug)]
@@ -24,8 +35,9 @@ pub struct ImageReader {
     pub store: Arc<dyn Driver>,
     pub manifests: ManifestReader,
     pub present: PresentManifests,
-    /// Manifests that are read at a time. A reader of a single repository may raise it.
-    pub at_once: usize,
+    pub(crate) index: Option<Arc<SubjectIndex>>,
+    /// The holds in the whole store, or else the hold to print in place of `Released`.
+    all_holds: OnceCell<Result<StoreHolds, Hold>>,
     mirrors: MirrorScope,
     periods: HoldPeriods,
     records: OnceCell<HoldRecords>,
@@ -57,7 +69,8 @@ impl ImageReader {
             store: Arc::clone(store),
             manifests: manifests.clone(),
             present: PresentManifests::default(),
-            at_once: 16,
+            index: None,
+            all_holds: OnceCell::new(),
             mirrors: mirror_scope(config),
             periods: hold_periods(config),
             records: OnceCell::new(),
@@ -69,11 +82,9 @@ impl ImageReader {
         Ok(self.records.get_or_try_init(read).await?)
     }
 
-    /// Both steps. If all manifests have a tag, none is read.
+    /// Finds the holds. If all manifests have a tag, none is read.
     pub async fn read(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
-        // Damage changes the result of a plain collection only where retention has released an image.
-        let is_strict = self.records().await?.may_release(name);
-        let mut images = self.read_untagged(name, is_strict).await?;
+        let mut images = self.list(name, true).await?;
         if images.view.without_tag().next().is_some() {
             self.decide(&mut images).await?;
         } else {
@@ -82,19 +93,86 @@ impl ImageReader {
         Ok(images)
     }
 
-    /// The first step reads the tags, and the manifests that have none. Some questions need no more.
-    pub async fn read_untagged(
-        &self,
-        name: &Name,
-        is_strict: bool,
-    ) -> Result<RepositoryImages, RegistryError> {
+    /// For holds that are printed: an index in any repository may keep an image that its own has released.
+    pub async fn report(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
+        let mut images = self.read(name).await?;
+        let wait = self.index.as_ref().map_or(Duration::MAX, |_| OTHERS_WITHIN);
+        let read_all = || async move {
+            match timeout(wait, Box::pin(self.read_all(self.records().await?))).await {
+                Ok(Ok(all)) => Ok(Ok(all)),
+                Ok(Err(CollectError::Refused { .. })) => Ok(Err(Hold::Damage)),
+                Ok(Err(error)) => Err(RegistryError::from(error)),
+                Err(_elapsed) => Ok(Err(Hold::Unused)),
+            }
+        };
+        for (revision, hold) in images.view.revisions.iter().zip(&mut images.holds) {
+            if *hold == Hold::Released {
+                let key = ManifestKey::of(name, &images.inventory.digest(revision.name));
+                *hold = match self.all_holds.get_or_try_init(read_all).await? {
+                    Ok(all) => all.get(&key).map_or(*hold, |it| Hold::Attached.min(*it)),
+                    Err(instead) => *instead,
+                };
+            }
+        }
+        Ok(images)
+    }
+
+    async fn read_all(&self, records: &HoldRecords) -> Result<StoreHolds, CollectError> {
+        let (store, mut inventory) = (&*self.store, Inventory::default());
+        let (paths, mirrors) = (walk::repositories(store).await?, &self.mirrors);
+        let mut views = inventory.read_repositories(store, paths, mirrors).await?;
+        for view in &mut views {
+            records.add_to(view, &mut inventory.digests);
+            inventory.mark_fetched(store, view).await?;
+            self.load_indexed(&mut inventory, view).await;
+        }
+        inventory.read_manifests(store, &mut views).await?;
+        inventory.add_implied(store, &mut views).await?;
+        let (holds, mut all) = (holds(&views, &inventory, &MarkRules::PLAIN), HashMap::new());
+        for (view, holds) in views.iter().zip(holds) {
+            let Some(name) = &view.name else { continue };
+            let digests = view.revisions.iter().map(|it| inventory.digest(it.name));
+            all.extend(digests.map(|it| ManifestKey::of(name, &it)).zip(holds));
+        }
+        Ok(all)
+    }
+
+    /// Finds the holds, and reads only the manifests that the subject index does not know. The others lack their layers.
+    pub async fn read_indexed(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
+        let mut images = self.list(name, false).await?;
+        self.load_indexed(&mut images.inventory, &images.view).await;
+        self.decide(&mut images).await?;
+        Ok(images)
+    }
+
+    async fn load_indexed(&self, inventory: &mut Inventory, view: &RepositoryView) {
+        if let (Some(index), Some(name)) = (&self.index, &view.name)
+            && let Ok(Some((index, _))) = Box::pin(index.searched(name, false)).await
+        {
+            for id in view.revisions.iter().map(|it| it.content) {
+                if let Some(references) = index.references(&inventory.digest(id)) {
+                    inventory.remember(id, &references);
+                }
+            }
+        }
+    }
+
+    /// Reads the tags, and the manifests that have none. Some questions need no more.
+    pub async fn read_untagged(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
+        let mut images = self.list(name, false).await?;
+        let (inventory, view) = (&mut images.inventory, &images.view);
+        let unread = inventory.unread(view.without_tag().map(|it| it.content));
+        self.load(inventory, &unread).await?;
+        images.graph = ManifestGraph::new(slice::from_ref(view), inventory);
+        Ok(images)
+    }
+
+    async fn list(&self, name: &Name, is_strict: bool) -> Result<RepositoryImages, RegistryError> {
         let mut inventory = Inventory::default();
         let view = inventory.read_repository(&*self.store, name, &self.mirrors, is_strict);
         let view = Box::pin(view).await?;
-        let unread = inventory.unread(view.without_tag().map(|it| it.content));
-        self.load(&mut inventory, &unread).await?;
         Ok(RepositoryImages {
-            graph: ManifestGraph::new(slice::from_ref(&view), &inventory),
+            graph: ManifestGraph::default(),
             is_damaged: view.has_unreadable(),
             holds: Vec::new(),
             inventory,
@@ -102,7 +180,7 @@ impl ImageReader {
         })
     }
 
-    /// The second step reads the other manifests, and finds the holds.
+    /// Reads the remaining manifests, and finds the holds.
     pub async fn decide(&self, images: &mut RepositoryImages) -> Result<(), RegistryError> {
         let (store, inventory, view) = (&*self.store, &mut images.inventory, &mut images.view);
         self.records().await?.add_to(view, &mut inventory.digests);
@@ -133,9 +211,9 @@ impl ImageReader {
 
     /// Reads within the registry's limits of memory. Damaged manifests are left to the inventory.
     async fn load(&self, inventory: &mut Inventory, ids: &[DigestId]) -> Result<(), RegistryError> {
-        for ids in ids.chunks(self.at_once) {
+        for ids in ids.chunks(AT_ONCE) {
             let digests: Vec<_> = ids.iter().map(|id| inventory.digest(*id)).collect();
-            let read = try_join_all(digests.iter().map(|it| references(&self.manifests, it)));
+            let read = try_join_all(digests.iter().map(|it| self.manifests.references(it)));
             for (id, references) in ids.iter().zip(read.await?) {
                 if let Some(references) = references {
                     inventory.remember(*id, &references);
@@ -165,9 +243,8 @@ impl RepositoryImages {
     /// These manifests, those in them, and all that refer to any of them, also through others.
     pub fn below(&self, mut roots: Vec<Digest>) -> Vec<Digest> {
         let known = &self.inventory.digests;
-        let below = self
-            .graph
-            .below(roots.iter().filter_map(|it| known.find(it)));
+        let ids = roots.iter().filter_map(|it| known.find(it));
+        let below = self.graph.below(ids);
         roots.extend(below.into_iter().map(|id| known.digest(id)));
         roots.sort_unstable();
         roots.dedup();
@@ -191,13 +268,4 @@ impl RepositoryImages {
         tops.sort_unstable();
         tops
     }
-}
-
-/// `None` if the content is missing or damaged.
-pub async fn references(
-    reader: &ManifestReader,
-    digest: &Digest,
-) -> Result<Option<References>, RegistryError> {
-    let content = reader.peek(digest).await?;
-    Ok(content.map(|it| References::of(&it)))
 }

@@ -46,7 +46,7 @@ pub use changes::{
 pub use collection_tracker::{CollectionTracker, CollectionView};
 pub use content::Content;
 pub use error::RegistryError;
-pub use images::{ImageReader, RepositoryImages, UntaggedImage, references};
+pub use images::{ImageReader, RepositoryImages, UntaggedImage};
 pub use in_flight::{InFlightGuard, InFlightRequests};
 pub use keys::SigningKeys;
 pub use maintenance::{Maintenance, Reclaimed};

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use roadstead_cache::{Cache, TypedManifest};
-use roadstead_oci::{Digest, Manifest};
+use roadstead_oci::{Digest, Manifest, References};
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::{Driver, OpenFile, StoreError, layout};
+use roadstead_util::walk_children_first;
 
 use crate::error::RegistryError;
 use crate::memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slot};
@@ -123,6 +124,21 @@ impl ManifestReader {
         }
     }
 
+    /// `None` if the content is missing or damaged.
+    pub async fn references(&self, digest: &Digest) -> Result<Option<References>, RegistryError> {
+        Ok(self.peek(digest).await?.map(|it| References::of(&it)))
+    }
+
+    /// The digests of a manifest and of all manifests below it. A missing or damaged one counts as having none below it.
+    pub async fn tree(&self, root: &Digest) -> Result<Vec<Digest>, RegistryError> {
+        let read = |digest: Digest| async move {
+            let references = self.references(&digest).await?.unwrap_or_default();
+            Ok::<_, RegistryError>((digest, references.manifests))
+        };
+        let all = walk_children_first(root, read).await?;
+        Ok(all.into_iter().rev().collect())
+    }
+
     pub async fn bytes(&self, digest: &Digest) -> Result<Option<ManifestContent>, RegistryError> {
         self.bytes_with_slot(digest, None).await
     }
@@ -145,6 +161,7 @@ impl ManifestReader {
         }
     }
 
+    /// Reads in pieces, so that threads that wait for the disk do not each need memory for the whole manifest.
     async fn read_large(
         &self,
         digest: &Digest,
@@ -153,29 +170,21 @@ impl ManifestReader {
         if let Some(slot) = slot {
             slot.acquire().await?;
         }
-        let opened = self.reads.open(digest, None).await?;
-        let room = self.memory.wait(opened.size).await?;
-        Ok(ManifestContent {
-            _permit: Some(room),
-            ..ManifestContent::new(Self::read_whole(digest, opened).await?, true)
-        })
-    }
-
-    /// Reads in pieces, so that threads that wait for the disk do not each need memory for the whole manifest.
-    async fn read_whole(digest: &Digest, opened: OpenFile) -> Result<Bytes, RegistryError> {
-        let OpenFile { size, object, .. } = opened;
-        let Some(length) = usize::try_from(size)
-            .ok()
-            .filter(|size| *size <= READ_LIMIT)
-        else {
+        let OpenFile { size, object, .. } = self.reads.open(digest, None).await?;
+        let length = usize::try_from(size).unwrap_or(usize::MAX);
+        if length > READ_LIMIT {
             let (path, limit) = (layout::blob_data(digest), READ_LIMIT);
             return Err(StoreError::TooLarge { path, limit }.into());
-        };
+        }
+        let room = self.memory.wait(size).await?;
         let mut whole = Vec::with_capacity(length);
         let mut pieces = object.read(0..size);
         while let Some(piece) = pieces.try_next().await? {
             whole.extend_from_slice(&piece);
         }
-        Ok(whole.into())
+        Ok(ManifestContent {
+            _permit: Some(room),
+            ..ManifestContent::new(whole.into(), true)
+        })
     }
 }

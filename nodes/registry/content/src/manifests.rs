@@ -5,7 +5,6 @@ mod children;
 mod delete;
 mod delete_repository;
 pub(crate) mod push;
-mod tree;
 mod undeletable;
 
 use std::borrow::Cow;

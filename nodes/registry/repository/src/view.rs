@@ -26,7 +26,7 @@ pub enum Hold {
     Damage,
     InUse(Duration),
     Restorable(Duration),
-    /// Its subject is in a repository that was only listed.
+    /// In a report: its subject or its tagged index is in another repository.
     Attached,
     Tagged,
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::Config;
-use roadstead_content::{ImageReader, RegistryError, UntaggedImage, references};
+use roadstead_content::{ImageReader, RegistryError, UntaggedImage};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{Hold, ManifestKey};
 use roadstead_storage_driver::{StorePath, layout};
@@ -182,12 +182,12 @@ impl Leftovers {
         if cosign_subject_of(&image.tag).is_some() {
             return Ok(true);
         }
-        let list = references(&self.reader.manifests, &image.digest).await?;
+        let list = self.reader.manifests.references(&image.digest).await?;
         let Some(list) = list.filter(|it| it.blobs.is_empty()) else {
             return Ok(false);
         };
         for referrer in &list.manifests {
-            let referrer = references(&self.reader.manifests, referrer).await?;
+            let referrer = self.reader.manifests.references(referrer).await?;
             if !referrer.is_some_and(|it| it.subjects.contains(subject)) {
                 return Ok(false);
             }
@@ -202,10 +202,12 @@ impl Leftovers {
         wants_all: bool,
     ) -> Result<Vec<UntaggedDecision>, RegistryError> {
         let mut images;
-        if wants_all || self.settings.rules.removes_untagged(name) {
+        if wants_all {
+            images = self.reader.report(name).await?;
+        } else if self.settings.rules.removes_untagged(name) {
             images = self.reader.read(name).await?;
         } else {
-            images = self.reader.read_untagged(name, false).await?;
+            images = self.reader.read_untagged(name).await?;
             if images.absent_subjects().is_empty() {
                 return Ok(Vec::new());
             }

@@ -40,8 +40,7 @@ impl Retention {
         if to_remove.is_empty() {
             return Ok(0);
         }
-        let reader = self.content.image_reader();
-        let graph = reader.read_untagged(name, false).await?;
+        let graph = self.content.image_reader().read_untagged(name).await?;
         let (tags, origin, mut removed) = (&self.content.tags, Origin::of(Cause::Retention), 0);
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;

@@ -112,8 +112,7 @@ impl SignedRepository<'_> {
     /// `None` if the manifest is damaged.
     async fn read(&self, digest: &Digest) -> Result<Option<(Manifest, Bytes)>, ArchiveError> {
         let content = Box::pin(self.content.manifests.reader.peek(digest)).await?;
-        let bytes = content.filter(|it| it.matches(digest)).map(|it| it.bytes);
-        Ok(bytes.and_then(|it| Some((Manifest::parse(&it, None).ok()?, it))))
+        Ok(content.and_then(|it| Some((Manifest::parse(&it, None).ok()?, it.bytes))))
     }
 
     /// Each with its referrers, and those that only a tag names: their referrers may have been deleted.

@@ -345,7 +345,8 @@ impl Manifests {
             .await
         };
         tokio::try_join!(data, link)?;
-        self.referrers.stored(name, digest, pushed.manifest).await?;
+        let indexed = self.referrers.stored(name, digest, pushed.manifest, bytes);
+        indexed.await?;
         self.backend.damage.remove_record(digest).await;
         self.backend.damage.remember_sizes(pushed.manifest);
         self.backend.disk.keep(digest, bytes);

@@ -4,15 +4,16 @@ use std::collections::HashSet;
 
 use futures::FutureExt as _;
 use futures::future::try_join_all;
-use roadstead_oci::{Digest, Name, References};
+use roadstead_oci::{Digest, Name};
 use roadstead_repository::{TagEntry, read_tags};
+use roadstead_storage_driver::layout;
 use roadstead_util::walk_children_first;
 
 use super::Manifests;
 use crate::error::RegistryError;
 
-/// Images that are read at a time.
-const AT_ONCE: usize = 16;
+/// Images that are read at a time. Only more need the subject index, whose first search reads the whole repository.
+const AT_ONCE: usize = 32;
 
 impl Manifests {
     /// Fails unless clients may delete this manifest or blob.
@@ -30,24 +31,29 @@ impl Manifests {
         tags.retain(|(tag, image, _)| {
             rules.is_undeletable(name, tag) && seen.insert(image.clone())
         });
+        // The index knows no layers.
+        let (layer, mut index) = (layout::layer_link(name, digest), None);
+        if tags.len() > AT_ONCE && !self.backend.exists(&layer).await? {
+            index = self.referrers.searched(name, false).await?;
+        }
+        let index = index.as_ref();
+        // Whether the digest is that of this manifest, or of its configuration or a layer.
+        let read = move |manifest: Digest| async move {
+            let named = match index.and_then(|it| it.0.references(&manifest)) {
+                Some(known) => known,
+                None => self.reader.references(&manifest).await?.unwrap_or_default(),
+            };
+            let is_found = manifest == *digest || named.blobs.contains(digest);
+            Ok::<_, RegistryError>((is_found, named.manifests))
+        };
+        let read = move |manifest: Digest| read(manifest).boxed();
         for tags in tags.chunks(AT_ONCE) {
-            let found = try_join_all(tags.iter().map(|it| self.has_part(&it.1, digest))).await?;
-            if let Some(((tag, ..), _)) = tags.iter().zip(found).find(|(_, found)| *found) {
-                return self.tags.check_deletable(name, tag);
+            let walks = tags.iter().map(|it| walk_children_first(&it.1, read));
+            let found = try_join_all(walks).await?;
+            if let Some(at) = found.iter().position(|it| it.contains(&true)) {
+                return self.tags.check_deletable(name, &tags[at].0);
             }
         }
         Ok(())
-    }
-
-    /// Whether the digest is that of the image, or of a platform, a configuration or a layer below it.
-    async fn has_part(&self, image: &Digest, part: &Digest) -> Result<bool, RegistryError> {
-        let read = |digest: Digest| async move {
-            let content = self.reader.peek(&digest).await?;
-            let references = content.map(|it| References::of(&it)).unwrap_or_default();
-            let is_found = digest == *part || references.blobs.contains(part);
-            Ok::<_, RegistryError>((is_found, references.manifests))
-        };
-        let found = walk_children_first(image, |it| read(it).boxed()).await?;
-        Ok(found.contains(&true))
     }
 }

@@ -22,10 +22,12 @@ const SLASH: &str = "S";
 /// The manifests that a search has read.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SavedSearch {
-    /// Each subject with one of its referrers.
-    pub(super) referrers: Vec<(Digest, Digest)>,
+    pub(super) outlines: Vec<(Digest, Outline)>,
     pub(super) others: Vec<Digest>,
 }
+
+/// A manifest's subject, and the manifests in it: `None` if they are many, or if it names some in an unusual place.
+pub(super) type Outline = (Option<Digest>, Option<Vec<Digest>>);
 
 fn directory(name: &Name) -> Result<StorePath, PathError> {
     layout::own::REFERRERS.join(&name.as_str().replace('/', SLASH))

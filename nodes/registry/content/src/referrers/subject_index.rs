@@ -1,6 +1,6 @@
-//! The subjects of manifests, by repository.
+//! The subjects of manifests and the entries of indexes, by repository.
 //!
-//! The subject of a manifest never changes, so each manifest is read once. A *search* lists the manifests of a
+//! A manifest never changes, so each is read once. A *search* lists the manifests of a
 //! repository, and reads those that neither this process nor the saved search knows. It outlives its request.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -11,19 +11,19 @@ use std::time::{Duration, SystemTime};
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
-use roadstead_oci::{Digest, Manifest, Name, References};
+use roadstead_oci::{Digest, Manifest, MediaType, Name, References};
 use roadstead_repository::{DigestIds, list_revisions, revision_times};
 use roadstead_storage_driver::StoreError;
 use roadstead_util::{Reading, Refreshed};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::records::{self, SavedSearch};
+use super::records::{self, Outline, SavedSearch};
 use crate::backend::Backend;
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
 
-/// Repositories in the index, and manifests of all together: about 50 MB.
+/// Repositories in the index, and manifests of all together: about 50 MB if they are plain images.
 const REPOSITORIES: usize = 1024;
 const MANIFESTS: usize = 1_000_000;
 
@@ -51,8 +51,11 @@ const PUSHES_PER_SEARCH: usize = 251;
 /// A directory may change again within this time without a new modification time.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
-/// Length up to which an artifact type is remembered.
+/// Length up to which an artifact type is remembered, and entries up to which an index is.
 const KIND: usize = 255;
+const ENTRIES: usize = 32;
+
+const PLAIN: Outline = (None, Some(Vec::new()));
 
 #[derive(Debug)]
 pub(crate) struct SubjectIndex {
@@ -80,16 +83,13 @@ struct Search {
 /// Some may be deleted since the last search.
 #[derive(Default)]
 struct KnownManifests {
-    by_subject: HashMap<Digest, BTreeMap<Digest, Referrer>>,
+    /// With the artifact type, if it is known: enough to skip most manifests that a filter excludes.
+    by_subject: HashMap<Digest, BTreeMap<Digest, Option<Box<str>>>>,
+    /// The manifests that name others, and when they were added.
+    outlines: HashMap<Digest, (Outline, Instant)>,
     others: DigestIds,
     /// Those that the saved search may lack.
     unsaved: usize,
-}
-
-struct Referrer {
-    /// The artifact type, if it is known: enough to skip most manifests that a filter excludes.
-    kind: Option<Box<str>>,
-    added: Instant,
 }
 
 impl SubjectIndex {
@@ -129,9 +129,11 @@ impl SubjectIndex {
         name: &Name,
         digest: &Digest,
         manifest: &Manifest,
+        bytes: &[u8],
     ) -> Result<(), StoreError> {
-        if let Some(index) = self.repositories.lock().get(name) {
-            index.known.lock().add(digest, manifest);
+        let index = self.repositories.lock().get(name).cloned();
+        if let Some(index) = index {
+            index.add(digest, Some(manifest), bytes);
         }
         if !self.backend.is_on_bucket() {
             return Ok(());
@@ -149,18 +151,19 @@ impl SubjectIndex {
 
     /// `None` if the repository has no manifests. Unless `is_exact`, the index of a large one may lack manifests of other
     /// programs, and in a bucket those that have an entry. With it, whether the search is still running.
-    pub(super) async fn searched(
+    pub(crate) async fn searched(
         self: &Arc<Self>,
         name: &Name,
         is_exact: bool,
     ) -> Result<Option<(Arc<RepositorySubjects>, bool)>, RegistryError> {
         let (is_on_bucket, mut modified) = (self.backend.is_on_bucket(), None);
         if !is_on_bucket || !self.repositories.lock().contains_key(name) {
-            let times = self.directory_times(name).await?;
+            let times = revision_times(&*self.backend.store, name).await?;
             if times.is_empty() {
                 return Ok(None);
             }
-            modified = times.into_iter().collect();
+            let is_settled = |time: &SystemTime| time.elapsed().is_ok_and(|it| it > SETTLED_AFTER);
+            modified = times.into_iter().map(|it| it.filter(is_settled)).collect();
         }
         let (large, wait) = match (is_exact, is_on_bucket) {
             (false, true) => (LARGE_IN_BUCKET, TIMEOUT),
@@ -184,13 +187,6 @@ impl SubjectIndex {
         Ok(Some((index, is_partial)))
     }
 
-    /// For each directory of revisions that exists, its time if that has settled.
-    async fn directory_times(&self, name: &Name) -> Result<Vec<Option<SystemTime>>, StoreError> {
-        let is_settled = |time: &SystemTime| time.elapsed().is_ok_and(|age| age > SETTLED_AFTER);
-        let times = revision_times(&*self.backend.store, name).await?;
-        Ok(times.into_iter().map(|it| it.filter(is_settled)).collect())
-    }
-
     fn search(
         self: &Arc<Self>,
         name: &Name,
@@ -202,10 +198,8 @@ impl SubjectIndex {
         let many = if is_on_bucket { MANY_IN_BUCKET } else { MANY };
         async move {
             let (store, known, began) = (&*this.backend.store, &index.known, Instant::now());
-            let (listed, record) = (
-                list_revisions(store, &name).await?,
-                records::saved_search(&name)?,
-            );
+            let listed = list_revisions(store, &name).await?;
+            let record = records::saved_search(&name)?;
             known.lock().drop_deleted(&listed, began);
             let mut unread = known.lock().unread(&listed);
             if unread.len() >= many
@@ -214,7 +208,7 @@ impl SubjectIndex {
                 known.lock().load(saved, &listed);
                 unread = known.lock().unread(&listed);
             }
-            let reads = stream::iter(unread).map(|digest| this.read(digest, known));
+            let reads = stream::iter(unread).map(|digest| this.read(digest, &index));
             let were_read: Vec<bool> = reads.buffer_unordered(AT_ONCE).try_collect().await?;
             if known.lock().unsaved >= many && !this.backend.is_read_only() {
                 let saved = known.lock().save(&listed);
@@ -232,23 +226,13 @@ impl SubjectIndex {
     }
 
     /// Returns whether the store has the right bytes.
-    async fn read(
-        &self,
-        digest: Digest,
-        known: &Mutex<KnownManifests>,
-    ) -> Result<bool, RegistryError> {
+    async fn read(&self, digest: Digest, into: &RepositorySubjects) -> Result<bool, RegistryError> {
         let _permit = self.reads.acquire().await;
-        let Some(bytes) = self.reader.peek(&digest).await? else {
-            return Ok(false);
-        };
-        match Manifest::parse(&bytes, None) {
-            Ok(manifest) => known.lock().add(&digest, &manifest),
-            // Another registry has accepted it, and an export must not leave it out in silence.
-            Err(_) => known
-                .lock()
-                .insert(digest, References::of(&bytes).subjects.pop(), None),
+        let bytes = self.reader.peek(&digest).await?;
+        if let Some(bytes) = &bytes {
+            into.add(&digest, Manifest::parse(bytes, None).ok().as_ref(), bytes);
         }
-        Ok(true)
+        Ok(bytes.is_some())
     }
 }
 
@@ -257,58 +241,82 @@ impl RepositorySubjects {
     pub fn referrers(&self, subject: &Digest, kind: Option<&str>) -> Vec<Digest> {
         let known = self.known.lock();
         let all = known.by_subject.get(subject).into_iter().flatten();
-        let wanted = all.filter(|(_, it)| kind.zip(it.kind.as_deref()).is_none_or(|(a, b)| a == b));
+        let wanted = all.filter(|(_, it)| kind.zip(it.as_deref()).is_none_or(|(a, b)| a == b));
         wanted.map(|(digest, _)| digest.clone()).collect()
+    }
+
+    /// The references of a manifest to other manifests. `None` if it has to be read for them.
+    pub(crate) fn references(&self, digest: &Digest) -> Option<References> {
+        let (known, mut found) = (self.known.lock(), References::default());
+        if let Some(((subject, entries), _)) = known.outlines.get(digest) {
+            found.subjects.extend(subject.clone());
+            found.manifests = entries.clone()?;
+        }
+        // An unknown entry may be damage in the saved search.
+        (known.has(digest) && found.manifests.iter().all(|it| known.has(it))).then_some(found)
+    }
+
+    /// Without `manifest`, only another registry accepts it, and an export must not leave it out in silence.
+    fn add(&self, digest: &Digest, manifest: Option<&Manifest>, bytes: &[u8]) {
+        let named = References::of(bytes);
+        let parsed = manifest.map(|it| it.subject.as_ref().map(|it| &it.digest));
+        let subject = parsed.unwrap_or_else(|| named.subjects.last()).cloned();
+        let mut layers = manifest.map(Manifest::children).unwrap_or_default();
+        layers.retain(|it| MediaType::of_manifest(&it.descriptor().media_type).is_none());
+        let is_usual = named.blobs.len() <= layers.len() && named.subjects == subject.as_slice();
+        let entries = Some(named.manifests).filter(|it| is_usual && it.len() <= ENTRIES);
+        let kind = manifest.and_then(Manifest::artifact_type);
+        let mut known = self.known.lock();
+        known.insert(digest.clone(), (subject, entries), kind);
+        known.unsaved += 1;
     }
 }
 
 impl KnownManifests {
-    fn add(&mut self, digest: &Digest, manifest: &Manifest) {
-        let subject = manifest.subject.as_ref().map(|it| it.digest.clone());
-        self.insert(digest.clone(), subject, manifest.artifact_type());
-        self.unsaved += 1;
+    fn has(&self, digest: &Digest) -> bool {
+        self.others.find(digest).is_some() || self.outlines.contains_key(digest)
     }
 
-    fn insert(&mut self, digest: Digest, subject: Option<Digest>, kind: Option<&str>) {
-        let Some(subject) = subject else {
+    fn insert(&mut self, digest: Digest, outline: Outline, kind: Option<&str>) {
+        if let Some(subject) = &outline.0 {
+            let kind = kind.filter(|it| it.len() <= KIND).map(Into::into);
+            let referrers = self.by_subject.entry(subject.clone()).or_default();
+            referrers.insert(digest.clone(), kind);
+        } else if outline == PLAIN {
             self.others.id(&digest);
             return;
-        };
-        let kind = kind.filter(|it| it.len() <= KIND).map(Into::into);
-        let (referrers, added) = (self.by_subject.entry(subject).or_default(), Instant::now());
-        referrers.insert(digest, Referrer { kind, added });
+        }
+        self.outlines.insert(digest, (outline, Instant::now()));
     }
 
     /// A listing may lack the referrers that were pushed since it began.
     fn drop_deleted(&mut self, listed: &HashSet<Digest>, began: Instant) {
+        let outlines = &mut self.outlines;
+        outlines.retain(|digest, (_, added)| *added >= began || listed.contains(digest));
         self.by_subject.retain(|_, referrers| {
-            referrers.retain(|digest, it| it.added >= began || listed.contains(digest));
+            referrers.retain(|digest, _| outlines.contains_key(digest));
             !referrers.is_empty()
         });
     }
 
     fn unread(&self, listed: &HashSet<Digest>) -> Vec<Digest> {
-        let referrers: HashSet<_> = self.by_subject.values().flat_map(BTreeMap::keys).collect();
-        let is_unread = |it: &&Digest| self.others.find(it).is_none() && !referrers.contains(it);
-        listed.iter().filter(is_unread).cloned().collect()
+        listed.iter().filter(|it| !self.has(it)).cloned().collect()
     }
 
     fn load(&mut self, saved: SavedSearch, listed: &HashSet<Digest>) {
-        let referrers = saved.referrers.into_iter().map(|(of, it)| (Some(of), it));
-        let all = referrers.chain(saved.others.into_iter().map(|it| (None, it)));
-        for (subject, digest) in all.filter(|(_, it)| listed.contains(it)) {
-            self.insert(digest, subject, None);
+        let others = saved.others.into_iter().map(|it| (it, PLAIN));
+        let all = others.chain(saved.outlines);
+        for (digest, outline) in all.filter(|(it, _)| listed.contains(it)) {
+            self.insert(digest, outline, None);
         }
     }
 
     fn save(&mut self, listed: &HashSet<Digest>) -> SavedSearch {
         self.unsaved = 0;
-        let subjects = self.by_subject.iter();
-        let referrers =
-            subjects.flat_map(|(of, all)| all.keys().map(|it| (of.clone(), it.clone())));
+        let outlines = self.outlines.clone().into_iter();
         let others = listed.iter().filter(|it| self.others.find(it).is_some());
         SavedSearch {
-            referrers: referrers.collect(),
+            outlines: outlines.map(|(digest, it)| (digest, it.0)).collect(),
             others: others.cloned().collect(),
         }
     }

@@ -83,10 +83,14 @@ async fn a_large_repository_is_not_listed_again_for_each_push() {
 
 #[test]
 fn the_records_keep_their_format() {
-    let golden = include_str!("../../tests/golden/searched-1.json");
+    // The first format has indexes among `others`, so a search replaces it.
+    let first = include_str!("../../tests/golden/searched-1.json");
+    serde_json::from_str::<records::SavedSearch>(first).unwrap_err();
+    let golden = include_str!("../../tests/golden/searched-2.json");
     let saved: records::SavedSearch = serde_json::from_str(golden).unwrap();
     assert_eq!(serde_json::to_string(&saved).unwrap(), golden.trim_end());
-    let (subject, referrer) = &saved.referrers[0];
+    let (referrer, (subject, _)) = &saved.outlines[0];
+    let subject = subject.as_ref().unwrap();
     let entry = records::entry(&"team/app".parse().unwrap(), subject, referrer).unwrap();
     let [a, b] = ["a", "b"].map(|it| it.repeat(64));
     let path = format!("/roadstead/referrers/teamSapp/sha256-{a}/sha256-{b}");

@@ -60,7 +60,7 @@ impl UsageCounter {
         let (mut report, mut total) = (UntaggedReport::default(), KeptContent::default());
         let mut names = RepositoryNames::new(None, "");
         while let Some(batch) = names.next_batch(&*self.store, self).await? {
-            let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;
+            let read = try_join_all(batch.iter().map(|name| reader.report(name))).await?;
             for (name, images) in batch.into_iter().zip(read) {
                 let mut own = KeptContent::default();
                 for (revision, kept) in images.view.revisions.iter().zip(images.holds) {
@@ -84,7 +84,7 @@ impl UsageCounter {
         let reader = ImageReader::new(&self.store, &self.reader, config);
         let (mut names, mut all) = (RepositoryNames::new(None, ""), Vec::new());
         while let Some(batch) = names.next_batch(&*self.store, self).await? {
-            let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;
+            let read = try_join_all(batch.iter().map(|name| reader.report(name))).await?;
             for (name, images) in batch.into_iter().zip(read) {
                 all.extend(images.untagged().into_iter().map(|it| (name.clone(), it)));
             }

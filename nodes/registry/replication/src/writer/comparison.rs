@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
-use roadstead_content::{RegistryError, RepositoryNames, references};
+use roadstead_content::{RegistryError, RepositoryNames};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::{TagEntry, read_revisions, read_tags};
@@ -164,7 +164,8 @@ impl ReplicationWriter {
             .seeded_history(&difference.image, difference.link.as_ref())
             .await?;
         if let (Key::Manifest(_), Some(digest)) = (&difference.image.1, &difference.link) {
-            let found = references(&self.site.content.manifests.reader, digest).await?;
+            let reader = &self.site.content.manifests.reader;
+            let found = reader.references(digest).await?;
             difference.subject = found.and_then(|it| it.subjects.into_iter().next());
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use roadstead_content::{RegistryError, RepositoryImages};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_repository::{DigestId, manifests_to_delete};
+use roadstead_repository::{DigestId, Hold, manifests_to_delete};
 use roadstead_tag_rules::subject_of;
 
 use super::{Browser, ROWS};
@@ -95,17 +95,14 @@ impl Browser {
         Ok(Some(tags.collect()))
     }
 
-    /// Reads all manifests of the repository: any of them may be an index that contains a selected one.
+    /// Considers all manifests of the repository: any of them may be an index that contains a selected one.
     pub(crate) async fn removal_plan(
         &self,
         name: &Name,
         selected: &[Digest],
     ) -> Result<RemovalPlan, RegistryError> {
-        // In two steps, the records are read after the tags: retention lists a tag before it removes it.
-        let mut reader = self.content.image_reader();
-        reader.at_once *= 4;
-        let mut read = reader.read_untagged(name, false).await?;
-        reader.decide(&mut read).await?;
+        // A new reader reads the records after the tags: retention lists a tag before it removes it.
+        let read = self.content.image_reader().read_indexed(name).await?;
         let (view, inventory, linked) = (&read.view, &read.inventory, read.view.linked());
         let id_of = |digest: &Digest| inventory.digests.find(digest);
         let mut roots: Vec<DigestId> = selected.iter().filter_map(id_of).collect();
@@ -129,7 +126,8 @@ impl Browser {
             let at = view.revisions.iter().position(|it| it.name == *id);
             SelectedImage {
                 tags: tags_of(&|it| *it == digest),
-                untagged: at.map(|at| read.holds[at]),
+                // The question names only reasons to keep an image.
+                untagged: at.map(|at| read.holds[at].max(Hold::Unused)),
                 digest,
             }
         });
@@ -161,7 +159,8 @@ impl Browser {
             let subject = subject.and_then(|it| digests.find(&it).filter(|_| it != *digest));
             tags.extend(digests.find(digest).map(|id| (id, subject)));
         }
-        let reached = manifests_to_delete(&read.view, &read.inventory, roots, &tags);
+        let deleted = |tags: &[_]| manifests_to_delete(&read.view, &read.inventory, roots, tags);
+        let reached = deleted(&tags);
         // An image of its own is no attachment, whatever the name of its tag.
         let named = tags
             .iter()
@@ -171,11 +170,6 @@ impl Browser {
         for (id, subject) in &mut tags {
             subject.take_if(|_| images.contains(&digests.digest(*id)));
         }
-        Ok(manifests_to_delete(
-            &read.view,
-            &read.inventory,
-            roots,
-            &tags,
-        ))
+        Ok(deleted(&tags))
     }
 }

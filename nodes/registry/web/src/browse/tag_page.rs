@@ -186,7 +186,7 @@ impl Browser {
     async fn untagged(&self, name: &Name, is_large: bool) -> (Option<Arc<ImageList>>, bool) {
         let (content, of) = (Arc::clone(&self.content), name.clone());
         let read = async move {
-            let images = content.image_reader().read(&of).await?;
+            let images = content.image_reader().report(&of).await?;
             let images = images.untagged().into_iter().rev();
             let images = images.map(|it| ListedImage {
                 digest: it.digest,

@@ -120,6 +120,7 @@ pub(super) fn hold(state: Option<Hold>) -> Option<String> {
         )),
         Hold::InUse(_) => Some("in use: pulled by digest".to_owned()),
         Hold::Attached => Some("attached to an image in another repository".to_owned()),
+        Hold::Damage => Some("kept: damaged content may need it".to_owned()),
         Hold::Released => Some("goes with the next garbage collection".to_owned()),
         _ => None,
     }
