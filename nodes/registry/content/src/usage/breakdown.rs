@@ -10,7 +10,7 @@ use roadstead_repository::Hold;
 use super::UsageCounter;
 use crate::catalog::RepositoryNames;
 use crate::error::RegistryError;
-use crate::images::{ImageReader, UntaggedImage};
+use crate::images::{ImageReader, RepositoryImages, UntaggedImage};
 use crate::usage_report::ContentId;
 
 /// Bytes that no tagged image needs. Shared content counts for the first of these that has it.
@@ -29,7 +29,7 @@ pub struct UntaggedReport {
 }
 
 #[derive(Default)]
-struct KeptContent(HashMap<ContentId, (Hold, u64)>);
+pub(super) struct KeptContent(HashMap<ContentId, (Hold, u64)>);
 
 impl KeptContent {
     fn add(&mut self, content: &[(ContentId, u64)], kept: Hold) {
@@ -62,21 +62,31 @@ impl UsageCounter {
         while let Some(batch) = names.next_batch(&*self.store, self).await? {
             let read = try_join_all(batch.iter().map(|name| reader.report(name))).await?;
             for (name, images) in batch.into_iter().zip(read) {
-                let mut own = KeptContent::default();
-                for (revision, kept) in images.view.revisions.iter().zip(images.holds) {
-                    let digest = &images.inventory.digest(revision.name);
-                    let content = self.content_of(digest, &HashMap::new()).await?;
-                    own.add(&content, kept);
-                    total.add(&content, kept);
-                }
-                report.repositories.insert(name, own.sum());
+                let own = self.add_holds(&images, &mut total).await?;
+                report.repositories.insert(name, own);
             }
         }
         report.total = total.sum();
         Ok(report)
     }
 
-    /// The same images without their sizes, for which no count is needed.
+    /// Returns the bytes of this repository.
+    pub(super) async fn add_holds(
+        &self,
+        images: &RepositoryImages,
+        total: &mut KeptContent,
+    ) -> Result<UntaggedBytes, RegistryError> {
+        let mut own = KeptContent::default();
+        for (revision, kept) in images.view.revisions.iter().zip(&images.holds) {
+            let digest = &images.inventory.digest(revision.name);
+            let content = self.content_of(digest, &HashMap::new()).await?;
+            own.add(&content, *kept);
+            total.add(&content, *kept);
+        }
+        Ok(own.sum())
+    }
+
+    /// The untagged images without their sizes, for which no count is needed.
     pub async fn list_untagged(
         &self,
         config: &Config,

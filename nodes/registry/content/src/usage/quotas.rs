@@ -13,11 +13,13 @@ use roadstead_telemetry::metrics::RetentionMetrics;
 use roadstead_util::{Reading, Refreshed};
 use tokio::time::{Instant, sleep};
 
+use super::breakdown::{KeptContent, UntaggedBytes};
 use super::counter::{UsageCounter, children, stored_sizes};
 use crate::backend::Backend;
 use crate::catalog::RepositoryFilter as _;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
+use crate::images::RepositoryImages;
 use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal, UsageReport};
 
 /// Without counting again, a node admits this part of the free space: other nodes admit pushes, too.
@@ -104,6 +106,13 @@ impl Quotas {
 
     fn of(&self, name: &Name) -> Vec<&Quota> {
         self.0.iter().filter(|it| it.counter.has(name)).collect()
+    }
+
+    /// By the sizes that a quota of the repository has read.
+    pub async fn untagged_bytes(&self, images: &RepositoryImages) -> Option<UntaggedBytes> {
+        let quota = self.of(images.view.name.as_ref()?).pop()?;
+        let total = &mut KeptContent::default();
+        quota.counter.add_holds(images, total).await.ok()
     }
 
     pub async fn status(&self, wait: Duration) -> Vec<QuotaStatus> {
