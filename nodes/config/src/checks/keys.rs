@@ -113,7 +113,8 @@ fn remedy(section: StrictSection, name: &str) -> &'static str {
         StrictSection::Gc if is_switch => {
             "is not a setting; write interval: 0 for no scheduled collections, and use `roadstead garbage-collect --dry-run`"
         }
-        StrictSection::Retention if name.starts_with("exclude") => {
+        StrictSection::Immutable if name.starts_with("excl") => "is not a setting; write except",
+        StrictSection::Retention if name.starts_with("exc") => {
             "is not a setting; keep tags by another rule with keep: {always: true}"
         }
         StrictSection::Retention if schema::has_name("retention.rules[0].keep", name) => {

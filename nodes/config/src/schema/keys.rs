@@ -208,7 +208,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("gateway.timeouts.{connect,answer,commit,idle,keepalive,patience,lameduck,drain}"),
     used("gateway.retries.{tries,percent,reserve}"),
     used("gateway.limits.{connections,requests,pernode,chunk,memory}"),
-    used("immutable[].{repositories[],tags[]}").text(),
+    used("immutable[].{repositories[],tags[],except[]}").text(),
     used("immutable[].deletable"),
     used("retention.{interval,undo,inuse}"),
     used("retention.ignorepulls[]").text(),

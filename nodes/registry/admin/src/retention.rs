@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_util::Age;
+use roadstead_util::{Age, counted};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +46,19 @@ pub enum RetentionReply {
     UnknownImage(ImageReference),
     #[display("{_0} images marked as in use for {}", Age(*_1))]
     Marked(usize, Duration),
+}
+
+impl RetentionReply {
+    /// The text of the next reply. `untagged` counts the removed untagged images, since `RunEnded` has only tags.
+    pub fn line(&self, untagged: &mut usize) -> String {
+        *untagged += usize::from(matches!(self, Self::UntaggedRemoved(..)));
+        let (Self::RunEnded(tags, undo), 1..) = (self, *untagged) else {
+            return self.to_string();
+        };
+        let (tags, undo) = (counted(*tags, "tag", "tags"), Age(*undo));
+        let images = counted(*untagged, "untagged image", "untagged images");
+        format!("{tags} and {images} removed; they can be restored for {undo}")
+    }
 }
 
 /// An image as container engines name it: `team/app:v1`, `team/app@sha256:…`, with both, or with neither for `latest`.

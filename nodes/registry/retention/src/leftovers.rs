@@ -241,11 +241,8 @@ impl Leftovers {
         has_images: bool,
         image: &UntaggedImage,
     ) -> Result<Option<String>, RegistryError> {
-        // A repository without tagged images is used by digest, or holds signatures for another registry.
         if image.subjects.is_empty() {
-            let goes = has_images
-                && self.settings.rules.removes_untagged(name)
-                && !self.is_early(image.pushed);
+            let goes = self.settings.rules.removes_untagged(name) && !self.is_early(image.pushed);
             return Ok(goes.then(|| "untagged, and a rule has removeuntagged".to_owned()));
         }
         let mut reason = None;
@@ -253,6 +250,7 @@ impl Leftovers {
             let stays = match self.locate(name, subject).await? {
                 Presence::Present => true,
                 Presence::Gone => false,
+                // A repository without tagged images may hold signatures for another registry.
                 Presence::Unknown => !has_images || self.is_early(image.pushed),
             };
             if stays {

@@ -57,6 +57,10 @@ impl RepositoryFilter for RetentionPlanner {
     fn has(&self, name: &Name) -> bool {
         self.has_rules_for(name) && (self.is_shown)(name)
     }
+
+    fn has_unreadable(&self) -> bool {
+        true
+    }
 }
 
 /// The tags of a repository.
@@ -64,6 +68,10 @@ impl RepositoryFilter for RetentionPlanner {
 pub struct RepositoryDecisions {
     pub name: Name,
     pub images: Vec<(TaggedImage, Decision)>,
+    /// See [`RepositoryWalk::lists_kept`].
+    pub untagged: Vec<UntaggedDecision>,
+    /// The repository cannot be read, and has no decisions.
+    pub failure: Option<RegistryError>,
     pub(crate) unreliable: UnreliableTimes,
     /// Records of restorations that concern none of its tags any more.
     pub(crate) obsolete_records: Vec<StorePath>,
@@ -73,6 +81,11 @@ pub struct RepositoryDecisions {
 pub(crate) type TagToRemove<'a> = (&'a TaggedImage, &'a RemoveReason);
 
 impl RepositoryDecisions {
+    /// The untagged images that go.
+    pub(crate) fn released(&self) -> impl Iterator<Item = &UntaggedDecision> {
+        self.untagged.iter().filter(|it| it.removal.is_some())
+    }
+
     pub(crate) fn removed(&self) -> impl Iterator<Item = TagToRemove<'_>> {
         self.images
             .iter()
@@ -90,7 +103,9 @@ pub struct RepositoryWalk {
     names: RepositoryNames,
     /// Not for removals: no fence notices that a tag which was to stay has gone since the decision.
     pub(super) reads_ahead: bool,
-    ahead: VecDeque<Result<RepositoryDecisions, RegistryError>>,
+    /// Also lists the untagged images that stay, which needs more reads.
+    pub lists_kept: bool,
+    ahead: VecDeque<RepositoryDecisions>,
     pulls: KnownPulls,
     leftovers: Leftovers,
     pub(crate) unreliable: UnreliableRecord,
@@ -178,7 +193,7 @@ impl RetentionPlanner {
     ) -> Result<HashMap<Digest, Vec<Tag>>, RegistryError> {
         let (walk, mut due) = (self.walk().await?, HashMap::<_, Vec<_>>::new());
         if untagged {
-            let images = walk.untagged_to_remove(&name).await?.into_iter();
+            let images = walk.leftovers.untagged(&name, false).await?.into_iter();
             return Ok(images.map(|it| (it.image.digest, Vec::new())).collect());
         }
         for (image, _) in walk.decide(name).await?.removed() {
@@ -202,6 +217,7 @@ impl RetentionPlanner {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
             reads_ahead: true,
+            lists_kept: false,
             ahead: VecDeque::new(),
             leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
             pulls,
@@ -240,10 +256,10 @@ impl RepositoryWalk {
             if self.pulls.read.elapsed() > PULLS_VALID {
                 self.pulls = KnownPulls::read(wanted).await?;
             }
-            let decisions = names.into_iter().flatten().map(|it| self.decide(it));
+            let decisions = names.into_iter().flatten().map(|it| self.decide_all(it));
             self.ahead = join_all(decisions).await.into();
         }
-        let Some(decided) = self.ahead.pop_front().transpose()? else {
+        let Some(decided) = self.ahead.pop_front() else {
             return Ok(None);
         };
         self.unmatched.add(&decided.name, &decided.images);
@@ -263,7 +279,8 @@ impl RepositoryWalk {
         let mut images: Vec<TaggedImage> = tags.collect();
         images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
         let now = self.pulls.time.now + self.pulls.read.elapsed();
-        let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
+        let time = (now.into(), scope.settings.in_use);
+        let obsolete_records = apply_restorations(&**store, &name, &mut images, time).await?;
         date_replicated(&self.planner.records, &name, &mut images);
         let mut unreliable = UnreliableTimes::default();
         if scope.rules.has_newest(&name) {
@@ -298,22 +315,28 @@ impl RepositoryWalk {
         Ok(RepositoryDecisions {
             name,
             images,
+            untagged: Vec::new(),
+            failure: None,
             unreliable,
             obsolete_records,
         })
     }
 
-    /// All images of a repository to which no tag leads.
-    pub async fn untagged(&self, name: &Name) -> Result<Vec<UntaggedDecision>, RegistryError> {
-        self.leftovers.untagged(name, true).await
-    }
-
-    /// Those of them that go. To be called before tags of the repository are removed.
-    pub async fn untagged_to_remove(
-        &self,
-        name: &Name,
-    ) -> Result<Vec<UntaggedDecision>, RegistryError> {
-        self.leftovers.untagged(name, false).await
+    /// With the untagged images.
+    async fn decide_all(&self, name: Name) -> RepositoryDecisions {
+        let decided = Box::pin(async {
+            let mut decided = self.decide(name.clone()).await?;
+            decided.untagged = self.leftovers.untagged(&name, self.lists_kept).await?;
+            Ok(decided)
+        });
+        decided.await.unwrap_or_else(|error| RepositoryDecisions {
+            name: name.clone(),
+            images: Vec::new(),
+            untagged: Vec::new(),
+            failure: Some(error),
+            unreliable: UnreliableTimes::default(),
+            obsolete_records: Vec::new(),
+        })
     }
 
     /// A use of a manifest counts for each index above it. Only the manifests of tags that look unused are read.

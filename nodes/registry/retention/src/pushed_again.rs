@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 use roadstead_repository::{RemovedTag, StoreCopy, removed_tags};
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_storage_driver::layout;
 use tokio::time::timeout;
 
 use crate::{AT_ONCE, Retention};
@@ -45,7 +45,7 @@ impl Retention {
             let checks = list.tags.iter().map(|tag| self.still_released(tag, copy));
             let checks: Vec<_> = checks.collect();
             let checks = stream::iter(checks).buffered(AT_ONCE);
-            let released: Vec<Vec<Digest>> = checks.try_collect().await?;
+            let released: Vec<Vec<Digest>> = checks.collect().await;
             let mut has_changed = false;
             for (tag, released) in list.tags.iter_mut().zip(released) {
                 has_changed |= tag.released != released;
@@ -58,19 +58,17 @@ impl Retention {
         Ok(())
     }
 
-    async fn still_released(
-        &self,
-        tag: &RemovedTag,
-        copy: StoreCopy,
-    ) -> Result<Vec<Digest>, StoreError> {
+    async fn still_released(&self, tag: &RemovedTag, copy: StoreCopy) -> Vec<Digest> {
         let mut released = Vec::new();
         for digest in &tag.released {
             let link = layout::revision_link(&tag.repository, digest);
-            let written = self.store().modified(&link).await?.map(Timestamp::from);
+            // An unreadable link changes nothing: the collection compares its time, too.
+            let written = self.store().modified(&link).await;
+            let written = written.ok().flatten().map(Timestamp::from);
             if written.is_none_or(|it| it <= tag.removed || copy.contains(it)) {
                 released.push(digest.clone());
             }
         }
-        Ok(released)
+        released
     }
 }

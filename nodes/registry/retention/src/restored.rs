@@ -132,18 +132,22 @@ pub(crate) async fn apply_restorations(
     store: &dyn Driver,
     repository: &Name,
     images: &mut [TaggedImage],
-    now: Timestamp,
+    (now, in_use): (Timestamp, Duration),
 ) -> Result<Vec<StorePath>, RegistryError> {
     let mut obsolete = Vec::new();
     for path in store.list_paths(&directory(repository)?).await? {
         let Some(content) = store.get_optional(&path, LIMIT).await? else {
             continue;
         };
-        let record: Restoration = serde_json::from_slice(&content).map_err(|_damaged| {
+        let mut record: Restoration = serde_json::from_slice(&content).map_err(|_damaged| {
             Unavailable::because(format!(
                 "the record of restored tags {path} cannot be read; remove it, and mark the restored tags of {repository}"
             ))
         })?;
+        // The present period counts. A repaired tag has none, and `inuse: 0` names none.
+        if record.until > record.began && !in_use.is_zero() {
+            record.until = record.began.plus(in_use);
+        }
         if !record.apply(images, now) {
             obsolete.push(path);
         }

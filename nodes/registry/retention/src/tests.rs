@@ -212,6 +212,33 @@ async fn an_unusually_large_run_waits_for_a_request() {
     assert_eq!(tagged(&registry).await.len(), 1);
 }
 
+/// Fails all calls for the repository `team/a0`.
+#[derive(Debug)]
+struct Unreadable;
+
+impl Interceptor for Unreadable {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
+        if format!("{call:?}").contains("team/a0") {
+            return Err(StoreError::other("reading".to_owned(), "access denied"));
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_failing_repository_does_not_stall_scheduled_runs() {
+    let store: Arc<dyn Driver> = Arc::new(MemoryDriver::new());
+    let link = layout::tag_current(&"team/a0".parse().unwrap(), &"v1".parse().unwrap());
+    store.put_one(&link, Bytes::new()).await.unwrap();
+    let registry = registry(Arc::new(Intercepted::with(store, Unreadable)), 1).await;
+    push_all(&registry, &["v1", "v2"]).await;
+    let retention = Retention::new(&registry, RetentionMetrics::default());
+    for left in [2, 1] {
+        retention.run_scheduled().await.unwrap_err();
+        assert_eq!(tagged(&registry).await.len(), left);
+    }
+}
+
 /// Fails all calls after some.
 #[derive(Debug)]
 struct Crash(AtomicUsize);

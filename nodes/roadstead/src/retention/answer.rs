@@ -40,9 +40,10 @@ pub(super) async fn run(
         RetentionCommand::Mark(_) => json!({"marked": 0, "unknown": []}),
         _ => json!({"removed": [], "warnings": []}),
     });
-    let print = |reply| {
+    let untagged = Mutex::new(0);
+    let print = |reply: Reply| {
         if !output.is_json {
-            return output::line(reply);
+            return output::line(reply.line(&mut untagged.lock()));
         }
         add(&mut document.lock(), reply);
         Ok(())
