@@ -21,6 +21,7 @@ mod ending;
 mod failure_table;
 mod failures;
 mod gateway;
+mod history;
 mod htpasswd;
 mod kubernetes;
 mod limits;

@@ -9,6 +9,7 @@ mod browser;
 mod cluster;
 mod content;
 mod deletion;
+mod history;
 mod images;
 mod logout;
 mod oidc;

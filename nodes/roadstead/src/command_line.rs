@@ -22,8 +22,8 @@ use roadstead_server::ServerRole;
 
 use crate::output::Output;
 use crate::{
-    archive, check, cluster, garbage_collect, htpasswd, log, mirror, probe, replication, retention,
-    servers, token, usage, verify,
+    archive, check, cluster, garbage_collect, history, htpasswd, log, mirror, probe, replication,
+    retention, servers, token, usage, verify,
 };
 use options::{CommonOptions, UsageError, config, json};
 use sections::PROGRAM;
@@ -88,6 +88,11 @@ enum RoadsteadCommand {
     /// Reads the storage; the registry may be running. Layers that images share count once.
     #[command(args = [config(), json()])]
     Usage(usage::UsageArguments),
+    /// Show who changed which tag when, from which image to which, and why.
+    ///
+    /// Reads the storage; the registry may be running. The newest change comes first.
+    #[command(args = [config(), json()])]
+    History(history::HistoryArguments),
     /// Preview, remove and restore the tags that no retention rule keeps.
     ///
     /// The rules are in the section `retention` of the configuration. A garbage collection frees the space afterwards.
@@ -303,6 +308,7 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Htpasswd { arguments } => htpasswd::run(arguments, true),
         C::Token { command } => token::run(command, path, output),
         C::Usage(arguments) => usage::run(&arguments, path, output),
+        C::History(arguments) => history::run(&arguments, path, output),
         C::Retention { action } => retention::run(action, path, output),
         C::GarbageCollect(arguments) => garbage_collect::run(&arguments, path, output),
         C::Verify(arguments) => verify::run(&arguments, path, output),

@@ -8,6 +8,7 @@ mod cncf_registry;
 mod command_line;
 mod configuration;
 mod garbage_collect;
+mod history;
 mod htpasswd;
 mod log;
 mod mirror;

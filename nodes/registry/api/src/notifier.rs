@@ -14,11 +14,9 @@ const OCTETS: &str = "application/octet-stream";
 impl ApiRequest {
     pub fn origin(&self, cause: Cause) -> Origin {
         Origin {
-            cause,
             actor: Box::new(self.actor()),
             client: self.other_end.address,
-            is_quiet: false,
-            has_own_audit: false,
+            ..Origin::of(cause)
         }
     }
 

@@ -95,9 +95,11 @@ async fn read_oldest_tags(
         return Ok(Vec::new());
     }
     let _or_last_reading = records.refresh().await;
+    let journal = &registry.content.backend.journal;
+    let history = journal.push_times(&name, None).await;
     let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
         let (tag, digest, modified) = it.valid()?;
-        Some((records.push_time((&name, &tag, &digest), modified), tag))
+        Some((records.push_time(&history, (&tag, &digest), modified), tag))
     });
     let mut tags: Vec<_> = tags.collect();
     tags.sort_unstable();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{Content, RegistryError, RepositoryFilter, RepositoryNames};
+use roadstead_content::{Content, History, RegistryError, RepositoryFilter, RepositoryNames};
 use roadstead_oci::{Digest, Hasher, Name, References, Tag};
 use roadstead_repository::{read_revisions, read_tags};
 use roadstead_storage_driver::StoreError;
@@ -40,7 +40,7 @@ pub struct ExportOptions {
 }
 
 /// The push time of a tag, given the time of its file.
-type PushTimes = dyn Fn((&Name, &Tag, &Digest), Option<SystemTime>) -> Option<SystemTime> + Sync;
+type PushTimes = dyn Fn(&History, (&Tag, &Digest), Option<SystemTime>) -> Option<SystemTime> + Sync;
 
 /// Writes a layout with each selected image that is whole. Blocks its thread while it writes.
 pub async fn export(
@@ -151,9 +151,14 @@ impl StoreSource<'_> {
     /// The oldest tag comes first, so that an import keeps their order for retention.
     async fn repository(&self, name: Name) -> Result<Repository, RegistryError> {
         let (store, selection) = (&*self.content.backend.store, &self.options.selection);
+        let history = self.content.backend.journal.push_times(&name, None).await;
         let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
             let (tag, digest, time) = it.valid()?;
-            Some(((self.push_time)((&name, &tag, &digest), time), tag, digest))
+            Some((
+                (self.push_time)(&history, (&tag, &digest), time),
+                tag,
+                digest,
+            ))
         });
         let mut tags: Vec<_> = tags.collect();
         tags.sort_unstable();

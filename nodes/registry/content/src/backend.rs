@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::changes::ChangeListeners;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
+use crate::journal::Journal;
 use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
@@ -43,6 +44,7 @@ pub struct Backend {
     pub cache: Cache,
     /// Bytes of blobs on this node. It proves no existence.
     pub disk: DiskCache,
+    pub journal: Arc<Journal>,
     pub listeners: Arc<ChangeListeners>,
     /// `None` without endpoints for webhooks, and in commands.
     pub notifier: Option<Notifier>,
@@ -119,7 +121,9 @@ impl Backend {
             }
             _ => SharedReads::direct(Arc::clone(&store)),
         };
+        let refuses_writes = Arc::default();
         Ok(Self {
+            journal: Journal::new(Arc::clone(&store)).for_writing(&config, &refuses_writes),
             collection: CollectionTracker::new(
                 Arc::clone(&store),
                 Arc::clone(&metadata),
@@ -143,7 +147,7 @@ impl Backend {
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
             redirects: Redirects::default(),
-            refuses_writes: Arc::default(),
+            refuses_writes,
         })
     }
 
@@ -175,6 +179,7 @@ impl Backend {
     pub async fn quiesce(&self) {
         self.background.close();
         self.background.wait().await;
+        self.journal.close().await;
     }
 
     /// Describes content that the cache knows, if its link and its bytes still exist as far as the store can tell for

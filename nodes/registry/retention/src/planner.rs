@@ -9,7 +9,8 @@ use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::{
-    ImageReader, ManifestReader, RegistryError, RepositoryFilter, RepositoryNames, mirror_scope,
+    History, ImageReader, Journal, ManifestReader, RegistryError, RepositoryFilter,
+    RepositoryNames, mirror_scope,
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
@@ -43,6 +44,7 @@ pub struct RetentionPlanner {
     is_shown: Arc<dyn Fn(&Name) -> bool + Send + Sync>,
     leftovers: Arc<LeftoverSettings>,
     pub(crate) records: Records,
+    journal: Arc<Journal>,
 }
 
 /// The repositories that a rule names. Mirrors have rules of their own.
@@ -162,6 +164,7 @@ impl RetentionPlanner {
         let reader = ManifestReader::uncached(Arc::clone(&store));
         Some(Self {
             records: Records::new(Arc::clone(&store)),
+            journal: Arc::new(Journal::new(Arc::clone(&store))),
             store,
             reader,
             scope,
@@ -228,17 +231,24 @@ impl RetentionPlanner {
     }
 }
 
-/// Gives replicated tags the times of their first pushes. A signature keeps that of its file: its image may be on its way.
-fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
+/// Gives tags their recorded push times. A signature keeps that of its file: its image may be on its way.
+fn date_recorded(records: &Records, history: &History, images: &mut [TaggedImage]) {
     for image in images {
-        if let (Some(file), PushTime::OfFile, None) = (image.pushed, image.time, image.subject())
-            && let Some(pushed) = records.original_push((name, &image.tag, &image.digest), file)
+        if let (Some(file), None) = (image.pushed, image.subject())
+            && let Some(pushed) = records.original_push(history, (&image.tag, &image.digest), file)
         {
-            let (OriginalPush::At(latest) | OriginalPush::Between(_, latest)) = pushed;
-            (image.pushed, image.replicated) = (Some(latest), Some(file));
-            if let OriginalPush::Between(earliest, _) = pushed {
-                (image.time, image.pushed_after) =
-                    (PushTime::Before(latest), earliest.min(Some(latest)));
+            match (pushed, image.time) {
+                (OriginalPush::Restored(time), _) => image.time = PushTime::Restored(time),
+                (OriginalPush::At(time), PushTime::OfFile) => {
+                    (image.pushed, image.file) = (Some(time), Some(file));
+                }
+                (OriginalPush::Between(earliest, latest), PushTime::OfFile) => {
+                    (image.pushed, image.file) = (Some(latest), Some(file));
+                    image.time = PushTime::Before(latest);
+                    image.pushed_after = earliest.min(Some(latest));
+                }
+                // A restoration that the journal does not have yet.
+                _ => {}
             }
         }
     }
@@ -281,7 +291,9 @@ impl RepositoryWalk {
         let now = self.pulls.time.now + self.pulls.read.elapsed();
         let time = (now.into(), scope.settings.in_use);
         let obsolete_records = apply_restorations(&**store, &name, &mut images, time).await?;
-        date_replicated(&self.planner.records, &name, &mut images);
+        let mut history = self.planner.journal.read(&name, None).await?;
+        history.copy = self.copy;
+        date_recorded(&self.planner.records, &history, &mut images);
         let mut unreliable = UnreliableTimes::default();
         if scope.rules.has_newest(&name) {
             let tags = (&name, images.as_mut_slice());

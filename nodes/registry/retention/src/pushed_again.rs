@@ -22,7 +22,7 @@ impl Retention {
     /// Notices whether the store was copied without its file times, or `inuse` was changed. To be called before requests are served.
     pub async fn record_copy(&self) {
         let check = async {
-            StoreCopy::record(self.store(), self.settings().is_some()).await?;
+            StoreCopy::record(self.store()).await?;
             Box::pin(self.content.pulls.apply_period()).await
         };
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {

@@ -211,7 +211,7 @@ impl Retention {
         let store = self.store();
         self.marked.lock().await.clear();
         self.content.pulls.save(&[]).await?;
-        StoreCopy::record(store, true).await?;
+        StoreCopy::record(store).await?;
         self.keep_pushed_again().await?;
         let mut state = RetentionState::load(store).await?;
         state.began = Timestamp::from(store_time(store).await?);

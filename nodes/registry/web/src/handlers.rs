@@ -5,6 +5,7 @@
 mod content;
 mod deletion;
 mod form;
+mod history;
 mod images;
 mod oidc;
 mod replication;
@@ -36,6 +37,7 @@ use crate::views::message::MessageView;
 use crate::views::retention::RetentionOutlook;
 use crate::views::usage::SpaceSummary;
 use crate::{CONTENT_SECURITY_POLICY, render};
+use history::history;
 use session::NoVisitor;
 
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
@@ -118,11 +120,15 @@ async fn answer(
         return roadstead_api::page_not_found();
     }
     let path = PagePath::parse(path);
+    // The page "Not found" links to it, and is the same for all names.
+    let wants_history = request.query.get("show") == Some("history");
+    let path = path.history().filter(|_| wants_history).unwrap_or(path);
     if let PagePath::Asset(asset) = path {
         return asset_response(&request, asset);
     }
     let admitted = session::admit(api, &mut request, &path).await;
-    let frame = session::frame(api, &request);
+    let mut frame = session::frame(api, &request);
+    frame.has_history = path.history().is_some();
     if let Err(refused) =
         roadstead_api::enter_admission(api, &request, kind(&request, &path), false).await
     {
@@ -155,6 +161,7 @@ fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
         PagePath::Repositories(_)
         | PagePath::Repository(_)
         | PagePath::Image(..)
+        | PagePath::History(..)
         | PagePath::Usage
         | PagePath::Retention
             if request.is_read() && request.granted.is_some() =>
@@ -199,6 +206,7 @@ async fn visit(
         PagePath::Image(name, reference) => {
             images::image(api, web, &request, frame, name, reference).await?
         }
+        PagePath::History(name, tag) => history(api, &request, frame, name, tag.as_ref()).await?,
         PagePath::WithoutSlash | PagePath::Delete => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }

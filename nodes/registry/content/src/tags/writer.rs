@@ -1,7 +1,7 @@
 //! The only writer and remover of tags.
 //!
 //! [`Tags::apply`] lends a [`TagEditor`] to edits. Nothing else can create one, and the editor records each link that it
-//! touches: so no change misses a cache, a listener, a webhook or the audit log.
+//! touches: so no change misses a cache, the journal, a listener, a webhook or the audit log.
 
 use futures::future::{BoxFuture, join_all};
 use roadstead_cache::TagChange;
@@ -20,6 +20,7 @@ use crate::backend::removal::end_announced_removal;
 use crate::cache_invalidation::AnnouncedRemoval;
 use crate::changes::{Cause, ContentChange, LinkChange, TagUpdate};
 use crate::error::RegistryError;
+use crate::journal::now;
 
 type Editing<'e> = BoxFuture<'e, Result<(), RegistryError>>;
 
@@ -63,13 +64,19 @@ impl Tags {
         let (mut confirmed, mut result) = (Vec::new(), Ok(()));
         for TagEdit(edit) in edits {
             // 3. The links.
+            let began = now();
             result = edit(&mut editor).await;
             let mut changes = std::mem::take(&mut editor.changes);
             // 4. The caches. Afterwards no node answers with the former digests.
             Box::pin(self.invalidate(name, &changes, editor.are_new)).await;
-            // 5. The listeners: replication, last-known content, the web UI.
+            // 5. The journal, and the listeners: last-known content, the web UI.
             let change = ContentChange::Tags(&update, &changes);
-            backend.listeners.notify(change).await;
+            let is_mirrored = backend.mirrored.contains(name);
+            let has_entry = |it: &LinkChange| self.has_entry(&update, it);
+            let saving = backend
+                .journal
+                .record((&update, &changes), began, is_mirrored, has_entry);
+            tokio::join!(Box::pin(saving), backend.listeners.notify(change));
             // 6. The webhooks. A receiver that pulls at once sees the change at each node.
             changes.retain(|it| it.is_confirmed);
             Box::pin(update.send_webhooks(backend.notifier.as_ref(), &changes)).await;
@@ -85,6 +92,14 @@ impl Tags {
         }
         Box::pin(end_announced_removal(editor.announced, result)).await?;
         Ok(confirmed)
+    }
+
+    /// A repeated push renews the push time, unless the tag is immutable. Of a mirror, only moved tags count.
+    fn has_entry(&self, update: &TagUpdate<'_>, change: &LinkChange) -> bool {
+        let is_own = !matches!(update.origin.cause, Cause::Mirror | Cause::Eviction);
+        let counts =
+            |tag| change.old != change.new || (is_own && !self.is_immutable(update.name, &tag));
+        change.is_confirmed && change.tag().map_or(is_own, counts)
     }
 
     /// Also for tags that seemed to need no write: an earlier attempt may have ended before this step.
