@@ -13,10 +13,12 @@ mod history;
 mod images;
 mod logout;
 mod oidc;
+mod problems;
 mod providers;
 mod proxies;
 mod reload;
 mod search;
+mod space;
 mod tokens;
 
 use roadstead_tests::{Answer, Client, Options, Registry};

@@ -89,7 +89,11 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
             metrics.set_endpoint(&now.name, figures(&now));
         }
         metrics.set_degraded(health.is_degraded());
-        metrics.set_refuses_pushes(health.push_refusal().is_some());
+        let problems = &registry.content.backend.problems;
+        metrics.set_push_refusal(problems.push_refusal().map(|it| it.cause));
+        for (kind, (count, _)) in problems.all() {
+            metrics.set_problem(kind, count);
+        }
         metrics.set_orphaned_events(events.orphaned());
         if let Some(lease_reader) = &lease_reader {
             metrics.set_lease_status(lease_reader());

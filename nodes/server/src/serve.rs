@@ -75,7 +75,7 @@ pub struct ServerProcess {
     /// Fails for a configuration with which the process would not start.
     pub accepts: fn(ServerRole, &Config) -> Result<()>,
     /// Starts the trial of a push.
-    pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Health, &Supervisor),
+    pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Supervisor),
 }
 
 async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
@@ -163,7 +163,7 @@ async fn serve_from(
     let cluster = config.cluster.as_ref().zip(shared);
     let cluster = outages::start(cluster, &registry, &listeners, workers)?;
     certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
-    (process.watch_pushes)(&content.backend, store.bucket, &health, workers);
+    (process.watch_pushes)(&content.backend, store.bucket, workers);
     wiring::health_checks::start(&content.backend, &health, workers);
     let sources = DebugSources {
         registry: Arc::clone(&registry),
@@ -262,6 +262,8 @@ async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &
             "some repositories have names that this registry does not serve; their images are kept, and garbage-collect lists them"
         );
     }
+    let measuring = content.maintenance.clone().keep_measuring(metrics.clone());
+    workers.spawn("storage metrics", measuring);
     if config.storage.read_only {
         return;
     }
@@ -276,7 +278,6 @@ async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &
         let purging = maintenance.clone().purge_periodically(settings, first);
         workers.spawn("upload purge", purging);
     }
-    maintenance.count_uploads(metrics.clone(), workers);
     let content = Arc::clone(content);
     let resolving = async move { content.uploads.resolve_segments().await };
     workers.spawn("unresolved segments", resolving);

@@ -73,15 +73,18 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
         set(&mut response, header::CACHE_CONTROL, "no-cache");
         return response;
     }
-    if failures.is_empty() {
-        let mut ready = json!({ "status": "ready" });
-        if api.options.health.push_refusal().is_some() {
-            ready["failing"] = json!([crate::health::PUSHES]);
-        }
-        return status_document(&ready, StatusCode::OK);
+    let (mut document, status) = if failures.is_empty() {
+        (json!({ "status": "ready" }), StatusCode::OK)
+    } else {
+        let failing = json!({ "status": "not ready", "failing": failures });
+        (failing, StatusCode::SERVICE_UNAVAILABLE)
+    };
+    if let Some(refusal) = api.registry.content.backend.problems.push_refusal() {
+        failures.push(crate::health::PUSHES.to_owned());
+        document["failing"] = json!(failures);
+        document["cause"] = json!(refusal.cause);
     }
-    let failing = json!({ "status": "not ready", "failing": failures });
-    status_document(&failing, StatusCode::SERVICE_UNAVAILABLE)
+    status_document(&document, status)
 }
 
 fn status_document(document: &serde_json::Value, status: StatusCode) -> Response<Body> {

@@ -31,6 +31,7 @@ use crate::journal::Journal;
 use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
+use crate::problems::{Problems, PushRefusal};
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
@@ -69,6 +70,7 @@ pub struct Backend {
     pub slots: Arc<Slots>,
     /// Makes the URLs to which clients are sent for blobs.
     pub redirects: Redirects,
+    pub problems: Arc<Problems>,
     /// Set by operators at the debug address.
     refuses_writes: Arc<AtomicBool>,
 }
@@ -147,6 +149,7 @@ impl Backend {
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
             redirects: Redirects::default(),
+            problems: Arc::default(),
             refuses_writes,
         })
     }
@@ -163,6 +166,22 @@ impl Backend {
     /// Whether requests to the store cost time and money.
     pub fn is_on_bucket(&self) -> bool {
         !matches!(self.store.name(), "filesystem" | "inmemory")
+    }
+
+    /// Reports the error of a write as a problem, if the storage has refused it.
+    pub fn write_failed(&self, error: &RegistryError) {
+        let refusal = match error {
+            RegistryError::Store(error) => PushRefusal::of(error),
+            // A single registry keeps its upload sessions in a file.
+            RegistryError::Metadata(error) if self.lease.is_unlimited() => Some(PushRefusal {
+                cause: "disk error",
+                detail: error.to_string(),
+            }),
+            _ => None,
+        };
+        if refusal.is_some() {
+            *self.problems.of_write.lock() = refusal;
+        }
     }
 
     /// Whether all writes are refused.

@@ -34,6 +34,7 @@ impl ReplicationJob {
 
 impl Job for ReplicationJob {
     const NAME: &str = "replication";
+    const HAS_OWN_STATUS: bool = true;
 
     fn schedule(&self) -> Schedule {
         Schedule {

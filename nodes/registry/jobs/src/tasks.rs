@@ -105,6 +105,7 @@ impl Jobs {
         }
 
         let scheduler = Scheduler {
+            problems: Arc::clone(&backend.problems),
             lease: backend.lease.clone(),
             collection: backend.collection.clone(),
             drain: dispatcher.drain.clone(),

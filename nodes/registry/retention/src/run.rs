@@ -72,8 +72,7 @@ impl Retention {
             }
             (state.rules, state.confirmed) = (rules, None);
         }
-        metrics.set_waiting(result.waiting);
-        self.end_run(&state).await?;
+        self.end_run(state, &result).await?;
         result.failure.map_or(Ok(()), Err)
     }
 
@@ -125,14 +124,13 @@ impl Retention {
         let result = self.pass(planner, RunMode::Requested, print).await?;
         let rules = Some(identity(settings, &self.config().immutable));
         if state.rules != rules {
-            let warnings = result.counted.unmatched.into_iter();
+            let warnings = result.counted.unmatched.iter().cloned();
             warnings.map(RetentionReply::Warning).for_each(print);
             (state.rules, state.confirmed) = (rules, None);
         }
         state.confirmed = state.confirmed.max(Some(result.removed));
         state.add_run(result.removed);
-        self.metrics.set_waiting(0);
-        self.end_run(&state).await?;
+        self.end_run(state, &result).await?;
         print(RetentionReply::RunEnded(result.removed_tags, settings.undo));
         result.failure.map_or(Ok(()), Err)
     }
@@ -218,7 +216,23 @@ impl Retention {
         Ok(state)
     }
 
-    async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
+    /// Sets the metrics of what a run has left to an operator.
+    pub(crate) fn report(&self, state: &RetentionState) {
+        self.metrics.set_waiting(state.waiting.unwrap_or(0));
+        let (problems, failure) = (&self.content.backend.problems, state.failure.clone());
+        let count = usize::from(failure.is_some());
+        problems.set("skipped by retention", count, failure.unwrap_or_default());
+    }
+
+    async fn end_run(
+        &self,
+        mut state: RetentionState,
+        result: &RunResult,
+    ) -> Result<(), RegistryError> {
+        let failure = result.failure.as_ref();
+        state.failure = failure.map(|it| format!("The last run of retention failed: {it}"));
+        state.waiting = Some(result.waiting).filter(|it| *it > 0);
+        self.report(&state);
         self.clean_up().await?;
         state.save(self.store()).await?;
         self.metrics.ran();

@@ -22,6 +22,12 @@ const USUAL: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetentionState {
+    /// Removals that wait for a confirmation since the last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<usize>,
+    /// Why that run skipped a repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<String>,
     /// Identifies the rules of the last run.
     pub(crate) rules: Option<Digest>,
     /// When it began, by the clock of the store.

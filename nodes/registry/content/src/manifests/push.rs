@@ -344,7 +344,8 @@ impl Manifests {
             ))
             .await
         };
-        tokio::try_join!(data, link)?;
+        tokio::try_join!(data, link).inspect_err(|it| self.backend.write_failed(it))?;
+        self.backend.problems.write_succeeded();
         let indexed = self.referrers.stored(name, digest, pushed.manifest, bytes);
         indexed.await?;
         self.backend.damage.remove_record(digest).await;

@@ -82,7 +82,8 @@ impl Tags {
             Box::pin(update.send_webhooks(backend.notifier.as_ref(), &changes)).await;
             // 7. The audit log.
             confirmed.extend(changes.into_iter().inspect(|it| update.audit(it)));
-            if result.is_err() {
+            if let Err(error) = &result {
+                backend.write_failed(error);
                 break;
             }
         }

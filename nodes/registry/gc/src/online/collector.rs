@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_admin::{Output, PostedCommand, StopReason};
 use roadstead_config::{DriverKind, GcSettings};
-use roadstead_content::{Backend, CollectionTracker, hold_periods};
+use roadstead_content::{Backend, CollectionTracker, Problems, hold_periods};
 use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
 use roadstead_mirror::{Evictor, Mirrors};
 use roadstead_repository::HoldPeriods;
@@ -30,6 +30,7 @@ pub struct Collector {
     pub(super) metadata: Arc<dyn Metadata>,
     pub(super) state: CollectionTracker,
     pub(super) lease: Lease,
+    pub(super) problems: Arc<Problems>,
     pub evictor: Evictor,
     pub(super) periods: HoldPeriods,
     pub(super) settings: GcSettings,
@@ -56,6 +57,7 @@ impl Collector {
             metadata: Arc::clone(&backend.metadata),
             state: backend.collection.clone(),
             lease: backend.lease.clone(),
+            problems: Arc::clone(&backend.problems),
             evictor: mirrors.evictor(),
             periods: hold_periods(&backend.config),
             settings: backend.config.gc,

@@ -81,7 +81,11 @@ impl Coordinator {
             } => Arc::new(RateLimitedDriver::new(store, RateLimit { requests, bytes })),
         };
         Self {
-            report: CollectReport::new(collector.metrics.clone(), collector.notifier.clone()),
+            report: CollectReport::new(
+                collector.metrics.clone(),
+                collector.notifier.clone(),
+                Arc::clone(&collector.problems),
+            ),
             collector,
             store,
             settings,

@@ -1,9 +1,11 @@
 //! Reports the progress of a collection: log lines, metrics, events, and the output of `garbage-collect`.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::AdminReply::{self, Collect};
+use roadstead_content::Problems;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
 use roadstead_repository::{CollectEvent, DamagedEntry};
@@ -23,6 +25,7 @@ const REMEMBERED: usize = 10_000;
 pub(super) struct CollectReport {
     metrics: CollectionMetrics,
     notifier: Option<Notifier>,
+    problems: Arc<Problems>,
     /// Objects of the present run, and the bytes that it freed.
     condemned: usize,
     removed: usize,
@@ -40,10 +43,15 @@ fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
 }
 
 impl CollectReport {
-    pub(super) fn new(metrics: CollectionMetrics, notifier: Option<Notifier>) -> Self {
+    pub(super) fn new(
+        metrics: CollectionMetrics,
+        notifier: Option<Notifier>,
+        problems: Arc<Problems>,
+    ) -> Self {
         Self {
             metrics,
             notifier,
+            problems,
             condemned: 0,
             removed: 0,
             freed: 0,
@@ -75,7 +83,12 @@ impl CollectReport {
         tracing::debug!(unneeded, needed, "garbage collection: marked");
     }
 
-    fn log_damaged(&mut self, damaged: &[DamagedEntry]) {
+    pub(super) fn log_damaged(&mut self, damaged: &[DamagedEntry]) {
+        let count = damaged.iter().filter(|it| it.repair.is_none()).count();
+        let sentence = format!(
+            "The last garbage collection kept content because of damaged entries ({count}), which `roadstead garbage-collect --dry-run` names"
+        );
+        self.problems.set("damaged entries", count, sentence);
         let is_new = |entry: &&DamagedEntry| !self.damaged.contains(&entry.path);
         let new: Vec<&DamagedEntry> = damaged.iter().filter(is_new).collect();
         for entry in new.iter().take(LOGGED) {

@@ -82,6 +82,9 @@ impl Evictor {
         pass.planned_at = self.content.backend.metadata.now().await?;
         let _removal = self.caches.removals.lock().await;
         let pins = PinnedImages::read(store).await?;
+        let sentence = "Mirrors evict nothing, since a pin is damaged; the log names its file";
+        let problems = &self.content.backend.problems;
+        problems.set("damaged pins", pins.unreadable, sentence);
         let content = std::mem::take(&mut pass.content);
         pass.plans = self.plan(content, &pins, inventory, pass.planned_at).await;
         let unlinked = pass.plans.iter().flat_map(|plan| &plan.unlinked);

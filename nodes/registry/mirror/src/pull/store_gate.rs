@@ -35,6 +35,7 @@ impl StoreGate {
     /// Logs why content could not be stored, and pauses if the storage refuses writes.
     pub(super) fn record_failure(&self, error: &RegistryError) {
         tracing::warn!(%error, "{} content could not be stored: clients get it directly", self.kind);
+        self.backend.write_failed(error);
         if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
             let until = Instant::now() + PAUSE;
             *self.closed_until.lock() = Some(until);

@@ -33,7 +33,7 @@ use super::durable::KnownDurable;
 use super::listings::Listings;
 use super::{directory, home};
 use crate::driver::{DirectoryEntry, Stat};
-use crate::{StoreError, StorePath, layout};
+use crate::{DiskSpace, StoreError, StorePath, layout};
 pub use permissions::unwritable_directories;
 use volumes::{Staging, Volumes};
 
@@ -66,6 +66,13 @@ pub(super) struct Tree {
 }
 
 impl Tree {
+    pub(super) fn disk_space(&self) -> Option<DiskSpace> {
+        let paths = [StorePath::root(), layout::blobs(), layout::repositories()];
+        let disks = paths.map(|it| DiskSpace::of(&self.path.join(relative(&it))));
+        let known = disks.into_iter().flatten();
+        known.min_by_key(|it| (!it.is_low(), it.free_bytes))
+    }
+
     /// Returns when the file system has answered. NFS and FUSE answer this call from no cache.
     pub(super) fn probe(&self) {
         let _any_answer = rustix::fs::fstatvfs(&self.root);
