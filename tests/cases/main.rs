@@ -43,6 +43,7 @@ mod raw;
 mod reference;
 mod release;
 mod replication;
+mod restore;
 mod retention;
 mod s3;
 mod samples;

@@ -23,7 +23,7 @@ use roadstead_server::ServerRole;
 use crate::output::Output;
 use crate::{
     archive, check, cluster, garbage_collect, history, htpasswd, log, mirror, probe, replication,
-    retention, servers, token, usage, verify,
+    restore, retention, servers, token, usage, verify,
 };
 use options::{CommonOptions, UsageError, config, json};
 use sections::PROGRAM;
@@ -101,6 +101,12 @@ enum RoadsteadCommand {
         #[command(subcommand)]
         action: retention::Action,
     },
+    /// Undo an overwrite or a deletion, with platforms and signatures.
+    ///
+    /// Works until a garbage collection removes the bytes, and at least for `history.undo`. The registry may be running or
+    /// stopped. A restoration is a push: immutable tags and quotas apply. `roadstead history` lists the changes.
+    #[command(args = [config(), json()])]
+    Restore(restore::RestoreArguments),
     /// Free the space of deleted images.
     ///
     /// Removes blobs that no manifest of any repository refers to, and links to layers that no manifest of their
@@ -310,6 +316,7 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Usage(arguments) => usage::run(&arguments, path, output),
         C::History(arguments) => history::run(&arguments, path, output),
         C::Retention { action } => retention::run(action, path, output),
+        C::Restore(arguments) => restore::run(arguments, path, output),
         C::GarbageCollect(arguments) => garbage_collect::run(&arguments, path, output),
         C::Verify(arguments) => verify::run(&arguments, path, output),
         C::Export(arguments) => archive::export::run(&arguments, path, output),

@@ -3,32 +3,39 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
-use clap::Args;
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
+use roadstead_admin::TagSelection;
 use roadstead_content::{Journal, JournalEntry};
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Tag};
 use roadstead_server::storage;
 use serde_json::{Value, json};
 
 use crate::output::{Output, rfc3339};
 use crate::table::columns;
-use crate::{admin, configuration, process};
+use crate::{admin, configuration, process, restore};
 
 #[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true)]
 pub(crate) struct HistoryArguments {
     /// A repository, also a deleted one, or one of its tags.
-    #[arg(value_name = "REPOSITORY[:TAG]", value_parser = parse_image)]
-    image: (Name, Option<Tag>),
+    #[arg(value_name = "REPOSITORY[:TAG]", required = true)]
+    image: Option<TagSelection>,
+    #[command(subcommand)]
+    action: Option<Action>,
 }
 
-fn parse_image(text: &str) -> Result<(Name, Option<Tag>)> {
-    ensure!(
-        !text.contains('@'),
-        "name a repository or a tag, without a digest"
-    );
-    let (name, tag) = text.split_once(':').unzip();
-    let tag = tag.map(str::parse).transpose()?;
-    Ok((name.unwrap_or(text).parse()?, tag))
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// End the undo of an image, as after the leak of a secret.
+    ///
+    /// `roadstead restore` refuses it from now on, and garbage collections no longer spare it or its platforms for
+    /// `history.undo`. This command deletes nothing: delete the image first, and collect garbage afterwards.
+    Forget {
+        /// `team/app@sha256:…`, without the host of the registry.
+        #[arg(value_parser = restore::image)]
+        image: restore::Image,
+    },
 }
 
 pub(crate) fn run(
@@ -36,16 +43,20 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
-    let (config, (name, tag)) = (configuration::load_for_command(path)?, &arguments.image);
+    if let Some(Action::Forget { image }) = &arguments.action {
+        return restore::forget(image.clone(), path, output);
+    }
+    let image = arguments.image.as_ref().context("name a repository")?;
+    let (name, tag) = (&image.repository, &image.tag);
+    let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
     let changes = process::block_on(async {
         let journal = Journal::new(storage::open_unclaimed(&config).await?);
         Ok(journal.changes(name, tag.as_ref()).await?)
     })?;
-    let tag = tag.as_ref().map_or_else(String::new, |it| format!(":{it}"));
     ensure!(
         !changes.is_empty(),
-        "{name}{tag} has no history; `roadstead usage` lists the repositories"
+        "{image} has no history; `roadstead usage` lists the repositories"
     );
     let mut rows = vec![["TIME", "TAG", "BY", "FROM", "TO", "CHANGE"].map(str::to_owned)];
     rows.extend(changes.iter().map(row));

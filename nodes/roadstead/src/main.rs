@@ -17,6 +17,7 @@ mod probe;
 mod process;
 mod progress;
 mod replication;
+mod restore;
 mod retention;
 mod servers;
 mod table;

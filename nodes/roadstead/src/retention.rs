@@ -3,7 +3,7 @@
 //! A preview reads the storage by itself. The registry or cluster that serves the storage removes and restores tags;
 //! without one, this process does.
 
-mod answer;
+pub(crate) mod answer;
 
 use std::io::Write as _;
 use std::path::PathBuf;

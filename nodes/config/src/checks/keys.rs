@@ -31,6 +31,7 @@ impl StrictSection {
             Self::Retention => &["reten"],
             Self::Immutable => &["immut"],
             Self::Gc => &["garbage"],
+            Self::History => &["histor"],
             Self::UploadPurging => &["upload", "purg"],
             Self::Proxy | Self::Mirrors | Self::Auth | Self::Access | Self::Protection(_) => &[],
         };
@@ -52,6 +53,7 @@ impl StrictSection {
         let distinct: &[&str] = match self {
             Self::Retention => &["undo", "inuse", "ignorepulls", "keep"],
             Self::Gc => &["grace", "untagged"],
+            Self::History => &["undo"],
             Self::Proxy | Self::Mirrors => &["pinned", "remoteurl"],
             Self::Immutable
             | Self::UploadPurging

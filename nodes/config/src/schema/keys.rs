@@ -210,6 +210,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("gateway.limits.{connections,requests,pernode,chunk,memory}"),
     used("immutable[].{repositories[],tags[],except[]}").text(),
     used("immutable[].deletable"),
+    used("history.undo"),
     used("retention.{interval,undo,inuse}"),
     used("retention.ignorepulls[]").text(),
     used("retention.rules[].{repositories[],tags[]}").text(),

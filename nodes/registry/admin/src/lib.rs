@@ -32,8 +32,8 @@ pub use mailbox::responder::{MAILBOX_INTERVAL, serve_mailbox};
 pub use mailbox::{post_command, send_by_mailbox};
 pub use replies::{AdminError, OnReply};
 pub use retention::{
-    ImageReference, InvalidRetentionCommand, RetentionCommand, RetentionFingerprint,
-    RetentionReply, TagSelection,
+    ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage, RetentionCommand,
+    RetentionFingerprint, RetentionReply, TagSelection,
 };
 pub use scheduler::{Job, NextRun, Schedule, Scheduler, StopReason, Turn};
 pub use socket::AdminSocket;
@@ -64,7 +64,9 @@ impl AdminCommand {
 
     /// Whether the next leader continues it. Otherwise the client asks the operator to repeat it.
     fn is_resumed(&self) -> bool {
-        !matches!(self, Self::Mirror(_) | Self::Import(_))
+        // A second restoration of a tag would undo the first.
+        let is_undo = matches!(self, Self::Retention(RetentionCommand::Undo(..)));
+        !is_undo && !matches!(self, Self::Mirror(_) | Self::Import(_))
     }
 }
 

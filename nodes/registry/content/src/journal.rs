@@ -45,7 +45,7 @@ pub struct Journal {
     known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
 }
 
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     roadstead_util::system_clock()().into()
 }
 
@@ -64,6 +64,7 @@ impl Journal {
     pub(crate) fn for_writing(self, config: &Config, refuses: &Arc<AtomicBool>) -> Arc<Self> {
         Arc::new(Self {
             replicates: config.replication.is_some(),
+            undo: config.history.undo.unwrap_or_default(),
             refuses_writes: Arc::clone(refuses),
             ..self
         })

@@ -20,10 +20,13 @@ pub fn mirror_scope(config: &Config) -> MirrorScope {
 
 /// A doubtful section may mean longer periods than it says, and a command's file may lack the server's section.
 pub fn hold_periods(config: &Config) -> HoldPeriods {
-    let settings = config.retention.as_ref();
-    let settings = settings.filter(|_| config.suspects.retention().is_none());
+    let is_certain =
+        config.suspects.retention().is_none() && config.suspects.collection().is_none();
+    let settings = config.retention.as_ref().filter(|_| is_certain);
+    let history = config.history.undo.filter(|_| is_certain);
     HoldPeriods {
         in_use: settings.map(|it| it.in_use),
-        undo: settings.map(|it| it.undo),
+        undo: settings.map(|it| it.undo).or(history),
+        history,
     }
 }

@@ -16,7 +16,7 @@ use roadstead_repository::{
     CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldPeriods, HoldRecords,
     Inventory, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
 };
-use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::{Driver, layout};
 
 use crate::extent::{MarkExtent, object_key};
 use incomplete::FoundParts;
@@ -189,6 +189,11 @@ async fn read_views(
     // After the tags: retention lists a tag before it removes it.
     if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
         let records = HoldRecords::read(store, policy.periods).await?;
+        // In a bucket, a deleted repository may have no directory left.
+        let listed: BTreeSet<_> = views.iter().flat_map(|it| &it.name).collect();
+        let gone = records.undoable.keys().filter(|it| !listed.contains(it));
+        let gone = gone.map(layout::repository).collect();
+        views.extend(inventory.read_repositories(store, gone, mirrors).await?);
         for view in &mut views {
             records.add_to(view, &mut inventory.digests);
             // Where untagged manifests stay anyway, an unreadable tag keeps no layers, and needs no warning.

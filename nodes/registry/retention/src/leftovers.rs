@@ -89,7 +89,12 @@ impl Leftovers {
     /// Where an image is that this repository lacks.
     async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
         let (store, records) = (&*self.reader.store, self.reader.records().await?);
-        if self.reader.present.contains(store, image).await? {
+        let is_undoable = records
+            .undoable
+            .values()
+            .flatten()
+            .any(|it| it.digest == *image);
+        if self.reader.present.contains(store, image).await? || is_undoable {
             return Ok(Presence::Present);
         }
         let stored = store.stat_optional(&layout::blob_data(image)).await?;

@@ -43,6 +43,7 @@ pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub use restored::keeping_push_time;
 pub use run::RetentionOutput;
 pub use schedule::{RetentionJob, ScheduledRun};
+pub use undo_lists::UndoListJob;
 
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;

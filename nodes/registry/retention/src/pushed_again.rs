@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
-use roadstead_repository::{RemovedTag, StoreCopy, removed_tags};
+use roadstead_repository::{RemovedTag, StoreCopy};
 use roadstead_storage_driver::layout;
 use tokio::time::timeout;
 
@@ -19,24 +19,25 @@ use crate::{AT_ONCE, Retention};
 const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Retention {
-    /// Notices whether the store was copied without its file times, or `inuse` was changed. To be called before requests are served.
+    /// Notices whether the store was copied without its file times, or a period was changed. To be called before requests are served.
     pub async fn record_copy(&self) {
         let check = async {
             StoreCopy::record(self.store()).await?;
-            Box::pin(self.content.pulls.apply_period()).await
+            Box::pin(self.content.pulls.apply_period()).await?;
+            Box::pin(self.end_unset_undo()).await
         };
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "the storage does not answer".to_owned(),
         };
-        tracing::warn!(%error, "retention: could not check whether the storage was copied, or inuse was changed");
+        tracing::warn!(%error, "retention: could not check whether the storage was copied, or a period was changed");
     }
 
     /// Takes the manifests that were pushed again out of those that the garbage collection may remove.
     pub(crate) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
         let store = self.store();
-        let lists = removed_tags(store).await?;
+        let lists = self.undo_lists().await?;
         if lists.is_empty() {
             return Ok(());
         }

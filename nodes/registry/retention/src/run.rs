@@ -233,7 +233,7 @@ impl Retention {
         state.failure = failure.map(|it| format!("The last run of retention failed: {it}"));
         state.waiting = Some(result.waiting).filter(|it| *it > 0);
         self.report(&state);
-        self.clean_up().await?;
+        self.clean_up(true).await?;
         state.save(self.store()).await?;
         self.metrics.ran();
         Ok(())

@@ -319,7 +319,7 @@ async fn signatures_go_after_their_image() {
         tagged(&registry).await.into_keys().collect::<Vec<_>>(),
         ["v2"]
     );
-    let lists = removed_tags(&*store).await.unwrap();
+    let lists = removed_tags(&*store, HoldPeriods::default()).await.unwrap();
     let left = lists.iter().flat_map(|list| &list.tags);
     let left: Vec<&str> = left.map(|it| it.tag.as_str()).collect();
     assert_eq!(left, [signature.as_str()], "the image's list is gone");

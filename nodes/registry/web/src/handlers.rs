@@ -9,6 +9,7 @@ mod history;
 mod images;
 mod oidc;
 mod replication;
+mod restore;
 mod retention;
 mod session;
 mod status;
@@ -186,6 +187,7 @@ async fn visit(
             PagePath::Retention if frame.shows_status => {
                 Box::pin(retention::answer(api, web, &request, frame, body)).await
             }
+            PagePath::Restore => Box::pin(restore::answer(api, &request, frame, body)).await,
             PagePath::Delete => Box::pin(deletion::answer(api, web, request, frame, body)).await,
             _ => Ok(roadstead_api::error::method_not_allowed(&[
                 Method::GET,
@@ -207,7 +209,7 @@ async fn visit(
             images::image(api, web, &request, frame, name, reference).await?
         }
         PagePath::History(name, tag) => history(api, &request, frame, name, tag.as_ref()).await?,
-        PagePath::WithoutSlash | PagePath::Delete => {
+        PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }
         PagePath::Replication if frame.shows_status => {

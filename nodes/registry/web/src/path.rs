@@ -42,6 +42,7 @@ pub(crate) enum PagePath {
     Tokens,
     Logout,
     Delete,
+    Restore,
     Status,
     Asset(&'static Asset),
     Unknown,
@@ -81,6 +82,7 @@ impl PagePath {
                 "tokens" => Self::Tokens,
                 "logout" => Self::Logout,
                 "delete" => Self::Delete,
+                "restore" => Self::Restore,
                 "status" => Self::Status,
                 asset => Asset::find(asset).map_or(Self::Unknown, Self::Asset),
             };
@@ -153,6 +155,7 @@ impl fmt::Display for PagePath {
             Self::Tokens => f.write_str("/-/tokens"),
             Self::Logout => f.write_str("/-/logout"),
             Self::Delete => f.write_str("/-/delete"),
+            Self::Restore => f.write_str("/-/restore"),
             Self::Status => f.write_str("/-/status"),
             Self::Asset(asset) => write!(f, "/-/{}", asset.name),
         }

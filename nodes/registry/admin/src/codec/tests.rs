@@ -16,6 +16,18 @@ async fn commands_keep_their_bytes() {
 }
 
 #[test]
+fn restorations_keep_their_bytes() {
+    for line in include_str!("../../tests/golden/undo-commands-1.jsonl").lines() {
+        let read: Envelope = serde_json::from_str(line).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), line);
+    }
+    for line in include_str!("../../tests/golden/undo-replies-1.jsonl").lines() {
+        let read: AdminReply = serde_json::from_str(line).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), line);
+    }
+}
+
+#[test]
 fn replies_keep_their_bytes() {
     let to = &AdminCommand::Unknown;
     for line in include_str!("../../tests/golden/replies-1.jsonl").split_inclusive('\n') {

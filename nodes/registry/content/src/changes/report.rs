@@ -64,7 +64,7 @@ impl TagUpdate<'_> {
                 tracing::info!(audit = "retention", %repository, tag, digest = previous_digest, reason = change.reason.as_deref(), previous_digest, "retention: removed a tag");
             }
             Some(Cause::Restore) => {
-                tracing::info!(audit = "restore", %repository, tag, digest, "retention: restored a tag");
+                tracing::info!(audit = "restore", %repository, tag, digest, previous_digest, "image restored");
             }
             Some(Cause::PeerDeletion) => {
                 let image = format!("{repository}{separator}{reference}");

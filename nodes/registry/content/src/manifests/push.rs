@@ -187,7 +187,12 @@ impl Manifests {
             Err(RegistryError::Store(_) | RegistryError::Metadata(_))
         );
         if is_confirmed || (has_failed && pushed.tags.is_empty()) {
+            let is_complete = stored.is_ok()
+                && pushed.origin.cause != Cause::Mirror
+                && !moves.is_retagging
+                && !self.backend.config.validation.allows_missing_layers;
             for change in &mut changes {
+                change.is_complete = is_complete;
                 let at = change
                     .tag()
                     .and_then(|it| pushed.tags.binary_search(&it).ok());
@@ -296,8 +301,9 @@ impl Manifests {
         } = pushed;
         let _no_deletion = self.deletions.locks.of(name).read().await;
         let storing = self.store_manifest(pushed, guard);
-        let (stored, ()) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
+        let (stored, read) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
         stored?;
+        read?;
         if !self.backend.is_valid(guard)? {
             return Ok(false);
         }

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, join_all};
 use roadstead_cache::TagChange;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
-use roadstead_repository::record_removed_tags;
+use roadstead_repository::ListKind;
 use roadstead_storage_driver::{
     Existing, Expected, FencedPut, FileVersion, StoreError, StorePath, layout,
 };
@@ -47,7 +47,9 @@ impl Tags {
     ) -> Result<Vec<LinkChange>, RegistryError> {
         let (backend, name) = (&self.backend, update.name);
         // 1. The undo list. A collection reads it after the tags, so it finds each image in one of them.
-        record_removed_tags(&*backend.store, update.undo).await?;
+        ListKind::Retention
+            .record(&*backend.store, update.undo)
+            .await?;
         // 2. The announcement of a removal. No node trusts these tags from here on, so a push that finds one missing
         //    waits for no node.
         let announced = match &update.announced {

@@ -73,6 +73,7 @@ impl Planner<'_> {
         );
         let children = |id: &DigestId| self.inventory.refs(*id).children();
         let mut referenced = HashSet::<DigestId>::new();
+        referenced.extend(content.roots.undoable.keys());
         if !only_pushed {
             referenced.extend(&content.implied.tagged);
         }

@@ -200,7 +200,14 @@ async fn a_push_that_replication_overwrote_is_restorable_also_after_a_crash() {
     let (writer, _leading) = leader(&store).await;
     let lost = image("client").digest;
     assert_eq!(record(&writer).losers[0].digest, lost);
-    assert_eq!(removed_tags(&*store).await.unwrap()[0].tags[0].digest, lost);
+    assert_eq!(
+        removed_tags(&*store, roadstead_repository::HoldPeriods::default())
+            .await
+            .unwrap()[0]
+            .tags[0]
+            .digest,
+        lost
+    );
 
     // The status of a killed leader may lack the conflict.
     let (writer, _leading) = leader(&store).await;

@@ -5,7 +5,7 @@ use roadstead_content::RegistryError;
 use roadstead_oci::{Name, Tag};
 
 use super::PageError;
-use super::content::check_pull;
+use super::content::{check_pull, may_restore};
 use crate::browse::ROWS;
 use crate::frame::Frame;
 use crate::render;
@@ -34,6 +34,7 @@ pub(super) async fn history(
         name,
         tag,
         shows_actors: shows_actors(request, name),
+        may_restore: may_restore(api, request, name),
         previous: (from > 0).then(|| from.saturating_sub(ROWS)),
         next: (from + ROWS < all.len()).then_some(from + ROWS),
         changes: all.into_iter().skip(from).take(ROWS).collect(),

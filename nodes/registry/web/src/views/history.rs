@@ -14,6 +14,7 @@ pub(crate) struct HistoryView<'a> {
     pub tag: Option<&'a Tag>,
     pub changes: Vec<JournalEntry>,
     pub shows_actors: bool,
+    pub may_restore: bool,
     /// The numbers of changes before the neighbouring pages.
     pub previous: Option<usize>,
     pub next: Option<usize>,
