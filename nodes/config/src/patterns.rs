@@ -191,7 +191,7 @@ fn without_expressions(pattern: &str, any: &str) -> String {
         let component = replaced.rsplit('/').next().unwrap_or_default();
         let is_version = component.contains(|c: char| c.is_ascii_digit() || c == '*')
             && !component.ends_with(['.', '_', '-']);
-        let is_dot = is_version || after.starts_with('*');
+        let is_dot = is_version && !pattern.starts_with(".*") || after.starts_with('*');
         replaced.push_str(if is_dot { ".*" } else { any });
         rest = after;
     }
@@ -247,6 +247,7 @@ mod tests {
             (Tags, "release-.*", "write \"release-*\""),
             (Tags, "v1-.*", "write \"v1-*\""),
             (Tags, ".*-rc", "write \"*-rc\""),
+            (Tags, ".*SNAPSHOT.*", "write \"*SNAPSHOT*\""),
             (Tags, "^v.+$", "write \"v*\""),
             (Tags, "-rc*", "write * for any text"),
             (Tags, &"a".repeat(129), "up to 128"),
