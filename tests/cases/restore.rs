@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Client, Content, Family, Options, Registry, scratch};
+use roadstead_tests::site::FOLLOWING;
+use roadstead_tests::{Client, Content, Family, Options, Registry, Seaweed, Site, scratch};
 use serde_json::Value;
 
 use crate::cluster::nodes::Cluster;
@@ -92,9 +93,15 @@ fn an_overwrite_is_undone_and_so_is_its_restoration() {
 }
 
 #[test]
-fn a_script_is_undone_in_a_cluster() {
-    let cluster = Cluster::start(2);
-    let config = &cluster.node_with("http:\n  addr: 127.0.0.1:0\n", None);
+fn a_script_is_undone_in_a_cluster_on_a_bucket() {
+    roadstead_tests::shorten_protocol_times();
+    let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
+    cluster.store_in(seaweed.storage("undo"));
+    let keys = format!("http:\n  addr: 127.0.0.1:0\n{UNDO}");
+    for _ in 0..2 {
+        cluster.add_with(&keys, None);
+    }
+    let config = &cluster.node_with(&keys, None);
     push_and_delete(&cluster.node(1).client());
     let app = cluster.node(1).client().repository("app");
     app.push("prod", &image(8));
@@ -117,7 +124,9 @@ fn collections_spare_deleted_and_overwritten_images_until_they_are_forgotten() {
     let lists = std::fs::read_dir(registry.root().join("roadstead/retention/removed"));
     assert!(lists.unwrap().count() <= 2);
     registry.stop();
-    collect(&registry, &["-m"]);
+    let collected = command().args(["garbage-collect", "-m"]).arg(config).ok();
+    let warnings = String::from_utf8_lossy(&collected.stderr);
+    assert!(!format!("{warnings}{}", collected.text()).contains("lacks"));
     succeeds(config, &format!("restore app@{index}"));
     succeeds(config, "restore app:latest");
     registry.restart();
@@ -224,4 +233,31 @@ fn a_refused_image_leaves_no_platform() {
     for seed in [1, 2] {
         app.manifest(&digest(&image(seed))).expect_status(404);
     }
+}
+
+#[test]
+fn a_followed_deletion_is_undone_at_both_sites() {
+    let ((eu, us), index) = (Site::pair(FOLLOWING), &signed()[1].1);
+    let app = us.repository("team/app");
+    app.push("v1", index);
+    eu.wait_for_tag("team/app", "v1", index);
+    app.delete_manifest(&digest(index)).expect_status(202);
+    eu.wait_for_no_tag("team/app", "v1");
+    eu.command(&["restore", "team/app:v1"]).ok();
+    us.wait_for_tag("team/app", "v1", index);
+    app.assert_serves("v1", index);
+}
+
+#[test]
+fn a_tag_that_retention_removed_returns_and_stays() {
+    let rules = "retention: {interval: 0, undo: 0s, rules: [{repositories: [app], tags: ['*'], keep: {newest: 1}}]}\n";
+    let registry = Registry::roadstead(Options::default().yaml(rules));
+    let (app, config) = (registry.repository("app"), &registry.config());
+    app.push("v1", &image(1));
+    app.push("v2", &image(2));
+    retention(config, &["run"]);
+    assert_eq!(app.tags(), ["v2"]);
+    succeeds(config, "restore app:v1");
+    retention(config, &["run"]);
+    assert_eq!(app.tags(), ["v1", "v2"]);
 }
