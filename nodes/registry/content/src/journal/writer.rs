@@ -140,9 +140,10 @@ impl Journal {
             unsaved.edits.push(edit);
             !may_wait || unsaved.edits.len() >= EDITS
         };
-        // No pull waits for the journal.
+        // No pull waits for the journal. Nor does replication: a client's change before it has read its link back
+        // counts as a conflict.
         if let Some(saved) = is_urgent.then(|| self.flush())
-            && update.origin.cause != Cause::Mirror
+            && !matches!(update.origin.cause, Cause::Mirror | Cause::Replica)
         {
             let _saved_later = timeout(SAVED_WITHIN, saved).await;
         }
