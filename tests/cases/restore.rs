@@ -125,7 +125,7 @@ fn collections_spare_deleted_and_overwritten_images_until_they_are_forgotten() {
     assert!(lists.unwrap().count() <= 2);
     registry.stop();
     let collected = command().args(["garbage-collect", "-m"]).arg(config).ok();
-    let warnings = String::from_utf8_lossy(&collected.stderr);
+    let warnings = &collected.stderr;
     assert!(!format!("{warnings}{}", collected.text()).contains("lacks"));
     succeeds(config, &format!("restore app@{index}"));
     succeeds(config, "restore app:latest");
