@@ -6,6 +6,7 @@
 mod bucket;
 mod damaged;
 mod notifications;
+mod now;
 mod read_only;
 mod requested;
 mod scope;
@@ -26,7 +27,7 @@ use crate::failures::session::pause;
 use crate::failures::soak;
 use writers::{Shared, Writers};
 
-/// The longest wait of any case: a run takes the window, and the bytes of an index are removed in the third run.
+/// The longest wait of any case: several runs, each with its window.
 const DEADLINE: Duration = Duration::from_mins(4);
 
 /// Listing a whole bucket more often takes the processors from the collection.

@@ -114,7 +114,7 @@ enum RoadsteadCommand {
     ///
     /// If the registry is stopped, they are removed at once, and the registry cannot start meanwhile. If a registry
     /// or cluster serves the storage, this command asks it to collect, and prints its progress. That takes the longer of
-    /// `gc.grace` and `gc.window` for each round: days by default. If you interrupt the command, the collection continues.
+    /// `gc.grace` and `gc.window`, a day by default, unless you pass --now. If you interrupt the command, the collection continues.
     #[command(args = [config(), json()], alias = "gc")]
     GarbageCollect(garbage_collect::CollectArguments),
     /// Find damaged and missing content, and name the affected images and the remedy.

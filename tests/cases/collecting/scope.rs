@@ -22,7 +22,7 @@ fn request(config: PathBuf) -> JoinHandle<String> {
 }
 
 /// The number of its documents that are stored. A request for one would spare it.
-fn stored(store: BlobStore<'_>, content: &Content) -> usize {
+pub(super) fn stored(store: BlobStore<'_>, content: &Content) -> usize {
     let files = store.files();
     let paths = content
         .documents()
@@ -228,9 +228,12 @@ fn a_late_survey_spares_the_image_that_a_tag_had_at_the_request() {
     let mut registry = Registry::roadstead(Options::default().yaml(GC));
     let client = registry.client();
     let [lost, former] = [1, 2].map(|seed| push_latest(&client, seed));
+    let (other, deleted) = (client.repository("asked"), Image::new(5).build());
+    other.push("deleted", &deleted);
     let at = UNIX_EPOCH.elapsed().expect("a time").as_millis();
     // File times lag behind the clock by some milliseconds.
     pause(Duration::from_millis(50));
+    other.delete_manifest("deleted").expect_status(202);
     let later = [3, 4].map(|seed| push_latest(&client, seed));
     registry.stop();
     // As a crash during the survey leaves it.
@@ -238,7 +241,7 @@ fn a_late_survey_spares_the_image_that_a_tag_had_at_the_request() {
     std::fs::write(registry.root().join("roadstead/collection"), record).expect("a file");
     finish_requests(&mut registry);
     assert_eq!(stored(BlobStore::Directory(registry.root()), &lost), 0);
-    assert_kept(&registry.client(), &[former]);
+    assert_kept(&registry.client(), &[former, deleted]);
     assert_kept(&registry.client(), &later);
 }
 

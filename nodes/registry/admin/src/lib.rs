@@ -10,6 +10,7 @@
 
 mod client;
 mod codec;
+mod collection;
 mod mailbox;
 mod replies;
 mod retention;
@@ -28,8 +29,9 @@ use uuid::Uuid;
 
 pub use client::AdminClient;
 pub use codec::Codec;
+pub use collection::{CollectTiming, CollectTotals};
 pub use mailbox::responder::{MAILBOX_INTERVAL, serve_mailbox};
-pub use mailbox::{post_command, send_by_mailbox};
+pub use mailbox::{is_posted, post_command, send_by_mailbox};
 pub use replies::{AdminError, OnReply};
 pub use retention::{
     ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage, RetentionCommand,
@@ -43,6 +45,8 @@ pub use socket::AdminSocket;
 pub enum AdminCommand {
     /// A dry run begins beside the present run; a collection waits for its end.
     Collect(CollectOptions),
+    /// A variant of its own, so that earlier releases refuse it.
+    CollectWith(CollectOptions, CollectTiming),
     /// Ends the present run, and all requested collections. Objects whose removal has begun are removed.
     CancelCollection,
     Retention(RetentionCommand),

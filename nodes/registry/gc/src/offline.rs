@@ -110,6 +110,7 @@ impl OfflineCollection<'_> {
             needed: summary.marked,
             blobs: summary.blobs,
             manifests: summary.manifests,
+            bytes: None,
         });
         self.remove_manifests().await?;
         for layers in plan.layers.chunks(REMOVED_TOGETHER) {

@@ -50,7 +50,6 @@ impl Jobs {
                 content: Arc::clone(content),
                 mirrors: mirrors.clone(),
             },
-            preview: Arc::default(),
             drain: drain.clone(),
         };
         Self {

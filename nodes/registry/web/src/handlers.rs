@@ -2,6 +2,7 @@
 //!
 //! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
 
+mod collection;
 mod content;
 mod deletion;
 mod form;
@@ -83,7 +84,7 @@ pub struct Web {
     browser: Arc<Browser>,
     /// For the views `Retention` and `Usage`.
     outlook: LatestCount<RetentionOutlook>,
-    space: LatestCount<SpaceSummary>,
+    space: Arc<LatestCount<SpaceSummary>>,
 }
 
 impl Web {
@@ -93,7 +94,7 @@ impl Web {
         Arc::new(Self {
             browser,
             outlook: LatestCount::new("the decisions of retention"),
-            space: LatestCount::new("the space of the repositories"),
+            space: Arc::new(LatestCount::new("the space of the repositories")),
         })
     }
 }
@@ -183,16 +184,17 @@ async fn visit(
     body: Incoming,
 ) -> PageResult {
     if request.method == Method::POST {
+        let allowed = [Method::GET, Method::HEAD];
         return match path {
             PagePath::Retention if frame.shows_status => {
                 Box::pin(retention::answer(api, web, &request, frame, body)).await
             }
             PagePath::Restore => Box::pin(restore::answer(api, &request, frame, body)).await,
+            PagePath::Usage if frame.shows_status && retention::may_run(api) => {
+                Box::pin(collection::answer(api, web, &request, frame, body)).await
+            }
             PagePath::Delete => Box::pin(deletion::answer(api, web, request, frame, body)).await,
-            _ => Ok(roadstead_api::error::method_not_allowed(&[
-                Method::GET,
-                Method::HEAD,
-            ])),
+            _ => Ok(roadstead_api::error::method_not_allowed(&allowed)),
         };
     }
     if let PagePath::Download(name, digest) = path {

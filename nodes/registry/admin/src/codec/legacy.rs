@@ -62,7 +62,9 @@ pub(crate) fn write_command(command: &AdminCommand) -> io::Result<Vec<u8>> {
             let command = encode_command(&Command::AccessTokens(*command.clone()));
             return frame(&command.map_err(io::Error::other)?);
         }
-        AdminCommand::Unknown => return Err(io::ErrorKind::Unsupported.into()),
+        AdminCommand::CollectWith(..) | AdminCommand::Unknown => {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
     };
     Ok((line + "\n").into())
 }

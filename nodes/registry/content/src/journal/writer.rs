@@ -133,8 +133,10 @@ impl Journal {
                 return;
             }
             // Platforms share the batch of their index.
-            let may_wait =
-                edit.keys.is_empty() && edit.entries.iter().all(JournalEntry::is_untagged_push);
+            let is_referrer = update.pushed.is_some_and(|it| it.0.subject.is_some());
+            let may_wait = !is_referrer
+                && edit.keys.is_empty()
+                && edit.entries.iter().all(JournalEntry::is_untagged_push);
             unsaved.links += edit.links();
             unsaved.added += 1;
             unsaved.edits.push(edit);

@@ -222,11 +222,12 @@ impl Manifests {
     ) -> Result<(), RegistryError> {
         let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
         // A mirror fetches the references later, and a stored manifest has kept them.
-        let needs_references = pushed.origin.cause != Cause::Mirror && !moves.is_retagging;
-        let mut guard = self.backend.register_write(if needs_references {
-            push_objects(name, digest, manifest)
-        } else {
+        let is_fetched = pushed.origin.cause == Cause::Mirror;
+        let needs_references = !is_fetched && !moves.is_retagging;
+        let mut guard = self.backend.register_write(if is_fetched {
             manifest_objects(name, digest)
+        } else {
+            push_objects(name, digest, manifest)
         });
         for attempt in 0..GUARD_ATTEMPTS {
             let gone = self.backend.admit(&mut guard).await?;

@@ -28,8 +28,8 @@ pub(super) struct CollectReport {
     problems: Arc<Problems>,
     /// Objects of the present run, and the bytes that it freed.
     condemned: usize,
-    removed: usize,
-    freed: u64,
+    pub(super) removed: usize,
+    pub(super) freed: u64,
     /// The paths of the damaged entries in the last mark.
     damaged: HashSet<String>,
     /// Of the requests that are being carried out. Weak, since a command ends when its output is closed.
@@ -62,6 +62,10 @@ impl CollectReport {
 
     pub(super) fn copy_to(&mut self, outputs: Vec<WeakUnboundedSender<AdminReply>>) {
         self.outputs = outputs;
+    }
+
+    pub(super) fn event(&self, event: &CollectEvent) {
+        self.print(|| Collect(event.clone()));
     }
 
     fn print(&self, reply: impl Fn() -> AdminReply) {
@@ -125,14 +129,14 @@ impl CollectReport {
                     CollectEvent::UnneededBlob(digest, reason)
                 }
             };
-            self.print(|| Collect(event.clone()));
+            self.event(&event);
         }
-        let event = CollectEvent::Marked {
+        self.event(&CollectEvent::Marked {
             needed: marked.needed,
             blobs,
             manifests,
-        };
-        self.print(|| Collect(event.clone()));
+            bytes: Some(marked.bytes()),
+        });
     }
 
     pub(super) fn condemned(&mut self, objects: usize, wait: Duration) {
@@ -152,7 +156,10 @@ impl CollectReport {
         // A node that took over the run knows only the objects that are still condemned.
         let before = self.condemned.max(condemned);
         let unneeded = marked.unneeded.len();
-        let spared = before.saturating_sub(unneeded);
+        // The parts below these objects are left for the next mark.
+        let left = if unneeded == 0 { 0 } else { condemned };
+        let spared = before - left;
+        self.condemned = left;
         self.metrics.spared(spared);
         self.metrics.set_phase(Phase::Removing);
         self.print(|| Collect(CollectEvent::Removing { unneeded, spared }));
@@ -180,6 +187,7 @@ impl CollectReport {
     pub(super) fn removed(&mut self, objects: &[GcObject], unneeded: &[UnneededObject]) {
         let freed = freed_by(objects, unneeded);
         self.removed += objects.len();
+        self.condemned = self.condemned.saturating_sub(objects.len());
         self.freed += freed;
         self.metrics.reaped(objects.len(), freed);
     }

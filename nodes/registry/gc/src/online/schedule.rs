@@ -62,7 +62,7 @@ impl Job for Coordinator {
         self.schedule.postpone();
         // The leader reports these.
         self.report.log_damaged(&[]);
-        self.collector.problems.set("damaged pins", 0, "");
+        self.collector.backend.problems.set("damaged pins", 0, "");
         self.forget_cancellation();
         // Or at the next check. The leader answers the commands that wait here.
         if let Ok(mut record) = self.collector.record.try_lock() {

@@ -130,11 +130,7 @@ impl Coordinator {
         };
         let version = collection.version();
         if run.condemned().is_subset(data) {
-            let finish = CollectCommand::Finish { term, version };
-            return match self.collector.state.propose(finish).await? {
-                CollectOutcome::Finished => Ok(()),
-                _fenced => Err(StopReason::NotLeading),
-            };
+            return self.end_run(&collection).await;
         }
         let needed: Vec<GcObject> = run.condemned().intersection(data).cloned().collect();
         self.collector.state.rescue(version, &needed).await?;

@@ -87,7 +87,7 @@ pub(super) async fn preview(
 }
 
 /// A registry without a login has only this setting to keep its visitors from removing tags.
-fn may_run(api: &Api) -> bool {
+pub(super) fn may_run(api: &Api) -> bool {
     api.registry.config().storage.delete_enabled && !api.registry.content.backend.is_read_only()
 }
 

@@ -42,5 +42,7 @@ pub(super) async fn usage(api: &Api, web: &Web, viewer: Viewer, frame: &Frame) -
         space,
         quotas,
         disk,
+        may_collect: super::retention::may_run(api),
+        collects_untagged: api.registry.config().gc.untagged,
     })
 }

@@ -65,7 +65,20 @@ pub(crate) struct UsageView<'a> {
     pub space: Option<Arc<Count<SpaceSummary>>>,
     pub quotas: Vec<QuotaStatus>,
     pub disk: Option<DiskSpace>,
+    pub may_collect: bool,
+    pub collects_untagged: bool,
 }
+
+/// The progress of a collection takes the place of its empty paragraph.
+#[derive(Debug, Template)]
+#[template(path = "collection.html")]
+pub(crate) struct CollectionPage<'a> {
+    pub frame: &'a Frame,
+}
+
+#[derive(Debug, Template)]
+#[template(source = "<p>{{ self.0 }}.</p>", ext = "html")]
+pub(crate) struct ProgressLine(pub String);
 
 fn share(part: u64, whole: u64, of: u64) -> u64 {
     let share = u128::from(part) * u128::from(of) / u128::from(whole.max(1));
