@@ -102,3 +102,20 @@ fn abandoned_uploads_in_a_bucket_are_shown_and_purged() {
         seaweed.multiparts() == 1 && !seaweed.has(&format!("r/{UPLOADS}/recent/data"))
     });
 }
+
+#[test]
+fn a_deleted_image_is_restorable_space_until_it_is_forgotten() {
+    let options = Options::default().env("REGISTRY_STORAGE_DELETE_ENABLED", "true");
+    let registry = Registry::roadstead(options.yaml("history: {undo: 1h}"));
+    let (repository, image) = (registry.repository("app"), Image::new(1).build());
+    repository.push("v1", &image);
+    let (before, digest) = (usage(&registry), image.root().digest.as_str());
+    repository.delete_manifest(digest).expect_status(202);
+    assert!(before["bytes"].is_u64());
+    assert_eq!(usage(&registry)["storage"]["restorable"], before["bytes"]);
+    command()
+        .args(["history", "forget", &format!("app@{digest}"), "--config"])
+        .arg(registry.config())
+        .ok();
+    assert_eq!(usage(&registry)["storage"]["garbage"], before["bytes"]);
+}

@@ -166,7 +166,7 @@ impl Maintenance {
                 continue;
             }
             // Nodes that run a garbage collection do this as well.
-            if let Err(error) = self.backend.collection.end_epochs().await {
+            if let Err(error) = self.backend.collection.end_epochs_without_waiting().await {
                 tracing::debug!(%error, "expired leases could not be fenced in the storage");
             }
             if let Err(error) = self.purge(purging).await {

@@ -1,12 +1,13 @@
 //! Counts the space by the reason for which it is kept. Unlike the count for quotas, this reads all tags each time.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use roadstead_config::Config;
-use roadstead_oci::Name;
-use roadstead_repository::{BlobDirectory, CollectError, Hold, walk};
+use roadstead_oci::{Digest, Name};
+use roadstead_repository::{BlobDirectory, Hold, walk};
 
 use super::UsageCounter;
 use crate::catalog::RepositoryNames;
@@ -102,20 +103,34 @@ impl UsageCounter {
             }
         }
         report.total = total.sum();
-        for (digest, kept) in unlinked {
-            total.add(&self.content_of(&digest, &HashMap::new()).await?, kept);
-        }
-        let uploads = Box::pin(self.count_rest(&mut total)).await;
+        let uploads = Box::pin(self.count_rest(&reader, unlinked, &mut total)).await;
         (report.storage, report.blobs) = (total.sum(), total.0.len());
         match uploads {
             Ok(bytes) => report.storage.uploads = bytes,
-            Err(error) => report.failure = Some(format!("Garbage or uploads are missing: {error}")),
+            Err(error) => {
+                report.failure = Some(format!("Not all garbage and uploads are counted: {error}"))
+            }
         }
         Ok(report)
     }
 
-    /// Adds the blobs that no manifest has, and returns the bytes of uploads.
-    async fn count_rest(&self, total: &mut KeptContent) -> Result<u64, CollectError> {
+    /// Adds deleted images and the blobs that no manifest has, and returns the bytes of uploads.
+    async fn count_rest(
+        &self,
+        reader: &ImageReader,
+        mut unlinked: Vec<(Digest, Hold)>,
+        total: &mut KeptContent,
+    ) -> Result<u64, RegistryError> {
+        for removed in reader.records().await?.undoable.values() {
+            for image in removed {
+                for digest in self.reader.tree(&image.digest).await? {
+                    unlinked.push((digest, Hold::Restorable(Duration::ZERO)));
+                }
+            }
+        }
+        for (digest, kept) in unlinked {
+            total.add(&self.content_of(&digest, &HashMap::new()).await?, kept);
+        }
         let store = &*self.store;
         let directories = BlobDirectory::all(store).await?.into_iter();
         let listings = directories.map(|it| async move { it.blobs(store).await });
@@ -125,7 +140,7 @@ impl UsageCounter {
                 total.add(&[(ContentId::of(&digest), bytes)], Hold::Released);
             }
         }
-        unfinished_bytes(store).await
+        Ok(unfinished_bytes(store).await?)
     }
 
     /// Returns the bytes of this repository.

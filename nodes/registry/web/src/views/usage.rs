@@ -109,7 +109,7 @@ impl SpaceSummary {
 
     fn headline(&self) -> String {
         let repositories = match self.repositories {
-            0 => return "The registry is empty.".to_owned(),
+            0 => return "The registry has no images.".to_owned(),
             1 => "1 repository takes".to_owned(),
             count => format!("{} repositories take", format::number(count)),
         };
