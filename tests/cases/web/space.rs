@@ -94,7 +94,7 @@ fn abandoned_uploads_in_a_bucket_are_shown_and_purged() {
     seaweed.abandon_multipart(&format!("r/{UPLOADS}/parts/data"));
     seaweed.abandon_multipart("of/another/program");
     shows_and_purges(options, |name, bytes| {
-        seaweed.write(&format!("r/{UPLOADS}/{name}"), bytes)
+        seaweed.write(&format!("r/{UPLOADS}/{name}"), bytes);
     });
     assert_eq!(seaweed.multiparts(), 2);
     let _registry = purging(options(), "1s");
@@ -118,4 +118,31 @@ fn a_deleted_image_is_restorable_space_until_it_is_forgotten() {
         .arg(registry.config())
         .ok();
     assert_eq!(usage(&registry)["storage"]["garbage"], before["bytes"]);
+}
+
+#[test]
+fn a_collection_now_ends_idle_uploads_and_spares_recent_ones() {
+    let mut registry = Registry::roadstead(Options::default().yaml("gc: {grace: 1s, window: 1s}"));
+    let repository = registry.repository("app");
+    repository.push("v1", &Image::new(1).build());
+    repository
+        .patch(&repository.open_upload(), &[2; 100])
+        .expect_status(202);
+    for is_stopped in [false, true] {
+        if is_stopped {
+            registry.stop();
+        }
+        for path in [&format!("{UPLOADS}/a/data"), "roadstead/uploads/left"] {
+            let path = registry.root().join(path);
+            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+            std::fs::write(&path, "abandoned").expect("a file");
+            let file = File::open(path).expect("a file");
+            file.set_modified(SystemTime::UNIX_EPOCH).expect("a time");
+        }
+        command()
+            .args(["garbage-collect", "--now"])
+            .arg(registry.config())
+            .ok();
+        assert_eq!(usage(&registry)["storage"]["uploads"], 100);
+    }
 }

@@ -68,7 +68,7 @@ impl NodeReport {
         let mut problems: BTreeSet<_> = problems.chain(suspects).collect();
         problems.extend(refusal.as_ref().map(PushRefusal::sentence));
         problems.extend(content.quotas.refusals());
-        let mut counted: Vec<_> = content.backend.problems.all().into_values().collect();
+        let counted = content.backend.problems.all().into_values();
         if let Some(notifier) = &content.backend.notifier {
             let aside = notifier
                 .events
@@ -79,9 +79,9 @@ impl NodeReport {
             let sentence = format!(
                 "Notifications ({count}) wait for an endpoint that refuses them or was removed; the log names it"
             );
-            counted.push((usize::from(count > 0), sentence));
+            problems.extend((count > 0).then_some(sentence));
         }
-        problems.extend(counted.into_iter().filter(|it| it.0 > 0).map(|it| it.1));
+        problems.extend(counted.filter(|it| it.0 > 0).map(|it| it.1));
         Self {
             mirrors: mirrors.collect(),
             refuses_pushes: refusal.is_some(),

@@ -118,7 +118,7 @@ async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Option<(Vec<St
     for (name, _) in largest.iter().take_while(is_searched) {
         let read = reader.read(name).await.ok()?;
         let bytes = content.quotas.untagged_bytes(&read).await?;
-        first.get_or_insert(bytes.sum() - bytes.tagged);
+        first.get_or_insert_with(|| bytes.sum() - bytes.tagged);
         let holds = [
             (bytes.in_use, "in use (retention.inuse)"),
             (bytes.restorable, "restorable (undo)"),

@@ -108,7 +108,7 @@ impl UsageCounter {
         match uploads {
             Ok(bytes) => report.storage.uploads = bytes,
             Err(error) => {
-                report.failure = Some(format!("Not all garbage and uploads are counted: {error}"))
+                report.failure = Some(format!("Not all garbage and uploads are counted: {error}"));
             }
         }
         Ok(report)
