@@ -5,6 +5,7 @@
 
 mod bucket;
 mod damaged;
+mod full;
 mod notifications;
 mod now;
 mod read_only;

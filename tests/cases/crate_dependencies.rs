@@ -72,7 +72,7 @@ const ONLY_IN: &str = "
     aws-sdk-s3: s3
     aws-config: s3
     object_store: clouds
-    redb: webhooks metadata-client metadata-server
+    redb: util webhooks metadata-client metadata-server
     openraft: metadata-server
     prost: proto
     tonic: metadata-client metadata-server proto
@@ -84,7 +84,7 @@ const ONLY_IN: &str = "
     jsonwebtoken: auth
     ureq:
     rustls-native-certs: http-client
-    rustix: check disk-cache gc http-server listen metadata-client pem roadstead server storage-driver telemetry
+    rustix: util check disk-cache http-server listen metadata-client pem roadstead server storage-driver telemetry
     rustls: acme auth check gateway http-client listen metadata-client pem server
     tokio-rustls: gateway listen metadata-client
     hickory-resolver: gateway

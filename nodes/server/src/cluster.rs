@@ -78,7 +78,7 @@ pub struct JoiningNode {
     proof: StorageProof,
     secrets: SecretsCopy,
     start: Option<BucketStart>,
-    /// The claim, if it has to wait for the end of an outage.
+    /// The claim, if it has to wait for the end of an outage, or for room.
     postponed: Option<Box<(StorageClaiming, oneshot::Sender<Claim>)>>,
 }
 
@@ -228,7 +228,8 @@ impl JoiningNode {
     pub async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
         if let Some((claiming, claimed)) = self.postponed.take().map(|boxed| *boxed) {
             let joined_as = Some(self.store.as_str());
-            (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
+            (_, self.proof) =
+                Box::pin(claiming.claim(self.cluster, joined_as, &mut Some(claimed))).await?;
         }
         self.proof.after_joining().await?;
         spawn_worker("storage proofs", self.proof.answer(backend.wakeup.clone()));

@@ -9,7 +9,6 @@ use roadstead_tests::{Client, Content, Family, Image, Options, Registry, Seaweed
 use super::requested::{GC, collect, lose, output_of};
 use super::{BlobStore, CONDEMNED, DEADLINE, LIST_EVERY, node};
 use crate::cluster::nodes::Cluster;
-use crate::durability::disk::Disk;
 use crate::failures::session::pause;
 use crate::operations::observed;
 
@@ -200,19 +199,6 @@ fn a_cancelled_request_does_not_return_after_a_crash() {
     let reported = output_of(&registry.config(), &[]);
     assert!(reported.contains("0 blobs and 0 manifests"), "{reported}");
     assert_kept(&registry.client(), &[lost]);
-}
-
-#[test]
-fn a_request_that_cannot_be_saved_is_carried_out() {
-    let disk = Disk::mount();
-    let (mut cluster, root) = (Cluster::start(0), disk.root());
-    cluster.add_with(&node(GC), Some(&root));
-    let lost = lose(&cluster.node(0).client(), 1);
-    // Room for the command and its replies.
-    disk.power().fill_after(16 << 10);
-    output_of(&cluster.node_with(&node(GC), Some(&root)), &["-m"]);
-    assert!(cluster.node(0).has_logged("could not save the request"));
-    assert_eq!(stored(BlobStore::Directory(&root), &lost), 0);
 }
 
 /// Starts the stopped registry, and waits until its requests have ended.

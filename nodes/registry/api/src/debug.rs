@@ -36,6 +36,7 @@ use crate::responses::{empty, json as json_answer, page_not_found, set};
 pub struct Debug {
     pub registry: Arc<Registry>,
     pub health: Health,
+    pub commands: roadstead_jobs::Dispatcher,
     /// The path of the metrics, and the function that renders them.
     pub metrics: Option<(String, MetricsText)>,
     pub vars: DebugVars,

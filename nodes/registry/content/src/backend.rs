@@ -17,7 +17,7 @@ use roadstead_redirects::Redirects;
 use roadstead_repository::MirrorScope;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, Optional as _, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_util::BUFFERS;
 use roadstead_verify::DamageRecords;
@@ -115,7 +115,7 @@ impl Backend {
         if !config.storage.read_only && !is_node {
             // Nodes of a cluster begin other epochs when they join.
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
-            begun.map_err(Unavailable::because)?;
+            begun.unless_full().map_err(Unavailable::because)?;
         }
         let reads = match config.storage.driver {
             DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {

@@ -160,7 +160,11 @@ impl PullRecorder {
             ..ManifestUse::default()
         };
         times.add(pulls.chain(marked.iter().map(|key| (*key, mark))));
-        times.save(store, now).await?;
+        match times.save(store, now).await {
+            // Eviction goes by the times in memory, and the next save has them all.
+            Err(error) if error.is_full() && matches!(self.format, PullFormat::Mirror) => {}
+            saved => saved?,
+        }
         *self.saved.lock() = (Arc::new(times), Some(taken));
         self.unsaved
             .lock()
@@ -234,6 +238,13 @@ impl PullRecorder {
 
     fn report(&self, error: &dyn std::fmt::Display) {
         tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
+    }
+
+    /// Whether a pull by digest that is not saved yet keeps the manifest in use.
+    pub fn has_unsaved_use(&self, name: &Name, digest: &Digest) -> bool {
+        let unsaved = self.unsaved.lock();
+        let pull = unsaved.get(&ManifestKey::of(name, digest));
+        pull.is_some_and(|it| it.pins && it.at.elapsed() < self.in_use)
     }
 
     fn has_unsaved(&self) -> bool {

@@ -243,7 +243,8 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         let mut gone = Vec::with_capacity(directories.len());
         for part in self.parts(Op::RemoveFenced, directories) {
             let call = self.each(Op::RemoveFenced, part);
-            let removed = self.driver.remove_fenced(part, still);
+            let both = || self.interceptor.fence(still());
+            let removed = self.driver.remove_fenced(part, &both);
             gone.extend(self.run(call, removed).await?);
         }
         Ok(gone)

@@ -1,13 +1,12 @@
 //! Every node's part in garbage collection and eviction.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason, is_posted};
-use roadstead_config::{DriverKind, GcSettings};
+use roadstead_config::GcSettings;
 use roadstead_content::{Backend, CollectionTracker, hold_periods};
 use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
 use roadstead_mirror::{Evictor, Mirrors};
@@ -44,8 +43,6 @@ pub struct Collector {
     pub(super) requested: Arc<Notify>,
     /// The configuration is read-only: this node collects only on request.
     pub(super) is_read_only: bool,
-    /// Of a store in a directory.
-    pub(super) root: Option<PathBuf>,
 }
 
 impl Collector {
@@ -66,10 +63,6 @@ impl Collector {
             record: Arc::default(),
             requested: Arc::default(),
             is_read_only: backend.config.storage.read_only,
-            root: match &backend.config.storage.driver {
-                DriverKind::Filesystem { root, .. } => Some(root.clone()),
-                _ => None,
-            },
         }
     }
 
@@ -105,7 +98,7 @@ impl Collector {
             record.is_unsaved = true;
             return Err(StopReason::NotLeading);
         }
-        Ok(record.save(&*self.store, self.root.clone()).await?)
+        Ok(record.save(&*self.store).await?)
     }
 
     /// Continues the requests of the former leader. For a node that may lead.

@@ -316,9 +316,14 @@ impl Coordinator {
                 Ok(_) | Err(StoreError::NotFound(_)) => continue,
                 Err(error) => return Err(error.into()),
             }
-            self.store
+            match self
+                .store
                 .put_fenced(token, vec![repair.clone().into()])
-                .await?;
+                .await
+            {
+                Err(StoreError::Full(_)) => break,
+                written => written?,
+            }
             tracing::warn!(link = %repair.path, "garbage collection: repaired a torn link");
         }
         Ok(())
@@ -370,7 +375,15 @@ impl Coordinator {
         let marking = crate::mark(&*self.store, &mut self.inventory, policy, extent);
         let marking = Box::pin(marking);
         if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
-            return Ok(marked?);
+            // A full bucket saves no pulls.
+            let (mut marked, pulls) = (marked?, &self.collector.evictor.content.pulls);
+            marked.unneeded.retain(|it| match &it.object {
+                GcObject::Revision { repository, digest } => {
+                    !pulls.has_unsaved_use(repository, digest)
+                }
+                _ => true,
+            });
+            return Ok(marked);
         }
         // An interrupted mark leaves an incomplete inventory.
         self.inventory = Inventory::default();

@@ -5,8 +5,6 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::PathBuf;
 
 use roadstead_admin::{AdminReply, StopReason, is_posted};
 use roadstead_metadata_client::Timestamp;
@@ -19,10 +17,6 @@ use uuid::Uuid;
 /// An object takes 21 bytes: enough for twelve million.
 const LIMIT: usize = 256 << 20;
 const RECORD: JsonRecord<RequestRecord> = JsonRecord::new(COLLECTION, LIMIT);
-
-/// Disk space that the record leaves to the log and the replies of a run: in all, and for each object.
-const SPARE_BYTES: u64 = 128 << 10;
-const SPARE_BYTES_EACH: u64 = 256;
 
 /// Each has its scope in memory. Enough for a daily request, which takes up to two days by default.
 const OPEN_REQUESTS: usize = 8;
@@ -77,22 +71,16 @@ impl RequestRecord {
         Ok(record)
     }
 
-    /// `root` is that of a store in a directory. If it cannot be written, a record without a request that has begun is
+    /// If it cannot be written, a record without a request that has begun is
     /// removed instead, so that the next leader does not act on it.
-    pub(super) async fn save(
-        &mut self,
-        store: &dyn Driver,
-        root: Option<PathBuf>,
-    ) -> Result<(), StoreError> {
+    pub(super) async fn save(&mut self, store: &dyn Driver) -> Result<(), StoreError> {
         if self.open.is_empty() {
             self.condemned = None;
         }
         let saved = if self.open.is_empty() && self.answered.is_empty() {
             store.remove_if_exists(&COLLECTION).await
-        } else if self.has_room(root).await {
-            RECORD.save(store, self).await
         } else {
-            Err(StoreError::Full(io::ErrorKind::StorageFull.into()))
+            RECORD.save(store, self).await
         };
         let was_unsaved = std::mem::replace(&mut self.is_unsaved, saved.is_err());
         let Err(error) = saved else { return Ok(()) };
@@ -103,18 +91,6 @@ impl RequestRecord {
             return store.remove_if_exists(&COLLECTION).await;
         }
         Err(error)
-    }
-
-    /// True also if the free space is unknown.
-    async fn has_room(&self, root: Option<PathBuf>) -> bool {
-        let Some(root) = root else { return true };
-        let needed = SPARE_BYTES + SPARE_BYTES_EACH * self.keys().count() as u64;
-        match tokio::task::spawn_blocking(move || rustix::fs::statvfs(&root)).await {
-            Ok(Ok(disk)) if disk.f_blocks > 0 => {
-                disk.f_bavail.saturating_mul(disk.f_frsize) >= needed
-            }
-            _ => true,
-        }
     }
 
     fn keys(&self) -> impl Iterator<Item = u64> {

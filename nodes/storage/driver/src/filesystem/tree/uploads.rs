@@ -27,6 +27,7 @@ impl Tree {
         &self,
         staging_key: &str,
     ) -> Result<(File, String), StoreError> {
+        self.reserve().refill().map_err(StoreError::Full)?;
         let directory = self.uploads();
         let file = self.create(&format!("{directory}/{}", checked(staging_key)?))?;
         Ok((file, directory))
