@@ -80,7 +80,7 @@ impl Gateway {
             retries: RetryBudget::new(options.settings.retries),
             admission: Admission::new(
                 &options.config.limits.clients,
-                telemetry.metrics.admission(),
+                telemetry.metrics.admission.clone(),
             ),
             credentials: KnownCredentials::default(),
             pool,
