@@ -135,7 +135,7 @@ impl Connection {
             AcceptError::Validated => {
                 tracing::info!(peer = %self.peer, "a certificate authority validated a TLS-ALPN-01 challenge");
             }
-            AcceptError::Distrusted => self.context.distrust_log.log(&self.peer),
+            AcceptError::Distrusted => self.context.log_distrust(&self.peer),
             error => tracing::debug!(peer = %self.peer, %error, "TLS handshake failed"),
         }
         None
