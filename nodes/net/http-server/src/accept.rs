@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use roadstead_listen::{Listener, Peer, ServerTls, Stream};
 use roadstead_telemetry::metrics::Metrics;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -239,7 +240,7 @@ fn spawn_connection(
         connections.spawn(connection.serve(stream));
         return;
     };
-    let runtime = slot.runtime.clone();
+    let runtime = Handle::clone(&slot);
     let moved = async move {
         let _until_it_ends = slot;
         match stream.move_here() {
