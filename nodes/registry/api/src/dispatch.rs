@@ -9,6 +9,7 @@ use roadstead_admission::RequestKind;
 use roadstead_config::ProbeMode;
 use roadstead_content::client;
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::responses::{API_VERSION, DEGRADED, live};
 use roadstead_http_server::{ClientClosed, GATEWAY_REPORT, GatewayReport};
 use roadstead_storage_driver::budget;
 use tokio::task::JoinHandle;
@@ -25,11 +26,6 @@ use crate::{
     acme_state, authorize, blobs, error, listings, login, manifests, mirror, probes, referrers,
     replication, responses, uploads,
 };
-
-const API_VERSION: http::HeaderName =
-    http::HeaderName::from_static("docker-distribution-api-version");
-
-const DEGRADED: http::HeaderName = http::HeaderName::from_static("roadstead-degraded");
 
 /// Parses a request, responds to it and logs it.
 pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
@@ -248,7 +244,7 @@ async fn handle(
 ) -> Response<Body> {
     let answered = match endpoint {
         ApiEndpoint::Root => Ok(probes::root(api)),
-        ApiEndpoint::Live => Ok(probes::live()),
+        ApiEndpoint::Live => Ok(live()),
         ApiEndpoint::Ready => Ok(probes::ready(api, &request).await),
         ApiEndpoint::Page { path } => Ok(match &api.pages {
             Some(pages) => pages.answer(api, request, &path, body).await,

@@ -6,6 +6,7 @@ use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Missing, RegistryError};
 use roadstead_http_server::body::BodyError;
+use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_mirror::{MirrorError, PullError};
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
 use roadstead_sharing::SharedError;
@@ -15,9 +16,6 @@ use serde_json::{Value, json};
 
 use crate::responses::{json as json_answer, method_list, set};
 use crate::route::RawName;
-
-/// The status that nginx logs for a client that closed the connection.
-pub(crate) const CLIENT_CLOSED: u16 = 499;
 
 /// The time after which a client may repeat a request that failed through no fault of its own.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(5);

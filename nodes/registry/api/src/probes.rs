@@ -5,20 +5,18 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
+use roadstead_http_server::responses::{degraded, document, uncached};
 use serde_json::json;
 
 use crate::error::{superseded, unhealthy};
 use crate::health::storage_is_present;
 use crate::request::ApiRequest;
-use crate::responses::{empty, json, plain, set, set_shared};
+use crate::responses::{empty, set_shared};
 use crate::route::PathMatch;
 use crate::state::Api;
 
 /// How long a node with superseded `auth` still serves, so that load balancers notice its failing probes first.
 const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
-
-/// Balancers may match the first word.
-const DEGRADED: &str = "degraded: the storage fails; serving last-known content\n";
 
 fn superseded_for(api: &Api) -> Option<Duration> {
     api.registry.content.backend.auth_status.superseded_for()
@@ -33,20 +31,13 @@ pub(crate) fn refuses_as_superseded(api: &Api, path: &PathMatch) -> bool {
 /// For load balancers that only know status 200.
 pub(crate) fn root(api: &Api) -> Response<Body> {
     let reports_health = api.registry.config().probes.root == ProbeMode::Health;
-    let mut response = if reports_health && !api.options.health.is_healthy() {
+    uncached(if reports_health && !api.options.health.is_healthy() {
         unhealthy()
     } else if superseded_for(api).is_some() {
         superseded()
     } else {
         empty(StatusCode::OK)
-    };
-    set(&mut response, header::CACHE_CONTROL, "no-cache");
-    response
-}
-
-/// Always succeeds: a restart would not help a process that answers.
-pub(crate) fn live() -> Response<Body> {
-    status_document(&json!({ "status": "live" }), StatusCode::OK)
+    })
 }
 
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
@@ -69,11 +60,9 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
         failures.push("auth".to_owned());
     }
     if failures.is_empty() && mode == ProbeMode::Always && api.options.health.is_degraded() {
-        let mut response = plain(StatusCode::OK, DEGRADED);
-        set(&mut response, header::CACHE_CONTROL, "no-cache");
-        return response;
+        return degraded();
     }
-    let (mut document, status) = if failures.is_empty() {
+    let (mut state, status) = if failures.is_empty() {
         (json!({ "status": "ready" }), StatusCode::OK)
     } else {
         let failing = json!({ "status": "not ready", "failing": failures });
@@ -81,17 +70,10 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     };
     if let Some(refusal) = api.registry.content.backend.problems.push_refusal() {
         failures.push(crate::health::PUSHES.to_owned());
-        document["failing"] = json!(failures);
-        document["cause"] = json!(refusal.cause);
+        state["failing"] = json!(failures);
+        state["cause"] = json!(refusal.cause);
     }
-    status_document(&document, status)
-}
-
-fn status_document(document: &serde_json::Value, status: StatusCode) -> Response<Body> {
-    let mut response = json(document);
-    *response.status_mut() = status;
-    set(&mut response, header::CACHE_CONTROL, "no-cache");
-    response
+    document(status, state)
 }
 
 /// Two bytes of JSON without a newline, as in the CNCF registry.

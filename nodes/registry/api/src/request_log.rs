@@ -12,6 +12,7 @@ use http_body::Body as _;
 use roadstead_content::Missing;
 use roadstead_http_server::FileBody;
 use roadstead_http_server::body::count_bytes;
+use roadstead_http_server::responses::{CLIENT_CLOSED, REQUEST_ID};
 use roadstead_telemetry::access::AccessEntry;
 use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
@@ -24,8 +25,6 @@ use crate::error::LoggedError;
 use crate::request::{ApiRequest, RequestFacts};
 use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::Api;
-
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The log of one request. It is written when this is dropped.
 pub(crate) struct RequestLog {
@@ -203,7 +202,7 @@ impl Drop for RequestLog {
         }
         // Without a response, the client closed the connection before.
         let answer = self.answer.take().unwrap_or(LoggedResponse {
-            status: super::error::CLIENT_CLOSED,
+            status: CLIENT_CLOSED,
             content_type: None,
             error: None,
             written: 0,

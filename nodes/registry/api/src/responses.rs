@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use axum::body::{Body, Bytes};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+pub use roadstead_http_server::responses::page_not_found;
 pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
 use roadstead_oci::Digest;
 use serde::Serialize;
@@ -94,10 +95,6 @@ pub(crate) fn outdated_gateway() -> Response<Body> {
         StatusCode::UPGRADE_REQUIRED,
         "upgrade through 1.0.0, or stop the cluster\n",
     )
-}
-
-pub fn page_not_found() -> Response<Body> {
-    plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
 /// Redirects to another path on this host.
