@@ -63,9 +63,9 @@ impl Connection {
         };
         let encrypts = self.context.tls.is_some() && !matches!(stream, Stream::KernelTls(_));
         let stream = SendfileStream::new(stream);
-        self.unwritten = stream.unwritten();
+        self.unwritten = stream.unwritten.clone();
         if !encrypts {
-            self.files = Some(stream.files());
+            self.files = Some(stream.files.clone());
         }
         let mut stream = TimeoutStream::new(stream);
         stream.set_write_timeout(Some(self.context.options.stalled_after));
