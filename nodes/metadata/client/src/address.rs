@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_machine::{Node, NodeId};
+use roadstead_machine::NodeId;
 use roadstead_util::FailureStreak;
 use tokio::time::sleep;
 
@@ -30,14 +30,6 @@ const ENDED_WITHIN: Duration = LEASE
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The node that holds an address.
-#[derive(Debug, Clone, derive_more::Display)]
-#[display("node {} (version {})", self.node, self.version)]
-pub struct AddressHolder {
-    pub node: NodeId,
-    pub version: String,
-}
-
 /// Waits until no other node holds the address. Returns the epoch of the latest lease there, 0 for none.
 pub(crate) async fn wait_for_address(
     metadata: &dyn Metadata,
@@ -60,7 +52,11 @@ pub(crate) async fn wait_for_address(
             return Ok(latest.epoch);
         }
         if is_alive(&view, *id, since) {
-            return Err(taken(address, *id, latest));
+            return Err(JoinError::Taken {
+                address: address.to_owned(),
+                node: *id,
+                version: latest.version.clone(),
+            });
         }
         if failures.begin() {
             tracing::info!(address, node = %id, "another node has this address: waiting until it has ended");
@@ -80,15 +76,5 @@ fn is_alive(view: &ClusterView, node: NodeId, since: Duration) -> bool {
     match view.last_renewed.get(&node) {
         Some(ago) => *ago + LATE_BY < since,
         None => since > ENDED_WITHIN,
-    }
-}
-
-fn taken(address: &str, node: NodeId, latest: &Node) -> JoinError {
-    JoinError::Taken {
-        address: address.to_owned(),
-        holder: AddressHolder {
-            node,
-            version: latest.version.clone(),
-        },
     }
 }

@@ -14,7 +14,7 @@ use roadstead_util::FailureStreak;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::address::{AddressHolder, HasEnded, wait_for_address};
+use crate::address::{HasEnded, wait_for_address};
 use crate::boot_clock::BootClock;
 use crate::lease::Lease;
 use crate::secrets::SigningSecrets;
@@ -98,12 +98,13 @@ pub enum JoinError {
     #[error("the cluster has reached its limit of nodes")]
     Full,
     #[error(
-        "cluster.advertise: {address} belongs to {holder}, which still serves: give each node an address of its own (by \
-         cluster.advertise, or by the name of its machine or container)"
+        "cluster.advertise: {address} belongs to node {node} (version {version}), which still serves: give each node an \
+         address of its own (by cluster.advertise, or by the name of its machine or container)"
     )]
     Taken {
         address: String,
-        holder: AddressHolder,
+        node: NodeId,
+        version: String,
     },
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
