@@ -17,7 +17,7 @@ use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Sec
 use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::{
     BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseRenewer,
-    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook, boot_clock,
+    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
@@ -194,15 +194,7 @@ impl JoiningNode {
                 }
                 let description = self.description(backend, config, address).await;
                 let (lease, metadata) = (&backend.lease, Arc::clone(&self.metadata));
-                LeaseRenewer::join_for(
-                    lease,
-                    metadata,
-                    id,
-                    description,
-                    boot_clock(),
-                    hooks.clone(),
-                )
-                .await
+                LeaseRenewer::join_for(lease, metadata, id, description, hooks.clone()).await
             };
             match joining.await {
                 Err(JoinError::Unavailable(error)) => {

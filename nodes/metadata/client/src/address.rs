@@ -8,9 +8,8 @@ use roadstead_machine::NodeId;
 use roadstead_util::FailureStreak;
 use tokio::time::sleep;
 
-use crate::boot_clock::BootClock;
 use crate::lease_renewer::{JoinError, LEASE, LEASE_MARGIN};
-use crate::{ClusterView, Metadata};
+use crate::{ClusterView, Lease, Metadata};
 
 /// Whether the process of that node is known to have ended, because it ran on the same machine.
 pub type HasEnded = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
@@ -36,12 +35,12 @@ pub(crate) async fn wait_for_address(
     address: &str,
     own: NodeId,
     has_ended: Option<&HasEnded>,
-    elapsed: &BootClock,
+    lease: &Lease,
 ) -> Result<u64, JoinError> {
-    let started = elapsed();
+    let started = lease.now();
     let failures = FailureStreak::default();
     loop {
-        let since = elapsed().saturating_sub(started);
+        let since = lease.now().saturating_sub(started);
         let view = metadata.cluster_view().await?;
         let at_address = view.nodes.iter().filter(|(_, at)| at.address == address);
         let Some((id, latest)) = at_address.max_by_key(|(_, at)| at.epoch) else {
