@@ -140,7 +140,7 @@ impl UpstreamConnector {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let is_narrow = stream.is_narrow();
+        let is_narrow = stream.class.is_narrow;
         let stream = TokioIo::new(stream);
         let mut memory = BUFFERS.for_connection();
         if self.http2 {

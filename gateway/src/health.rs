@@ -86,7 +86,7 @@ impl NodeCheck {
                 self.readiness.run(connector, &self.node, timeout).await;
             }
             self.apply(result, was_protected);
-            self.node.prune_connections();
+            self.node.idle.prune();
             if self.node.removed.is_cancelled() && self.node.in_flight() == 0 {
                 self.pool.metrics.forget_node(self.node.name());
                 return;
