@@ -37,22 +37,17 @@ pub(crate) struct RequestLog {
     method: Method,
     uri: Uri,
     version: Version,
-    headers: LoggedHeaders,
+    referer: Option<HeaderValue>,
+    user_agent: Option<HeaderValue>,
     id: Uuid,
     /// With the port, if the client connected directly.
     remote: String,
     is_gateway_check: bool,
     _in_flight: Option<GaugeGuard>,
-    /// Set once there is a response.
-    answer: Option<LoggedResponse>,
+    answer: LoggedResponse,
 }
 
-/// Headers that the log needs at the end.
-struct LoggedHeaders {
-    referer: Option<HeaderValue>,
-    user_agent: Option<HeaderValue>,
-}
-
+#[derive(Default)]
 struct LoggedResponse {
     status: u16,
     content_type: Option<HeaderValue>,
@@ -100,14 +95,16 @@ impl RequestLog {
             method: request.method.clone(),
             uri: request.uri.clone(),
             version: request.version,
-            headers: LoggedHeaders {
-                referer: header(header::REFERER),
-                user_agent: header(header::USER_AGENT),
-            },
+            referer: header(header::REFERER),
+            user_agent: header(header::USER_AGENT),
             id: request.id,
             remote,
             is_gateway_check: request.is_gateway_check(),
-            answer: None,
+            // Without a response, the client closed the connection before.
+            answer: LoggedResponse {
+                status: CLIENT_CLOSED,
+                ..LoggedResponse::default()
+            },
         };
         traces::continue_from(&request_log.span, &request.headers);
         request_log
@@ -127,23 +124,17 @@ impl RequestLog {
         {
             answer.headers_mut().insert(REQUEST_ID, id);
         }
-        self.answer = Some(LoggedResponse {
+        self.answer = LoggedResponse {
             status: answer.status().as_u16(),
             content_type: answer.headers().get(header::CONTENT_TYPE).cloned(),
             error: answer.extensions_mut().remove::<LoggedError>(),
             written: 0,
             in_file: answer.extensions().get::<FileBody>().cloned(),
-        });
+        };
         if answer.body().is_end_stream() {
             return answer;
         }
-        answer.map(|body| {
-            count_bytes(body, self, |request_log, bytes| {
-                if let Some(answer) = &mut request_log.answer {
-                    answer.written += bytes;
-                }
-            })
-        })
+        answer.map(|body| count_bytes(body, self, |log, bytes| log.answer.written += bytes))
     }
 
     fn log(&self, answer: &LoggedResponse) {
@@ -174,10 +165,6 @@ impl RequestLog {
         let Some(log) = &self.api.options.telemetry.access_log else {
             return;
         };
-        let LoggedHeaders {
-            referer,
-            user_agent,
-        } = &self.headers;
         log.log(&AccessEntry {
             remote: without_port(&self.remote),
             user: self.facts.user.get().map(String::as_str),
@@ -187,8 +174,8 @@ impl RequestLog {
             version: self.version,
             status: answer.status,
             written: answer.written(),
-            referer: referer.as_ref().map_or(&[], HeaderValue::as_bytes),
-            user_agent: user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
+            referer: self.referer.as_ref().map_or(&[], HeaderValue::as_bytes),
+            user_agent: self.user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
             more: "",
         });
     }
@@ -200,14 +187,7 @@ impl Drop for RequestLog {
         if self.is_gateway_check && self.uri.path() == "/readyz" {
             return;
         }
-        // Without a response, the client closed the connection before.
-        let answer = self.answer.take().unwrap_or(LoggedResponse {
-            status: CLIENT_CLOSED,
-            content_type: None,
-            error: None,
-            written: 0,
-            in_file: None,
-        });
+        let answer = &self.answer;
         if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
         {
             let finished = CompletedRequest {
@@ -218,8 +198,8 @@ impl Drop for RequestLog {
             };
             metrics.http_finished(handler, self.method.as_str(), &finished);
         }
-        self.log(&answer);
-        self.log_access(&answer);
+        self.log(answer);
+        self.log_access(answer);
     }
 }
 
@@ -263,51 +243,30 @@ pub(crate) fn handler(path: &PathMatch) -> Option<Handler> {
 }
 
 fn vars(path: &PathMatch) -> RouteFields<'_> {
+    let mut vars = RouteFields::default();
     let PathMatch::Endpoint(endpoint) = path else {
-        return RouteFields::default();
+        return vars;
     };
-    let (name, mut vars) = match endpoint {
+    let name = match endpoint {
         ApiEndpoint::Root
         | ApiEndpoint::Live
         | ApiEndpoint::Ready
         | ApiEndpoint::Page { .. }
         | ApiEndpoint::Base
         | ApiEndpoint::Replication { .. }
-        | ApiEndpoint::Catalog => {
-            return RouteFields::default();
-        }
-        ApiEndpoint::Tags { name } | ApiEndpoint::Uploads { name } => {
-            (name, RouteFields::default())
-        }
+        | ApiEndpoint::Catalog => return vars,
+        ApiEndpoint::Tags { name } | ApiEndpoint::Uploads { name } => name,
         ApiEndpoint::Manifest { name, reference } => {
-            let reference = Some(reference.as_str());
-            (
-                name,
-                RouteFields {
-                    reference,
-                    ..RouteFields::default()
-                },
-            )
+            vars.reference = Some(reference);
+            name
         }
         ApiEndpoint::Blob { name, digest } | ApiEndpoint::Referrers { name, digest } => {
-            let digest = Some(digest.as_str());
-            (
-                name,
-                RouteFields {
-                    digest,
-                    ..RouteFields::default()
-                },
-            )
+            vars.digest = Some(digest);
+            name
         }
         ApiEndpoint::Upload { name, id } => {
-            let uuid = Some(id.as_str());
-            (
-                name,
-                RouteFields {
-                    uuid,
-                    ..RouteFields::default()
-                },
-            )
+            vars.uuid = Some(id);
+            name
         }
     };
     vars.name = name.as_ref().ok().map(roadstead_oci::Name::as_str);
