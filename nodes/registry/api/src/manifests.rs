@@ -34,27 +34,18 @@ pub(crate) async fn answer(
     body: Incoming,
 ) -> HandlerResult {
     let name = valid_name(name)?;
-    let reference = match (reference.parse::<Reference>(), &request.method) {
-        (Ok(reference), _) => reference,
-        (Err(ReferenceError::Digest(malformed)), _) => {
-            return Err(ErrorResponse::new(
-                ErrorCode::DigestInvalid,
-                malformed.to_string(),
-            ));
+    let reference: Reference = reference.parse().map_err(|error| match error {
+        ReferenceError::Digest(why) => {
+            ErrorResponse::new(ErrorCode::DigestInvalid, why.to_string())
         }
-        (Err(ReferenceError::Tag(malformed)), &Method::PUT) => {
-            return Err(ErrorResponse::new(
-                ErrorCode::TagInvalid,
-                malformed.to_string(),
-            ));
+        ReferenceError::Tag(why) if request.method == Method::PUT => {
+            ErrorResponse::new(ErrorCode::TagInvalid, why.to_string())
         }
         // A malformed tag does not exist.
-        (Err(ReferenceError::Tag(_)), _) => {
-            return Err(
-                RegistryError::manifest_unknown(name, &reference, Missing::TagMalformed).into(),
-            );
+        ReferenceError::Tag(_) => {
+            RegistryError::manifest_unknown(name, &reference, Missing::TagMalformed).into()
         }
-    };
+    })?;
     match request.method {
         Method::PUT => Box::pin(put(api, request, name, &reference, body)).await,
         Method::DELETE => Box::pin(delete(api, request, name, &reference)).await,

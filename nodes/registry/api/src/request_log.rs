@@ -9,7 +9,6 @@ use std::time::SystemTime;
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Method, Response, Uri, Version, header};
 use http_body::Body as _;
-use roadstead_content::Missing;
 use roadstead_http_server::FileBody;
 use roadstead_http_server::body::count_bytes;
 use roadstead_http_server::responses::{CLIENT_CLOSED, REQUEST_ID};
@@ -155,8 +154,8 @@ impl RequestLog {
                 code: &error.code,
                 message: &error.message,
                 detail: error.detail.as_deref(),
-                cause: error.missing.map(Missing::cause),
-                explanation: error.explanation(),
+                cause: error.cause,
+                explanation: error.explanation,
             }),
         });
     }
