@@ -101,7 +101,7 @@ pub(crate) fn outdated_gateway() -> Response<Body> {
 pub(crate) fn moved(request: &ApiRequest, path: &str) -> Response<Body> {
     let mut response = empty(StatusCode::MOVED_PERMANENTLY);
     let mut location = utf8_percent_encode(path, PATH).to_string();
-    if let Some(query) = &request.query_text {
+    if let Some(query) = request.uri.query() {
         location.push('?');
         location.extend(utf8_percent_encode(query, CONTROLS));
     }
