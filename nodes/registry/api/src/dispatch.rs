@@ -175,23 +175,15 @@ fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Res
     if endpoint.admits_itself() {
         return None;
     }
-    if !request.is_read() && api.registry.content.backend.is_read_only() {
+    if !request.is_read() && api.backend().is_read_only() {
         return Some(error::read_only());
     }
-    if !request.is_read()
-        && api
-            .registry
-            .content
-            .backend
-            .store
-            .health()
-            .is_start_postponed()
-    {
+    if !request.is_read() && api.backend().store.health().is_start_postponed() {
         return Some(error::start_postponed());
     }
     // Only the metadata service knows the offset of an upload.
     let needs_lease = !request.is_read() || matches!(endpoint, ApiEndpoint::Upload { .. });
-    (needs_lease && !api.registry.content.backend.lease.is_held()).then(error::no_lease)
+    (needs_lease && !api.backend().lease.is_held()).then(error::no_lease)
 }
 
 /// Runs a write to its end even if the client leaves, so that the handler releases what it holds.
@@ -218,7 +210,7 @@ fn spawn_write(
     body: Incoming,
     left: CancellationToken,
 ) -> JoinHandle<Response<Body>> {
-    let tracker = api.registry.content.backend.background.clone();
+    let tracker = api.backend().background.clone();
     let may_delete =
         request.method == Method::DELETE || matches!(endpoint, ApiEndpoint::Page { .. });
     let work = async move {

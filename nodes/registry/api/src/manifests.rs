@@ -219,10 +219,10 @@ async fn put(
     if length.is_some_and(|length| length > limit as u64) {
         return Err(RegistryError::ManifestTooLarge { limit }.into());
     }
-    let store = &*api.registry.content.backend.store;
+    let store = &*api.backend().store;
     let (bytes, _room) = api.manifest_bodies.read(store, body).await?;
     let client = request.other_end.address;
-    refuse_abandoned(&api.registry.content.backend, client).await?;
+    refuse_abandoned(api.backend(), client).await?;
     let content_type = request.header(header::CONTENT_TYPE);
     let push = ManifestPush {
         name,

@@ -121,7 +121,7 @@ pub async fn try_writing(store: &dyn Driver) -> Option<PushRefusal> {
 
 /// A node of a cluster publishes its report for as long as its API exists.
 pub(crate) fn start_publishing(api: &Arc<Api>) {
-    let is_alone = api.registry.content.backend.lease.is_unlimited();
+    let is_alone = api.backend().lease.is_unlimited();
     if !is_alone && !api.registry.config().storage.read_only {
         spawn_worker("node report", keep_publishing(Arc::downgrade(api)));
     }
@@ -132,7 +132,7 @@ async fn keep_publishing(api: Weak<Api>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(api) = api.upgrade() else { return };
-        let backend = &api.registry.content.backend;
+        let backend = api.backend();
         let may_write = !backend.is_read_only() && !backend.store.health().is_degraded();
         let Some(epoch) = backend.lease.epoch().filter(|_| may_write) else {
             continue;
@@ -160,7 +160,7 @@ async fn publish(
     number: u64,
     report: &NodeReport,
 ) -> Result<(), RegistryError> {
-    let backend = &api.registry.content.backend;
+    let backend = api.backend();
     let store = &*backend.store;
     let earlier = store.list_paths(&own::NODE_REPORTS).await?;
     let mut nodes = backend.metadata.cluster_view().await?.nodes;

@@ -19,7 +19,7 @@ use crate::state::Api;
 const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
 
 fn superseded_for(api: &Api) -> Option<Duration> {
-    api.registry.content.backend.auth_status.superseded_for()
+    api.backend().auth_status.superseded_for()
 }
 
 /// Whether the request is refused because this node would admit clients that the cluster does not.
@@ -44,7 +44,7 @@ pub(crate) fn root(api: &Api) -> Response<Body> {
 pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     let mode = api.registry.config().probes.ready;
     let mut failures = api.options.health.obstacles(mode);
-    let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
+    let (name, is_there) = storage_is_present(&*api.backend().store).await;
     if !is_there && !failures.contains(&name) {
         failures.push(name);
     }
@@ -53,7 +53,7 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     } else {
         api.options.readiness.is_draining()
     };
-    if is_stopping || api.registry.content.backend.lease.is_draining() {
+    if is_stopping || api.backend().lease.is_draining() {
         failures.push("draining".to_owned());
     }
     if superseded_for(api).is_some() {
@@ -68,7 +68,7 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
         let failing = json!({ "status": "not ready", "failing": failures });
         (failing, StatusCode::SERVICE_UNAVAILABLE)
     };
-    if let Some(refusal) = api.registry.content.backend.problems.push_refusal() {
+    if let Some(refusal) = api.backend().problems.push_refusal() {
         failures.push(crate::health::PUSHES.to_owned());
         state["failing"] = json!(failures);
         state["cause"] = json!(refusal.cause);
