@@ -82,7 +82,10 @@ fn push(client: &Client, seeds: std::ops::Range<u64>) {
 /// Pulls an image from the full storage, and deletes it.
 fn delete(client: &Client, seed: u64) {
     let (app, image) = (client.repository("app"), Image::new(seed).build());
-    assert!(!takes_pushes(client));
+    // Larger than the records that the server may remove meanwhile.
+    let layer = vec![1; 200_000];
+    let refused = app.push_blob(&layer, &Digest::of(Algorithm::Sha256, &layer));
+    refused.expect_status(503);
     app.assert_serves(&format!("v{seed}"), &image);
     let digest = image.root().digest.to_string();
     wait_until("the deletion", DEADLINE, || {
@@ -109,6 +112,7 @@ fn a_disk_without_bytes_and_inodes_is_freed_twice() {
         registry.stop();
         disk.fill();
         registry.restart();
+        disk.fill();
         delete(&registry.client(), first);
         disk.fill();
         command()
@@ -157,8 +161,9 @@ fn a_node_starts_and_collects_on_a_full_disk() {
     push(&cluster.node(0).client(), 1..3);
     cluster.stop(0);
     disk.power().fill_after(0);
-    cluster.restart(0);
-    delete(&cluster.node(0).client(), 1);
+    cluster.add_with(&node(GC), Some(&root));
+    disk.power().fill_after(0);
+    delete(&cluster.node(1).client(), 1);
     disk.power().fill_after(0);
     collect(
         &cluster.node_with(&node(GC), Some(&root)),
@@ -240,7 +245,7 @@ fn nodes_start_and_collect_in_a_full_bucket() {
     push(&cluster.node(0).client(), 1..3);
     cluster.stop(0);
     proxy.set(ProxyFault::Full);
-    cluster.restart(0);
+    cluster.restart_with(0, &keys);
     cluster.add_with(&node(GC), None);
     delete(&cluster.node(0).client(), 1);
     collect(
