@@ -113,7 +113,8 @@ fn a_run_without_a_wait_loses_nothing_and_spares_confirmed_layers() {
     for start in [Start::Layer, Start::Index] {
         holds(Collecting {
             immediate: 1,
-            versions: 1,
+            // The larger model adds a waiting run, which this one replaces.
+            versions: 0,
             ..of(start)
         });
     }
