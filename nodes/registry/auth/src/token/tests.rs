@@ -12,7 +12,9 @@ use jsonwebtoken::EncodingKey;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::forge::{CertificateProperties, NOW, Signer, TestCertificate, claims, now, part, x5c};
+use super::forge::{
+    ALGORITHMS, CertificateProperties, NOW, Signer, TestCertificate, claims, now, part, x5c,
+};
 use super::*;
 use crate::access::RequiredAccess;
 
