@@ -220,16 +220,13 @@ impl HtpasswdLogin {
         };
         let as_of = request.as_of(identities.now());
         let external = self.rules.identities();
-        if let Some(token) = str::from_utf8(token)
-            .ok()
-            .filter(|token| external.accept(token))
-        {
-            let verified = self.verifier.identify(&external, token, as_of).await;
-            return verified
-                .map(Some)
-                .map_err(|refused| denied(refused, invalid));
-        }
-        let verified = self.verify(identities, token, request.client, as_of).await;
+        let verified = match str::from_utf8(token) {
+            Ok(token) if external.accept(token) => {
+                let verified = self.verifier.identify(&external, token, as_of).await;
+                verified.map(Some)
+            }
+            _ => self.verify(identities, token, request.client, as_of).await,
+        };
         verified.map_err(|refused| denied(refused, invalid))
     }
 
@@ -251,10 +248,8 @@ impl HtpasswdLogin {
             TokenSubject::User(name) => {
                 let stored = self.verifier.users.stored(name).await;
                 // The same work for an unknown user.
-                let is_valid = match &stored {
-                    Some(stored) => is_valid(stored.as_str().as_bytes()),
-                    None => issuer.is_valid(&claimed, None, as_of),
-                };
+                let hash = stored.as_ref().map(|it| it.as_str().as_bytes());
+                let is_valid = issuer.is_valid(&claimed, hash, as_of);
                 let user = |hash| User {
                     name: name.clone(),
                     hash,
