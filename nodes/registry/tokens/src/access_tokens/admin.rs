@@ -278,7 +278,7 @@ impl AccessTokenAdmin {
                 list.revoke(*id, revocation);
             }
         }
-        Ok(files.save(&list).await?)
+        Ok(files.save(&list, &[]).await?)
     }
 
     /// Returns whether the storage has the revocations.
