@@ -107,7 +107,7 @@ impl Authorizer {
 
     /// Whether there is a login. Without one, both identities are the same.
     pub(crate) fn has_login(&self) -> bool {
-        !matches!(self.source.login, Login::None)
+        !self.source.login.is_anonymous()
     }
 
     /// The authorization that earlier requests needed, renewed if it has expired.
