@@ -185,11 +185,7 @@ impl Authorizer {
     }
 
     /// The challenge of `/v2/`. Some registries send no other, and answer 404 to requests without authorization.
-    pub(crate) async fn root_challenge(&self) -> Option<AuthChallenge> {
-        self.ask_root().await.ok().flatten()
-    }
-
-    /// The same, with an error if it is unknown whether `/v2/` has a challenge.
+    /// Fails if it is unknown whether `/v2/` has a challenge.
     pub(crate) async fn ask_root(&self) -> Result<Option<AuthChallenge>, PullError> {
         let known = self.root.lock().clone();
         if let Some((_, challenge)) = known.filter(|(at, _)| at.elapsed() < ROOT_KNOWN_FOR) {
