@@ -135,7 +135,7 @@ impl MirroredRepository {
         bytes: Bytes,
     ) -> Result<FetchedManifest, PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
-        let confirmed = upstream.resolve(identity, &self.upstream, reference).await;
+        let confirmed = Box::pin(upstream.resolve(identity, &self.upstream, reference)).await;
         self.record_result(reference, &confirmed);
         confirmed.map(|confirmed| FetchedManifest {
             media_type: Manifest::content_type(&bytes).into_owned(),
@@ -148,11 +148,10 @@ impl MirroredRepository {
         &self,
         reference: &Reference,
     ) -> Result<FetchedManifest, PullError> {
-        let mirror = &self.mirror;
+        let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
         let limit = self.content().backend.config.limits.manifest_size;
-        let _slot = mirror.manifest_slots.acquire().await;
-        let fetched = mirror.upstream.manifest(&self.upstream, reference, limit);
-        let fetched = fetched.await;
+        let _slot = self.mirror.manifest_slots.acquire().await;
+        let fetched = Box::pin(upstream.manifest(identity, &self.upstream, reference, limit)).await;
         self.record_result(reference, &fetched);
         if let Ok(fetched) = &fetched {
             self.count_fetched_manifest(fetched);

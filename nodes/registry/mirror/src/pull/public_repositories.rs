@@ -82,7 +82,7 @@ impl MirroredRepository {
         } else {
             WAIT_WITHOUT_CACHED
         };
-        let Ok(answer) = timeout(limit, self.request_without_login(content)).await else {
+        let Ok(answer) = timeout(limit, Box::pin(self.request_without_login(content))).await else {
             if !is_known() {
                 return Err(self.too_late(limit).into());
             }
