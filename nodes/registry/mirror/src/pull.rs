@@ -16,7 +16,6 @@ mod lists;
 mod manifests;
 mod public_repositories;
 mod routing;
-mod store_gate;
 mod tags;
 mod transfer;
 mod unstored;

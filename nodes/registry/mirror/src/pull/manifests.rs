@@ -188,9 +188,9 @@ impl MirroredRepository {
         bytes: &Bytes,
         tag: Option<(&Tag, TagMoves)>,
     ) -> bool {
-        let gate = &self.mirror.shared.downloads.gate;
+        let downloads = &self.mirror.shared.downloads;
         // Manifests of unknown formats are only passed on, as pushes of them are refused.
-        if !gate.is_open() || Manifest::parse(bytes, None).is_err() {
+        if !downloads.can_store() || Manifest::parse(bytes, None).is_err() {
             return false;
         }
         let ((tag, moves), origin) = (tag.unzip(), &Origin::of(Cause::Mirror));
@@ -199,7 +199,7 @@ impl MirroredRepository {
             .push_digest(image, bytes.clone(), origin, moves)
             .await;
         if let Err(error) = &stored {
-            gate.record_failure(error);
+            downloads.record_failure(error);
         }
         stored.is_ok()
     }

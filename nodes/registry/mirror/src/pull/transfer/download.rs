@@ -346,7 +346,7 @@ impl Download {
     }
 
     pub(super) fn interrupted(&self, error: &RegistryError) -> TransferState {
-        self.shared().gate.record_failure(error);
+        self.shared().record_failure(error);
         self.passed_on()
     }
 
