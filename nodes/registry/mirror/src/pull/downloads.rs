@@ -88,7 +88,9 @@ impl Downloads {
             tasks: Supervisor::default().tracked_by(backend.background.clone()),
             transfers: Arc::default(),
             paused_until: Mutex::default(),
-            claims: FetchClaims::new(backend.clone()),
+            claims: FetchClaims {
+                backend: backend.clone(),
+            },
         })
     }
 
@@ -266,7 +268,7 @@ impl RemoteBlobs {
     async fn unstored_blob(&self, digest: &Digest) -> Result<FoundBlob, PullError> {
         let opening = UpstreamBlob::open(self, digest, 0);
         let download = self.in_time(digest, opening).await?;
-        let size = match download.size() {
+        let size = match download.size {
             Some(size) => size,
             None => self.confirm_blob(digest).await?,
         };
