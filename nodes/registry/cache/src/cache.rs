@@ -202,7 +202,7 @@ impl Cache {
     /// Whether an entry in Redis of the current generation proves that content exists.
     pub fn redis_proves_existence(&self) -> bool {
         let redis = self.0.redis.as_ref();
-        redis.is_some_and(|redis| redis.proves_existence())
+        redis.is_some_and(|redis| redis.link.proves_existence())
     }
 
     /// Whether the entries in Redis are void until `set_generation` is called.
@@ -228,7 +228,7 @@ impl Cache {
 
     /// `None` without Redis.
     pub fn redis_is_up(&self) -> Option<bool> {
-        self.0.redis.as_ref().map(|redis| redis.is_up())
+        self.0.redis.as_ref().map(|redis| redis.link.is_up())
     }
 
     /// Identifies the Redis server: the first mark that any process proposed to it. `None` without Redis, or if it does
