@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use crate::build_error::NotificationBuildError;
 use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
-use crate::envelope_type::ContentType;
 use crate::event::{Event, EventKind};
 use crate::handover::{Handover, HandoverOptions};
 use crate::options::{NotificationOptions, QueueLocation, destination, wants};
@@ -194,7 +193,7 @@ impl NotificationOptions {
                 endpoint: Arc::new(HttpEndpoint {
                     client: endpoint::client(&trust),
                     url,
-                    content_type: ContentType::new(envelope_type, &headers),
+                    envelope_type: envelope_type.into(),
                     headers,
                     timeout: options.timeout,
                     tally: Arc::clone(&tallies[queue]),
