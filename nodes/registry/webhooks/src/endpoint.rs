@@ -57,7 +57,7 @@ impl HttpEndpoint {
             Ok(accepted) if accepted.as_u16() < 400 => {
                 *self.envelope_type.lock() = other;
                 tracing::info!(
-                    endpoint = self.tally.name(),
+                    endpoint = self.tally.name,
                     content_type = other.as_str(),
                     refused = %status,
                     "notifications: the endpoint accepts the other Content-Type; using it from now on"
@@ -95,7 +95,7 @@ impl HttpEndpoint {
         });
         if events.is_power_of_two() {
             tracing::warn!(
-                endpoint = self.tally.name(),
+                endpoint = self.tally.name,
                 events,
                 "notifications: the endpoint answered with a redirect that does not carry the event; the event counts as \
                  delivered, and is lost unless the endpoint processed it first; configure the final URL, or redirect with \
