@@ -7,12 +7,17 @@ use std::path::{Path, PathBuf};
 use roadstead_tests::{Client, FaultProxy, Options, ProxyFault, Registry, Seaweed, seaweed};
 
 use crate::cluster::nodes::Cluster;
+use crate::collecting::full::SmallDisk;
 
-const NODES: usize = 2;
+pub(super) const NODES: usize = 2;
+/// Enough for two copies of the storage.
+const INODES: usize = 12_000;
 
 pub(super) trait Deployment {
     /// The file of commands, and of the next start.
     fn config(&self) -> PathBuf;
+    /// The working directory of each server.
+    fn homes(&self) -> Vec<PathBuf>;
     /// Replaces the further top-level keys in that file.
     fn write_settings(&mut self, keys: &str);
     /// Each call may lead to another node.
@@ -37,7 +42,7 @@ pub(super) struct SingleRegistry {
 
 impl SingleRegistry {
     pub(super) fn new() -> Self {
-        let disk = SmallDisk::mount();
+        let disk = SmallDisk::with_inodes(INODES);
         let registry = Registry::roadstead(Options::default().root(disk.root()));
         let base = fs::read_to_string(registry.config()).expect("the configuration");
         Self { registry, base, disk }
@@ -47,6 +52,10 @@ impl SingleRegistry {
 impl Deployment for SingleRegistry {
     fn config(&self) -> PathBuf {
         self.registry.config()
+    }
+
+    fn homes(&self) -> Vec<PathBuf> {
+        vec![self.config().with_file_name("")]
     }
 
     fn write_settings(&mut self, keys: &str) {
@@ -70,7 +79,7 @@ impl Deployment for SingleRegistry {
     }
 
     fn set_full(&self, is_full: bool) {
-        self.disk.set_full(is_full);
+        if is_full { self.disk.fill(); } else { self.disk.make_room(); }
     }
 
     fn has_file(&self, path: &str) -> bool {
@@ -127,8 +136,12 @@ impl Deployment for BucketCluster {
         self.config.clone()
     }
 
+    fn homes(&self) -> Vec<PathBuf> {
+        (0..NODES).map(|it| self.config.with_file_name(format!("node-{it}"))).collect()
+    }
+
     fn write_settings(&mut self, keys: &str) {
-        self.keys = format!("http:\n  addr: 127.0.0.1:0\n{keys}");
+        self.keys = format!("http:\n  addr: 127.0.0.1:0\nmetadata: {{dir: data}}\n{keys}");
         self.config = self.cluster.node_with(&self.keys, None);
     }
 

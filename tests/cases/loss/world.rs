@@ -7,7 +7,7 @@ mod undo;
 use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Content, Document, Family, Image, MockUpstream, Output, Repository, Run, poll};
+use roadstead_tests::{Content, Document, Family, Image, MockUpstream, Output, Repository, Run, poll, wait_for};
 
 use super::client::{assert_parts, assert_whole, available, push_like_docker};
 use super::deployment::Deployment;
@@ -139,8 +139,13 @@ impl World {
         command.dir(config.parent().expect("a directory"))
     }
 
+    /// With a full bucket, only the leading node takes a command.
     fn command(&self, arguments: &[&str]) -> Output {
-        self.prepare(arguments).ends()
+        let homes = self.deployment.homes();
+        wait_for("a node takes the command", DEADLINE, || {
+            let mut outputs = homes.iter().map(|it| self.prepare(arguments).dir(it).ends());
+            outputs.find(|it| !it.printed().contains("run it at the leading node"))
+        })
     }
 
     fn repository(&self, name: &str) -> Repository {

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use roadstead_tests::{Image, Output};
 
 use super::World;
-use crate::loss::agreement;
+use crate::loss::{SHORT, agreement};
+use crate::loss::deployment::NODES;
 use crate::loss::client::{assert_whole, available, push_like_docker};
 use crate::loss::files::{FlippedByte, copy_without_times};
 use crate::loss::steps::Step;
@@ -49,7 +50,7 @@ impl World {
         self.expose_to_jobs();
         let command = self.prepare(&NOW);
         let collection = std::thread::spawn(|| command.ends());
-        let most = if self.seed == crate::loss::SHORT { 3 } else { 15 };
+        let most = if self.seed == SHORT { 3 } else { 15 };
         for step in beside.iter().cycle().take(most) {
             self.step(*step);
             self.reach("step beside a collection");
@@ -90,6 +91,10 @@ impl World {
         self.assert_collected(&output);
         self.check();
         self.deployment.set_full(false);
+        for _ in 0..NODES {
+            let repository = self.repository("full");
+            available(|| push_like_docker(&repository, "v1", &image)).expect_status(201);
+        }
         self.reach("collected without space");
     }
 
