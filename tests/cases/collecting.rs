@@ -5,7 +5,7 @@
 
 mod bucket;
 mod damaged;
-mod full;
+pub(crate) mod full;
 mod notifications;
 mod now;
 mod read_only;

@@ -21,30 +21,34 @@ const RETENTION: &str =
     "retention: {undo: 1s, rules: [{repositories: [app], tags: ['*'], keep: {newest: 1}}]}\n";
 
 /// A disk that can run out of inodes, too. It is mounted in the namespace of a process that ends with its input.
-struct SmallDisk {
+pub(crate) struct SmallDisk {
+    inodes: usize,
     top: PathBuf,
     holder: Child,
 }
 
 impl SmallDisk {
     fn mount() -> Self {
-        let script =
-            "mount -t tmpfs -o size=32m,nr_inodes=1000 none /tmp && mkdir /tmp/small-disk && cat";
+        Self::with_inodes(1000)
+    }
+
+    pub(crate) fn with_inodes(inodes: usize) -> Self {
+        let script = format!("mount -t tmpfs -o size=32m,nr_inodes={inodes} none /tmp && mkdir /tmp/small-disk && cat");
         let mut unshare = Command::new("unshare");
-        unshare.args(["--map-root-user", "--mount", "sh", "-c", script]);
+        unshare.args(["--map-root-user", "--mount", "sh", "-c", &script]);
         let holder = unshare.stdin(Stdio::piped()).spawn().expect("unshare");
         let top = PathBuf::from(format!("/proc/{}/root/tmp/small-disk", holder.id()));
         wait_until("the disk is mounted", DEADLINE, || top.is_dir());
-        Self { top, holder }
+        Self { inodes, top, holder }
     }
 
-    fn root(&self) -> PathBuf {
+    pub(crate) fn root(&self) -> PathBuf {
         self.top.join("root")
     }
 
     /// Takes all free bytes and inodes.
-    fn fill(&self) {
-        for number in 0..1000 {
+    pub(crate) fn fill(&self) {
+        for number in 0..self.inodes {
             let path = self.top.join(number.to_string());
             if let Ok(mut file) = File::options().append(true).create(true).open(path) {
                 while file.write_all(&[1; 4096]).is_ok() {}
@@ -52,8 +56,8 @@ impl SmallDisk {
         }
     }
 
-    fn make_room(&self) {
-        for number in 0..1000 {
+    pub(crate) fn make_room(&self) {
+        for number in 0..self.inodes {
             let _absent = fs::remove_file(self.top.join(number.to_string()));
         }
     }
