@@ -33,13 +33,19 @@ impl SmallDisk {
     }
 
     pub(crate) fn with_inodes(inodes: usize) -> Self {
-        let script = format!("mount -t tmpfs -o size=32m,nr_inodes={inodes} none /tmp && mkdir /tmp/small-disk && cat");
+        let script = format!(
+            "mount -t tmpfs -o size=32m,nr_inodes={inodes} none /tmp && mkdir /tmp/small-disk && cat"
+        );
         let mut unshare = Command::new("unshare");
         unshare.args(["--map-root-user", "--mount", "sh", "-c", &script]);
         let holder = unshare.stdin(Stdio::piped()).spawn().expect("unshare");
         let top = PathBuf::from(format!("/proc/{}/root/tmp/small-disk", holder.id()));
         wait_until("the disk is mounted", DEADLINE, || top.is_dir());
-        Self { inodes, top, holder }
+        Self {
+            inodes,
+            top,
+            holder,
+        }
     }
 
     pub(crate) fn root(&self) -> PathBuf {

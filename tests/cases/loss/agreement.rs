@@ -10,8 +10,8 @@ use roadstead_tests::registry::command;
 use roadstead_tests::{Content, Family, Image, Options, Registry, Run, scratch, wait_until};
 use serde_json::Value;
 
-use super::files::copy_without_times;
 use super::DEADLINE;
+use super::files::copy_without_times;
 use crate::failures::rng::Rng;
 use crate::retention::runs::retention;
 use crate::web::Visitor;

@@ -10,7 +10,11 @@ pub(super) fn available(mut send: impl FnMut() -> Answer) -> Answer {
 
 pub(super) fn assert_whole(repository: &Repository, reference: &str, image: &Content) {
     let answer = available(|| repository.manifest(reference)).expect_status(200);
-    assert!(answer.body == image.root().bytes, "{} differs", answer.request);
+    assert!(
+        answer.body == image.root().bytes,
+        "{} differs",
+        answer.request
+    );
     assert_parts(repository, image);
 }
 
@@ -27,14 +31,20 @@ pub(super) fn assert_parts(repository: &Repository, image: &Content) {
 }
 
 /// Uploads only the blobs that the registry says it lacks. Returns the first refusal, or the last answer.
-pub(super) fn push_like_docker(repository: &Repository, reference: &str, image: &Content) -> Answer {
+pub(super) fn push_like_docker(
+    repository: &Repository,
+    reference: &str,
+    image: &Content,
+) -> Answer {
     let client = repository.client();
     for blob in image.blobs() {
         let path = repository.path(&format!("blobs/{}", blob.digest));
         if client.head(&path).status == 200 {
             continue;
         }
-        let mut answer = client.call("POST", &repository.path("blobs/uploads/")).send();
+        let mut answer = client
+            .call("POST", &repository.path("blobs/uploads/"))
+            .send();
         if answer.status == 202 {
             answer = repository.close_upload(answer.location(), &blob.bytes, &blob.digest);
         }
@@ -43,7 +53,9 @@ pub(super) fn push_like_docker(repository: &Repository, reference: &str, image: 
         }
     }
     let (root, children) = image.root_and_children();
-    let mut answers = children.iter().map(|it| repository.push_manifest(it.digest.as_str(), it));
+    let mut answers = children
+        .iter()
+        .map(|it| repository.push_manifest(it.digest.as_str(), it));
     let refusal = answers.find(|it| it.status != 201);
     refusal.unwrap_or_else(|| repository.push_manifest(reference, root))
 }

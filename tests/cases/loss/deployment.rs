@@ -45,7 +45,11 @@ impl SingleRegistry {
         let disk = SmallDisk::with_inodes(INODES);
         let registry = Registry::roadstead(Options::default().root(disk.root()));
         let base = fs::read_to_string(registry.config()).expect("the configuration");
-        Self { registry, base, disk }
+        Self {
+            registry,
+            base,
+            disk,
+        }
     }
 }
 
@@ -79,7 +83,11 @@ impl Deployment for SingleRegistry {
     }
 
     fn set_full(&self, is_full: bool) {
-        if is_full { self.disk.fill(); } else { self.disk.make_room(); }
+        if is_full {
+            self.disk.fill();
+        } else {
+            self.disk.make_room();
+        }
     }
 
     fn has_file(&self, path: &str) -> bool {
@@ -137,7 +145,9 @@ impl Deployment for BucketCluster {
     }
 
     fn homes(&self) -> Vec<PathBuf> {
-        (0..NODES).map(|it| self.config.with_file_name(format!("node-{it}"))).collect()
+        (0..NODES)
+            .map(|it| self.config.with_file_name(format!("node-{it}")))
+            .collect()
     }
 
     fn write_settings(&mut self, keys: &str) {
@@ -170,7 +180,11 @@ impl Deployment for BucketCluster {
     }
 
     fn set_full(&self, is_full: bool) {
-        self.proxy.set(if is_full { ProxyFault::Full } else { ProxyFault::None });
+        self.proxy.set(if is_full {
+            ProxyFault::Full
+        } else {
+            ProxyFault::None
+        });
     }
 
     fn has_file(&self, path: &str) -> bool {

@@ -118,7 +118,12 @@ impl Model {
     }
 
     /// Deletes one image of a repository with its tags, or all.
-    pub(super) fn delete_images(&mut self, repository: &str, digest: Option<&str>, cause: &'static str) {
+    pub(super) fn delete_images(
+        &mut self,
+        repository: &str,
+        digest: Option<&str>,
+        cause: &'static str,
+    ) {
         let goes = |name: &ImageName, tagged: &Tagged| {
             name.0 == repository && digest.is_none_or(|it| it == tagged.digest())
         };
@@ -134,7 +139,11 @@ impl Model {
         let mut losses = self.losses.iter().rev();
         let loss = losses.find(|it| it.name == *name && it.tagged.digest() == digest);
         assert!(loss.is_some(), "{name:?} has never lost {digest}");
-        let tagged = loss.map(|it| Tagged { is_restored: true, may_go: false, ..it.tagged.clone() });
+        let tagged = loss.map(|it| Tagged {
+            is_restored: true,
+            may_go: false,
+            ..it.tagged.clone()
+        });
         self.change(name, tagged, "restore");
     }
 
@@ -162,12 +171,19 @@ impl Model {
 
     /// The losses that are not undone, the oldest first.
     pub(super) fn open_losses(&self) -> Vec<Loss> {
-        self.losses.iter().filter(|it| !self.has(it)).cloned().collect()
+        self.losses
+            .iter()
+            .filter(|it| !self.has(it))
+            .cloned()
+            .collect()
     }
 
     /// The tag's last other image, if the history must know it.
     pub(super) fn previous(&self, name: &ImageName) -> Option<&str> {
-        let last = self.losses.iter().rfind(|it| it.name == *name && !self.has(it))?;
+        let last = self
+            .losses
+            .iter()
+            .rfind(|it| it.name == *name && !self.has(it))?;
         (!self.doubted.contains(name)).then(|| last.tagged.digest())
     }
 
@@ -175,7 +191,9 @@ impl Model {
     pub(super) fn first_losses(&self, repository: &str) -> Vec<Loss> {
         let mut seen = self.doubted.clone();
         let own = self.losses.iter().filter(|it| it.name.0 == repository);
-        own.filter(|it| seen.insert(it.name.clone())).cloned().collect()
+        own.filter(|it| seen.insert(it.name.clone()))
+            .cloned()
+            .collect()
     }
 
     pub(super) fn absent_tags(&self) -> impl Iterator<Item = &ImageName> {
@@ -187,19 +205,29 @@ impl Model {
     }
 
     pub(super) fn doubt_history(&mut self, of: impl Fn(&ImageName) -> bool) {
-        self.doubted.extend(self.changes.keys().filter(|it| of(it)).cloned());
+        self.doubted
+            .extend(self.changes.keys().filter(|it| of(it)).cloned());
     }
 
     /// The first difference from the output of `history`. Retention's entries do not count: a scheduled run may add one
     /// at any moment, and one is missing if its process ends after the removal.
     pub(super) fn compare_history(&self, repository: &str, shown: &[Value]) -> Option<String> {
-        let is_removal = |it: &Value| it["new"].is_null() && (it["cause"] == "retention" || it["cause"] == "outside");
-        let mut tags = self.changes.iter().filter(|(name, _)| name.0 == repository && !self.doubted.contains(name));
+        let is_removal = |it: &Value| {
+            it["new"].is_null() && (it["cause"] == "retention" || it["cause"] == "outside")
+        };
+        let mut tags = self
+            .changes
+            .iter()
+            .filter(|(name, _)| name.0 == repository && !self.doubted.contains(name));
         tags.find_map(|(name, changes)| {
-            let expected: Vec<_> = changes.iter().filter(|it| it.cause != "retention").collect();
+            let expected: Vec<_> = changes
+                .iter()
+                .filter(|it| it.cause != "retention")
+                .collect();
             let own = shown.iter().rev().filter(|it| it["tag"] == name.1);
             let own: Vec<_> = own.filter(|it| !is_removal(it)).collect();
-            let agrees = own.len() == expected.len() && expected.iter().zip(&own).all(|(it, shown)| it.is(shown));
+            let agrees = own.len() == expected.len()
+                && expected.iter().zip(&own).all(|(it, shown)| it.is(shown));
             (!agrees).then(|| format!("{name:?} had {expected:?}, but its history has {own:?}"))
         })
     }
@@ -222,12 +250,16 @@ impl Model {
 
     /// Their tags have returned to an earlier signature.
     pub(super) fn forget_replacing_signatures(&mut self, repository: &str) {
-        self.signatures.retain(|it| it.repository != repository || self.signature_pushes[&it.name()] == 1);
+        self.signatures
+            .retain(|it| it.repository != repository || self.signature_pushes[&it.name()] == 1);
     }
 
     fn forget_unneeded_signatures(&mut self) {
         let certain = self.losses.iter().filter(|it| it.is_certain);
-        let all = self.tags.iter().chain(certain.map(|it| (&it.name, &it.tagged)));
+        let all = self
+            .tags
+            .iter()
+            .chain(certain.map(|it| (&it.name, &it.tagged)));
         self.signatures
             .retain(|signature| all.clone().any(|(name, it)| signature.is_of(name, it)));
     }

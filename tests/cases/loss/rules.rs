@@ -30,7 +30,12 @@ pub(super) enum Mistake {
 }
 
 impl Rules {
-    pub(super) const ON_REQUEST: Self = Self { newest: 1, keeps_latest: true, is_scheduled: false, mistake: None };
+    pub(super) const ON_REQUEST: Self = Self {
+        newest: 1,
+        keeps_latest: true,
+        is_scheduled: false,
+        mistake: None,
+    };
 
     pub(super) fn random(rng: &mut Rng) -> Self {
         let mistake = match rng.below(16) {

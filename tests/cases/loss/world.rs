@@ -7,7 +7,9 @@ mod undo;
 use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Content, Document, Family, Image, MockUpstream, Output, Repository, Run, poll, wait_for};
+use roadstead_tests::{
+    Content, Document, Family, Image, MockUpstream, Output, Repository, Run, poll, wait_for,
+};
 
 use super::client::{assert_parts, assert_whole, available, push_like_docker};
 use super::deployment::Deployment;
@@ -15,8 +17,8 @@ use super::model::{ImageName, Model, Signature};
 use super::rules::Rules;
 use super::steps::Step;
 use super::{DEADLINE, SHORT};
-use undo::PERIODS;
 use crate::failures::rng::Rng;
+use undo::PERIODS;
 
 /// Rules name those below `team`, and `partner` may become a mirror's prefix.
 const REPOSITORIES: [&str; 6] = [
@@ -143,7 +145,9 @@ impl World {
     fn command(&self, arguments: &[&str]) -> Output {
         let homes = self.deployment.homes();
         wait_for("a node takes the command", DEADLINE, || {
-            let mut outputs = homes.iter().map(|it| self.prepare(arguments).dir(it).ends());
+            let mut outputs = homes
+                .iter()
+                .map(|it| self.prepare(arguments).dir(it).ends());
             outputs.find(|it| !it.printed().contains("run it at the leading node"))
         })
     }
@@ -246,12 +250,18 @@ impl World {
     fn sign(&mut self, repository: &'static str, signed: &Document, has_tag: bool) {
         let signature = Image::new(self.rng.next() >> 32).layers(1).layer_size(64);
         let (reference, content) = if has_tag {
-            (format!("sha256-{}.sig", signed.digest.hex()), signature.build())
+            (
+                format!("sha256-{}.sig", signed.digest.hex()),
+                signature.build(),
+            )
         } else {
             let referrer = signature.subject(signed).build();
             (referrer.root().digest.to_string(), referrer)
         };
-        self.note(format!("sign {repository}@{} as {reference}", signed.digest));
+        self.note(format!(
+            "sign {repository}@{} as {reference}",
+            signed.digest
+        ));
         self.upload(repository, &reference, &content);
         self.model.sign(Signature {
             repository,
@@ -272,7 +282,8 @@ impl World {
     }
 
     fn undo_settings(&self) -> String {
-        self.undo.map_or_else(String::new, |it| format!("history: {{undo: {it}}}\n"))
+        self.undo
+            .map_or_else(String::new, |it| format!("history: {{undo: {it}}}\n"))
     }
 
     fn write_settings(&mut self) {
@@ -284,9 +295,16 @@ impl World {
 
     /// Beside scheduled runs, the model could not tell which tags a deletion or a restoration meets.
     fn pause_schedule(&mut self) {
-        if [self.running, self.written].iter().flatten().any(|it| it.is_scheduled) {
+        if [self.running, self.written]
+            .iter()
+            .flatten()
+            .any(|it| it.is_scheduled)
+        {
             self.note("retention only on request".to_owned());
-            self.written = self.written.map(|rules| Rules { is_scheduled: false, ..rules });
+            self.written = self.written.map(|rules| Rules {
+                is_scheduled: false,
+                ..rules
+            });
             self.write_settings();
             self.restart();
         }
@@ -388,7 +406,10 @@ impl World {
         let with_tags = self.repositories_with_tags();
         self.check_tags();
         let emptied = &with_tags - &self.repositories_with_tags();
-        assert!(emptied.is_empty(), "{emptied:?} lost all tags without a command");
+        assert!(
+            emptied.is_empty(),
+            "{emptied:?} lost all tags without a command"
+        );
         for signature in self.model.expected_signatures() {
             let repository = self.repository(signature.repository);
             assert_whole(&repository, &signature.reference, &signature.content);

@@ -40,13 +40,19 @@ impl World {
         self.undo_each_loss();
         self.read_history();
         for (outcome, least) in REQUIRED {
-            assert!(self.reached.get(outcome) >= Some(&least), "too seldom {outcome}");
+            assert!(
+                self.reached.get(outcome) >= Some(&least),
+                "too seldom {outcome}"
+            );
         }
     }
 
     /// Each hits an index with both kinds of signature.
     fn make_each_mistake(&mut self) {
-        for (mistake, repository) in MISTAKES.into_iter().zip(["team/app", "tools", "team/app", "team/web"]) {
+        for (mistake, repository) in MISTAKES
+            .into_iter()
+            .zip(["team/app", "tools", "team/app", "team/web"])
+        {
             let name = (repository, format!("v{}", self.history.len()));
             let index = self.image_or_index(repository, true);
             self.push_image(&name, index.clone());

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use roadstead_tests::{Image, Output};
 
 use super::World;
-use crate::loss::{SHORT, agreement};
-use crate::loss::deployment::NODES;
 use crate::loss::client::{assert_whole, available, push_like_docker};
+use crate::loss::deployment::NODES;
 use crate::loss::files::{FlippedByte, copy_without_times};
 use crate::loss::steps::Step;
+use crate::loss::{SHORT, agreement};
 
 const NOW: [&str; 3] = ["garbage-collect", "--now", "--delete-untagged"];
 
@@ -66,7 +66,10 @@ impl World {
     fn assert_collected(&mut self, output: &Output) {
         self.note(format!("collected: {}", output.printed().trim()));
         self.model.expose_to_collection();
-        let is_doubtful = [self.written, self.running].iter().flatten().any(|it| it.mistake.is_some());
+        let is_doubtful = [self.written, self.running]
+            .iter()
+            .flatten()
+            .any(|it| it.mistake.is_some());
         assert!(output.status.success() || is_doubtful, "{}", output.status);
     }
 
@@ -75,7 +78,10 @@ impl World {
         self.pause_schedule();
         self.note("the storage is full".to_owned());
         self.deployment.set_full(true);
-        let (image, repository) = (Image::new(self.rng.next() >> 32).build(), self.repository("full"));
+        let (image, repository) = (
+            Image::new(self.rng.next() >> 32).build(),
+            self.repository("full"),
+        );
         let pushed = push_like_docker(&repository, "v1", &image);
         self.note(format!("push: {} {}", pushed.status, pushed.text()));
         // A job may have freed some space meanwhile.

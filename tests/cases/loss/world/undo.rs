@@ -38,7 +38,8 @@ impl World {
         self.note(format!("history.undo: {period:?}"));
         self.undo = period;
         // Until the restart, only the shorter period counts.
-        self.model.set_guarantee(self.model.has_guarantee && is_long);
+        self.model
+            .set_guarantee(self.model.has_guarantee && is_long);
         self.write_settings();
         self.restart();
         self.model.set_guarantee(is_long);
@@ -113,7 +114,10 @@ impl World {
         }
         let output = self.run_restore(name.0, &arguments);
         let is_back = self.model.has(loss);
-        assert!(is_back || !output.status.success(), "a refusal exits with 0");
+        assert!(
+            is_back || !output.status.success(),
+            "a refusal exits with 0"
+        );
         self.judge(loss, is_back);
     }
 
@@ -141,10 +145,16 @@ impl World {
     /// The model takes the restored tags, so the next check pulls them, and finds all others unchanged.
     fn run_restore(&mut self, repository: &'static str, arguments: &[&str]) -> Output {
         let output = self.command(&[&["restore"], arguments, &["--json", "--config"]].concat());
-        self.note(format!("restore {arguments:?}: {}", output.printed().trim()));
+        self.note(format!(
+            "restore {arguments:?}: {}",
+            output.printed().trim()
+        ));
         for image in restored(&output) {
             assert_eq!(image["repository"], repository);
-            if let Some(tag) = image["tag"].as_str().filter(|it| !it.starts_with("sha256-")) {
+            if let Some(tag) = image["tag"]
+                .as_str()
+                .filter(|it| !it.starts_with("sha256-"))
+            {
                 let digest = image["digest"].as_str().expect("a digest");
                 self.model.restore(&(repository, tag.to_owned()), digest);
             }
@@ -155,7 +165,10 @@ impl World {
 
     fn judge(&mut self, loss: &Loss, is_back: bool) {
         let (name, digest) = (&loss.name, loss.tagged.digest());
-        assert!(is_back || !loss.is_certain, "{name:?} did not get {digest} back");
+        assert!(
+            is_back || !loss.is_certain,
+            "{name:?} did not get {digest} back"
+        );
         self.reach(match (loss.is_certain, is_back) {
             (true, _) if loss.has_met_collection => "undone after a collection",
             (true, _) => "undone before a collection",
@@ -167,7 +180,11 @@ impl World {
     /// A repository does not get the image of another, also after an attempt to delete it there.
     pub(super) fn undo_in_other_repository(&mut self) {
         let ((owner, _), image) = self.any_tag();
-        let name = if owner == "tools" { "team/app" } else { "tools" };
+        let name = if owner == "tools" {
+            "team/app"
+        } else {
+            "tools"
+        };
         let (repository, digest) = (self.repository(name), image.root().digest.as_str());
         available(|| repository.delete_manifest(digest)).expect_status(404);
         for image in [format!("{name}@{digest}"), format!("{name}:other@{digest}")] {
@@ -183,7 +200,8 @@ impl World {
         for repository in self.model.repositories() {
             let difference = || {
                 let output = self.command(&["history", repository, "--json", "--config"]);
-                self.model.compare_history(repository, &list(&output, "changes"))
+                self.model
+                    .compare_history(repository, &list(&output, "changes"))
             };
             if poll(DEADLINE / 4, || difference().is_none().then_some(())).is_none() {
                 assert_eq!(difference(), None);
