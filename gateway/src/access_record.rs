@@ -9,14 +9,12 @@ use http::{HeaderName, HeaderValue, Response, header};
 use http_body::Body as _;
 use roadstead_admission::Permit;
 use roadstead_http_server::body::count_bytes;
+use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_telemetry::access::{AccessEntry, AccessLog};
 use roadstead_telemetry::metrics::GatewayMetrics;
 
 use crate::admission::is_probe;
 use crate::call::GatewayCall;
-
-/// nginx's status for a client that closed the connection.
-const CLIENT_CLOSED: u16 = 499;
 
 /// The metrics and the access log of a gateway.
 #[derive(Debug, Clone)]

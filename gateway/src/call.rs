@@ -14,7 +14,9 @@ use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
 use roadstead_admission::Client;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
-use roadstead_http_server::{ClientClosed, ClientOrigin, ConnectionInfo, RequestHandle};
+use roadstead_http_server::{
+    ClientClosed, ClientOrigin, ConnectionInfo, RequestHandle, is_trusted_peer,
+};
 use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
@@ -105,16 +107,11 @@ impl GatewayCall {
         let connection = peer.copied().unwrap_or_default();
         let host = host(&parts);
         let host_text = host.as_ref().and_then(|host| host.to_str().ok());
-        let origin = ClientOrigin::of(
-            &parts.headers,
-            host_text,
-            connection,
-            &options.config.proxies.trusted,
-        );
-        let (given, mut buffer) = (
-            given_id(options, &parts.headers, connection),
-            Uuid::encode_buffer(),
-        );
+        let trusted = &options.config.proxies.trusted;
+        let origin = ClientOrigin::of(&parts.headers, host_text, connection, trusted);
+        let given =
+            given_id(&parts.headers).filter(|_| is_trusted_peer(connection.address, trusted));
+        let mut buffer = Uuid::encode_buffer();
         let id = match &given {
             Some(given) => given.as_bytes(),
             None => new_id(&mut buffer),
@@ -198,20 +195,11 @@ impl GatewayCall {
     }
 }
 
-/// The request id of a trusted proxy.
-fn given_id(
-    options: &GatewayOptions,
-    headers: &HeaderMap,
-    peer: ConnectionInfo,
-) -> Option<HeaderValue> {
+/// The request id that a proxy has sent, if it is valid.
+fn given_id(headers: &HeaderMap) -> Option<HeaderValue> {
     let id = headers.get(headers::REQUEST_ID)?;
-    let address = peer.address.map(|address| address.ip().to_canonical());
-    let is_trusted = address.is_none_or(|address| {
-        let mut trusted = options.config.proxies.trusted.iter();
-        trusted.any(|range| range.contains(&address))
-    });
     let is_valid = !id.is_empty() && id.len() <= LONGEST_ID && id.to_str().is_ok();
-    (is_trusted && is_valid).then(|| id.clone())
+    is_valid.then(|| id.clone())
 }
 
 /// Not secret, only unique: the system's random generator would cost a system call per request.

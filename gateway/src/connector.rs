@@ -57,14 +57,10 @@ impl UpstreamConnector {
     pub fn load(config: &Config, settings: &GatewaySettings) -> Result<Self, UpstreamTlsError> {
         let http2 = settings.upstream_http2;
         let alpn = if http2 { "h2" } else { "http/1.1" };
-        let tls = settings.upstream_tls.as_ref().map(|tls| {
-            let identity = tls.identity.as_ref();
-            let identity = identity.map(|(chain, key)| (chain.as_path(), key.as_path()));
-            ClientTls::load(&tls.ca, identity, tls.name.clone(), alpn)
-        });
+        let tls = settings.upstream_tls.as_ref();
         Ok(Self {
             connect_within: settings.timeouts.connect,
-            tls: tls.transpose()?,
+            tls: tls.map(|tls| ClientTls::load(tls, alpn)).transpose()?,
             http2,
             proxy: settings.proxy_protocol.send,
             challenger: Challenger::new(config, settings),
@@ -144,7 +140,7 @@ impl UpstreamConnector {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let is_narrow = stream.is_narrow();
+        let is_narrow = stream.class.is_narrow;
         let stream = TokioIo::new(stream);
         let mut memory = BUFFERS.for_connection();
         if self.http2 {

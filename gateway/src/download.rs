@@ -53,13 +53,17 @@ pub(crate) fn proxied(
     response.map(|body| {
         Body::new(ProxiedBody {
             plan: plan.flatten(),
-            ..ProxiedBody::unchanged(gateway, call, body)
+            length: body.size_hint(),
+            state: DownloadPhase::Reading(body),
+            idle: gateway.options.settings.timeouts.idle,
+            call: Arc::clone(call),
+            silence: None,
         })
     })
 }
 
 /// A node's response body on its way to the client.
-pub(crate) struct ProxiedBody {
+struct ProxiedBody {
     state: DownloadPhase,
     plan: Option<ResumePlan>,
     length: SizeHint,
@@ -123,21 +127,6 @@ pub(crate) enum DownloadError {
 }
 
 impl ProxiedBody {
-    pub(crate) fn unchanged(
-        gateway: &Gateway,
-        call: &Arc<GatewayCall>,
-        body: UpstreamBody,
-    ) -> Self {
-        Self {
-            length: body.size_hint(),
-            state: DownloadPhase::Reading(body),
-            plan: None,
-            idle: gateway.options.settings.timeouts.idle,
-            call: Arc::clone(call),
-            silence: None,
-        }
-    }
-
     /// Handles the next frame of a node.
     fn read(&mut self, frame: Option<Result<Frame<Bytes>, hyper::Error>>) -> ReadStep {
         match frame {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use http::{Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use roadstead_admission::REFUSED;
 
@@ -121,7 +122,7 @@ async fn send(
     call: &GatewayCall,
 ) -> Result<(Response<Incoming>, UpstreamConnection), ErrorCause> {
     loop {
-        let (mut sender, is_reused) = if let Some(idle) = node.idle_connection() {
+        let (mut sender, is_reused) = if let Some(idle) = node.idle.take() {
             (idle, true)
         } else {
             let connecting = Box::pin(connect(connector, node, call));
@@ -153,7 +154,7 @@ async fn connect(
     let idle = async {
         loop {
             if !node.connects.is_bursting(&call.client)
-                && let Some(idle) = node.idle_connection()
+                && let Some(idle) = node.idle.take()
             {
                 return idle;
             }
@@ -225,12 +226,10 @@ impl UpstreamBody {
     pub(crate) async fn discard(mut self) {
         const SMALL: usize = 64 * 1024;
         let mut read = 0;
-        while read < SMALL {
-            let frame = std::future::poll_fn(|context| Pin::new(&mut self).poll_frame(context));
-            match frame.await {
-                Some(Ok(frame)) => read += frame.data_ref().map_or(0, Bytes::len),
-                Some(Err(_)) | None => return,
-            }
+        while read < SMALL
+            && let Some(Ok(frame)) = self.frame().await
+        {
+            read += frame.data_ref().map_or(0, Bytes::len);
         }
     }
 }

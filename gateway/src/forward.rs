@@ -165,13 +165,13 @@ async fn forward_with_body(
 ) -> Response<Body> {
     let result = match call.route.kind {
         RouteKind::UploadChunk | RouteKind::UploadFinish | RouteKind::MonolithicUpload(_) => {
-            return upload::forward(gateway, call, body).await;
+            upload::forward(gateway, call, body).await
         }
         // A short body waits here, without a reservation or a node. The node sees a longer one at once, and may refuse it.
         _ if may_be_short(call, gateway.options.config.limits.manifest_size) => {
             match body.peek_whole(SMALL_BUFFER, Duration::MAX).await {
                 Ok(Some(whole)) => replay(gateway, call, Some(whole)).await,
-                Ok(None) => return upload::forward(gateway, call, body).await,
+                Ok(None) => upload::forward(gateway, call, body).await,
                 Err(error) => Err(body_error(&error)),
             }
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
 use roadstead_http_server::{GATEWAY_AGENT, GATEWAY_REPORT};
@@ -86,7 +86,7 @@ impl NodeCheck {
                 self.readiness.run(connector, &self.node, timeout).await;
             }
             self.apply(result, was_protected);
-            self.node.prune_connections();
+            self.node.idle.prune();
             if self.node.removed.is_cancelled() && self.node.in_flight() == 0 {
                 self.pool.metrics.forget_node(self.node.name());
                 return;
@@ -110,7 +110,7 @@ impl NodeCheck {
     async fn check(&mut self) -> Option<CheckResult> {
         let (responses, timeout) = (self.node.responses(), self.settings.timeout);
         let began = Instant::now();
-        let checking = check(&self.pool, &self.node, &self.path, self.settings.expect);
+        let checking = self.ask_node();
         let result = tokio::time::timeout(timeout, checking).await;
         let result = result
             .unwrap_or_else(|_| CheckResult::Unhealthy(format!("no response within {timeout:?}")));
@@ -123,6 +123,19 @@ impl NodeCheck {
             return None;
         }
         Some(result)
+    }
+
+    async fn ask_node(&self) -> CheckResult {
+        let Self { pool, node, .. } = self;
+        let response = match ask(&pool.connector, node, &self.path, pool.report()).await {
+            Ok(response) => response,
+            Err(failed) => return failed,
+        };
+        let is_protected =
+            evaluate(&response, ExpectedStatus::Unauthorized) == CheckResult::Healthy;
+        let (found, cluster) = ((response.status(), is_protected), pool.cluster.as_deref());
+        let expected = expectation::update(node, &pool.all(), found, self.settings.expect, cluster);
+        evaluate(&response, expected)
     }
 
     /// An open node is healthy only if no other node asks for a login.
@@ -196,33 +209,6 @@ impl NodeCheck {
     }
 }
 
-async fn check(
-    pool: &NodePool,
-    node: &UpstreamNode,
-    path: &str,
-    configured: Option<ExpectedStatus>,
-) -> CheckResult {
-    let response = ask(&pool.connector, node, path, pool.report()).await;
-    match response {
-        Ok(response) => {
-            let is_protected =
-                evaluate(&response, ExpectedStatus::Unauthorized) == CheckResult::Healthy;
-            let found = (response.status(), is_protected);
-            evaluate(
-                &response,
-                expectation::update(
-                    node,
-                    &pool.all(),
-                    found,
-                    configured,
-                    pool.cluster.as_deref(),
-                ),
-            )
-        }
-        Err(failed) => failed,
-    }
-}
-
 /// Sends the request of a health check, on a new connection.
 async fn ask(
     connector: &UpstreamConnector,
@@ -270,15 +256,14 @@ pub async fn try_node(
 }
 
 fn evaluate<B>(response: &Response<B>, expect: ExpectedStatus) -> CheckResult {
-    let has = |headers: &HeaderMap, name: &http::HeaderName| headers.contains_key(name);
     let headers = response.headers();
     match (response.status(), expect) {
         (StatusCode::OK, ExpectedStatus::Unauthorized) => CheckResult::Unprotected,
         (StatusCode::OK, ExpectedStatus::Ok) => CheckResult::Healthy,
         (StatusCode::UNAUTHORIZED, ExpectedStatus::Unauthorized) => {
-            if !has(headers, &header::WWW_AUTHENTICATE) {
+            if !headers.contains_key(header::WWW_AUTHENTICATE) {
                 CheckResult::Unhealthy("response 401 without WWW-Authenticate".to_owned())
-            } else if !has(headers, &API_VERSION) {
+            } else if !headers.contains_key(API_VERSION) {
                 CheckResult::Unhealthy(
                     "response 401 without Docker-Distribution-Api-Version: not a registry"
                         .to_owned(),

@@ -32,13 +32,10 @@ mod upstream_node;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use axum::body::{Body, Bytes};
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use http::{Request, Response};
 use roadstead_admission::{Admission, KnownCredentials};
+use roadstead_http_server::HttpService;
 use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
@@ -80,7 +77,7 @@ impl Gateway {
             retries: RetryBudget::new(options.settings.retries),
             admission: Admission::new(
                 &options.config.limits.clients,
-                telemetry.metrics.admission(),
+                telemetry.metrics.admission.clone(),
             ),
             credentials: KnownCredentials::default(),
             pool,
@@ -89,30 +86,12 @@ impl Gateway {
         })
     }
 
-    /// The gateway as an HTTP service.
-    pub fn service(self: &Arc<Self>) -> GatewayService {
-        GatewayService(Arc::clone(self))
-    }
-}
-
-/// Handles requests. A router would box each future for its single route.
-#[derive(Debug, Clone)]
-pub struct GatewayService(Arc<Gateway>);
-
-impl<B> tower::Service<Request<B>> for GatewayService
-where
-    B: http_body::Body<Data = Bytes, Error: Into<axum::BoxError>> + Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let answer = forward::answer(Arc::clone(&self.0), request.map(Body::new));
-        Box::pin(answer.map(Ok))
+    /// The gateway as an HTTP service. A router would box each future for its single route.
+    pub fn service(self: &Arc<Self>) -> impl HttpService + use<> {
+        let gateway = Arc::clone(self);
+        tower::service_fn(move |request| {
+            let answer = forward::answer(Arc::clone(&gateway), request);
+            answer.map(Ok::<_, Infallible>).boxed()
+        })
     }
 }

@@ -164,10 +164,6 @@ impl NodePool {
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],
     ) -> Result<SelectedNode, NoNodeReason> {
-        match self.try_pick(criteria, tried) {
-            Err(NoNodeReason::NoneHealthy) if self.was_healthy_recently() => {}
-            selected => return selected,
-        }
         let deadline = Instant::now() + self.options.settings.timeouts.wait_for_node;
         let mut ups = self.ups.subscribe();
         loop {

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Body;
-use http::{HeaderName, Response, StatusCode, header};
+use http::{Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use roadstead_admission::{REFUSED, Refusal};
-pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
+pub(crate) use roadstead_http_server::responses::{
+    API_VERSION, client_closed, degraded, document, empty, exposition, live, no_host,
+    page_not_found, plain, set, uncached,
+};
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
 use roadstead_util::BUFFERS;
 use serde_json::json;
@@ -16,9 +19,6 @@ use crate::Gateway;
 use crate::headers::DEGRADED;
 use crate::pool::NoNodeReason;
 use crate::upstream_node::{NodeState, UpstreamNode};
-
-pub(crate) const API_VERSION: HeaderName =
-    HeaderName::from_static("docker-distribution-api-version");
 
 /// Seconds until a client may retry.
 const RETRY_AFTER: &str = "5";
@@ -36,28 +36,14 @@ pub(crate) fn without_body(mut response: Response<Body>) -> Response<Body> {
     response.map(|_unsent| Body::empty())
 }
 
-fn document(status: StatusCode, document: &serde_json::Value) -> Response<Body> {
-    let mut response = Response::new(Body::from(format!("{document}\n")));
-    *response.status_mut() = status;
-    set(&mut response, header::CONTENT_TYPE, "application/json");
-    set(&mut response, header::CACHE_CONTROL, "no-cache");
-    response
-}
-
-pub(crate) fn error(status: StatusCode, code: ErrorCode, detail: &str) -> Response<Body> {
-    let errors = ErrorDocument {
-        errors: vec![ErrorEntry::new(code, detail)],
-    };
-    let json = serde_json::to_value(&errors).unwrap_or_default();
-    document(status, &json)
+fn error(status: StatusCode, entry: ErrorEntry) -> Response<Body> {
+    let errors = vec![entry];
+    document(status, json!(ErrorDocument { errors }))
 }
 
 fn unavailable(detail: &str, retry_after: &str) -> Response<Body> {
-    let mut response = error(
-        StatusCode::SERVICE_UNAVAILABLE,
-        ErrorCode::Unavailable,
-        detail,
-    );
+    let entry = ErrorEntry::new(ErrorCode::Unavailable, detail);
+    let mut response = error(StatusCode::SERVICE_UNAVAILABLE, entry);
     set(&mut response, header::RETRY_AFTER, retry_after);
     response
 }
@@ -86,11 +72,9 @@ pub(crate) fn timed_out(setting: &str) -> Response<Body> {
 /// The answer to a request that is not admitted.
 pub(crate) fn refused(refusal: Refusal, is_blob: bool) -> Response<Body> {
     let (code, message) = (Refusal::code(is_blob), refusal.message());
-    let errors = ErrorDocument {
-        errors: vec![ErrorEntry::new(code, message).with_message(message.to_owned())],
-    };
+    let entry = ErrorEntry::new(code, message).with_message(message.to_owned());
     let status = StatusCode::from_u16(code.status()).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
-    let mut response = document(status, &serde_json::to_value(&errors).unwrap_or_default());
+    let mut response = error(status, entry);
     for (name, value) in refusal.headers() {
         set(&mut response, name, &value);
     }
@@ -103,22 +87,14 @@ pub(crate) fn no_memory() -> Response<Body> {
 }
 
 pub(crate) fn too_slow() -> Response<Body> {
-    error(
-        StatusCode::REQUEST_TIMEOUT,
-        ErrorCode::BlobUploadInvalid,
-        "the request's body stood still",
-    )
+    let detail = "the request's body stood still";
+    let entry = ErrorEntry::new(ErrorCode::BlobUploadInvalid, detail);
+    error(StatusCode::REQUEST_TIMEOUT, entry)
 }
 
 /// For load balancers that accept only 200.
 pub(crate) fn root() -> Response<Body> {
-    let mut response = empty(StatusCode::OK);
-    set(&mut response, header::CACHE_CONTROL, "no-cache");
-    response
-}
-
-pub(crate) fn live() -> Response<Body> {
-    document(StatusCode::OK, &json!({ "status": "live" }))
+    uncached(empty(StatusCode::OK))
 }
 
 /// Whether load balancers should send requests to this gateway.
@@ -128,35 +104,27 @@ pub(crate) fn ready(gateway: &Gateway) -> Response<Body> {
     } else if !gateway.pool.any_healthy() {
         "nodes"
     } else if gateway.pool.is_degraded() {
-        // As at a node: balancers may match the first word.
-        let text = "degraded: the storage fails; serving last-known content\n";
-        let mut response = plain(StatusCode::OK, text);
-        set(&mut response, header::CACHE_CONTROL, "no-cache");
+        let mut response = degraded();
         set(&mut response, DEGRADED, "storage");
         return response;
     } else {
-        return document(StatusCode::OK, &json!({ "status": "ready" }));
+        return document(StatusCode::OK, json!({ "status": "ready" }));
     };
     let failing = json!({ "status": "not ready", "failing": [failing] });
-    document(StatusCode::SERVICE_UNAVAILABLE, &failing)
+    document(StatusCode::SERVICE_UNAVAILABLE, failing)
 }
 
 /// For operators: metrics, and the state of the nodes.
 pub fn debug_router(gateway: Arc<Gateway>) -> axum::Router {
-    let answer = |path: String, gateway: &Gateway| match path.as_str() {
-        "/metrics" => {
-            gateway.count_now();
-            let mut response = Response::new(Body::from(gateway.telemetry.metrics.render()));
-            let text = roadstead_telemetry::metrics::CONTENT_TYPE;
-            set(&mut response, header::CONTENT_TYPE, text);
-            response
-        }
-        "/debug/nodes" => document(StatusCode::OK, &nodes(gateway)),
-        _other => plain(StatusCode::NOT_FOUND, "404 page not found\n"),
-    };
-    axum::Router::new().fallback(move |request: axum::extract::Request| {
-        let response = answer(request.uri().path().to_owned(), &gateway);
-        std::future::ready(response)
+    axum::Router::new().fallback(move |uri: Uri| {
+        std::future::ready(match uri.path() {
+            "/metrics" => {
+                gateway.count_now();
+                exposition(gateway.telemetry.metrics.render())
+            }
+            "/debug/nodes" => document(StatusCode::OK, nodes(&gateway)),
+            _other => page_not_found(),
+        })
     })
 }
 
@@ -174,13 +142,7 @@ fn nodes(gateway: &Gateway) -> serde_json::Value {
         };
         (node.name().to_owned(), json!(word))
     };
-    gateway
-        .pool
-        .all()
-        .iter()
-        .map(state)
-        .collect::<serde_json::Map<_, _>>()
-        .into()
+    gateway.pool.all().iter().map(state).collect()
 }
 
 impl Gateway {

@@ -37,19 +37,6 @@ pub(crate) struct ProxyRoute {
 
 impl ProxyRoute {
     pub(crate) fn of(method: &Method, prefix: &str, path: &str, query: Option<&str>) -> Self {
-        let own = match path {
-            "/" => Some(RouteKind::Root),
-            "/livez" => Some(RouteKind::Livez),
-            "/readyz" => Some(RouteKind::Readyz),
-            _ => None,
-        };
-        if let Some(kind) = own {
-            return Self {
-                kind,
-                is_api: false,
-                session: None,
-            };
-        }
         let below = path.strip_prefix(prefix.trim_end_matches('/'));
         let is_api = below.is_some_and(|below| below == "/v2" || below.starts_with("/v2/"));
         let below = below.and_then(|below| below.strip_prefix("/v2/"));
@@ -63,6 +50,9 @@ impl ProxyRoute {
             _ => None,
         };
         let kind = match (method.as_str(), segments) {
+            _ if path == "/" => RouteKind::Root,
+            _ if path == "/livez" => RouteKind::Livez,
+            _ if path == "/readyz" => RouteKind::Readyz,
             ("PATCH", _) if session.is_some() => RouteKind::UploadChunk,
             ("PUT", _) if session.is_some() => RouteKind::UploadFinish,
             (

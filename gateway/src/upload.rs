@@ -24,7 +24,7 @@ use roadstead_util::BUFFERS;
 use crate::Gateway;
 use crate::attempts::Attempts;
 use crate::call::GatewayCall;
-use crate::download::ProxiedBody;
+use crate::download::proxied;
 use crate::exchange::UpstreamBody;
 use crate::forward::body_error;
 use crate::replay::{self, ForwardResult};
@@ -43,7 +43,7 @@ pub(crate) async fn forward(
     gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
     body: Incoming,
-) -> Response<Body> {
+) -> ForwardResult {
     // Over HTTP/2, the library does not report `100 Continue`. The client of a manifest has had it already.
     let expects_continue =
         call.expects_continue && !body.is_sending() && !gateway.pool.connector.http2;
@@ -55,10 +55,7 @@ pub(crate) async fn forward(
         location: UploadLocation::of(call.target.as_str()),
         expects_continue,
     };
-    match upload.forward().await {
-        Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, call, body))),
-        Err(response) => response,
-    }
+    upload.forward().await
 }
 
 struct UploadForwarder {
@@ -217,10 +214,7 @@ impl UploadForwarder {
                 response.into_body().discard().await;
                 Ok(())
             }
-            _other => {
-                let (gateway, call) = (&self.gateway, &self.call);
-                Err(response.map(|body| Body::new(ProxiedBody::unchanged(gateway, call, body))))
-            }
+            _other => Err(proxied(&self.gateway, &self.call, Ok(response))),
         }
     }
 

@@ -69,7 +69,7 @@ pub(crate) struct UpstreamNode {
     record: Mutex<FailureRecord>,
     in_flight: AtomicUsize,
     responses: AtomicU64,
-    idle: IdleConnections,
+    pub(crate) idle: IdleConnections,
     pub(crate) connects: ConnectTurns,
     pub(crate) penalties: NodePenalties,
     /// Requests an immediate health check.
@@ -284,16 +284,6 @@ impl UpstreamNode {
             self.mark_down();
         }
         ejected
-    }
-
-    /// An idle connection for the next request.
-    pub(crate) fn idle_connection(&self) -> Option<UpstreamConnection> {
-        self.idle.take()
-    }
-
-    /// Closes the idle connections that are too old.
-    pub(crate) fn prune_connections(&self) {
-        self.idle.prune();
     }
 
     /// Keeps a connection for the next request after its response is complete.

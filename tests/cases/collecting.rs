@@ -5,7 +5,9 @@
 
 mod bucket;
 mod damaged;
+pub(crate) mod full;
 mod notifications;
+mod now;
 mod read_only;
 mod requested;
 mod scope;
@@ -26,7 +28,7 @@ use crate::failures::session::pause;
 use crate::failures::soak;
 use writers::{Shared, Writers};
 
-/// The longest wait of any case: a run takes the window, and the bytes of an index are removed in the third run.
+/// The longest wait of any case: several runs, each with its window.
 const DEADLINE: Duration = Duration::from_mins(4);
 
 /// Listing a whole bucket more often takes the processors from the collection.

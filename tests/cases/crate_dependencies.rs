@@ -50,7 +50,7 @@ const ALLOWED: &str = "
     web: admin admission api auth config content http-server tokens metadata-client mirror oci replication repository retention storage-driver tag-rules
     server: acme admin api auth cache clouds config content disk-cache webhooks gateway http-client http-server jobs listen tokens metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
-    roadstead: admin api archive auth check config content gc http-client jobs last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
+    roadstead: admin archive auth check config content gc http-client jobs last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
@@ -72,7 +72,7 @@ const ONLY_IN: &str = "
     aws-sdk-s3: s3
     aws-config: s3
     object_store: clouds
-    redb: webhooks metadata-client metadata-server
+    redb: util webhooks metadata-client metadata-server
     openraft: metadata-server
     prost: proto
     tonic: metadata-client metadata-server proto
@@ -84,7 +84,7 @@ const ONLY_IN: &str = "
     jsonwebtoken: auth
     ureq:
     rustls-native-certs: http-client
-    rustix: check disk-cache gc http-server listen metadata-client pem roadstead server storage-driver telemetry
+    rustix: util check disk-cache http-server listen metadata-client pem roadstead server storage-driver telemetry
     rustls: acme auth check gateway http-client listen metadata-client pem server
     tokio-rustls: gateway listen metadata-client
     hickory-resolver: gateway

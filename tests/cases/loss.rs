@@ -1,21 +1,28 @@
 //! Random histories of a registry's life, in which all features that remove something meet. After each step, a model says
-//! what an operator may expect to pull, and the registry has to serve it.
+//! what an operator may expect to pull and to restore, and the registry has to serve it.
 //!
-//! `ROADSTEAD_HISTORIES=n` runs more of them, and `ROADSTEAD_SEED=n` a single one.
+//! `ROADSTEAD_HISTORIES=n` runs so many long ones, and `ROADSTEAD_SEED=n` names the first.
 
 mod agreement;
 mod backup;
+mod client;
+mod deployment;
 mod files;
 mod model;
 mod rules;
+mod steps;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
+use deployment::{BucketCluster, Deployment, SingleRegistry};
 use world::World;
 
-const QUICK_HISTORIES: u64 = 2;
-const STEPS: usize = 50;
+const DEADLINE: Duration = Duration::from_mins(4);
+
+/// The seed of the short history, which runs by default.
+const SHORT: u64 = 0;
 
 #[expect(clippy::disallowed_methods, reason = "the flags of a test")]
 fn flag(name: &str) -> Option<u64> {
@@ -24,14 +31,18 @@ fn flag(name: &str) -> Option<u64> {
 }
 
 /// An error has the steps, and then the failure.
-fn live(seed: u64) -> Result<(), String> {
-    let mut world = World::new(seed);
+#[expect(clippy::print_stdout, reason = "the counts of a history")]
+fn live(deployment: Box<dyn Deployment>, seed: u64) -> Result<(), String> {
+    let steps = steps::shuffled(seed, deployment.directory().is_some());
+    let mut world = World::new(deployment, seed);
     let lived = catch_unwind(AssertUnwindSafe(|| {
-        for _ in 0..STEPS {
-            world.step();
+        world.begin();
+        for step in steps {
+            world.step(step);
         }
         world.finish();
     }));
+    println!("history {seed}: {:?}", world.reached());
     lived.map_err(|failure| {
         let why = failure.downcast_ref::<String>().map_or("", String::as_str);
         format!(
@@ -41,15 +52,22 @@ fn live(seed: u64) -> Result<(), String> {
     })
 }
 
-#[test]
-fn no_history_loses_an_image_that_an_operator_may_expect() {
-    let seeds = match flag("ROADSTEAD_SEED") {
-        Some(seed) => seed..=seed,
-        None => 1..=flag("ROADSTEAD_HISTORIES").unwrap_or(QUICK_HISTORIES),
-    };
-    for seed in seeds {
-        if let Err(history) = live(seed) {
-            panic!("{history}");
-        }
+fn live_all(start: impl Fn(u64) -> Box<dyn Deployment>) {
+    let count = flag("ROADSTEAD_HISTORIES");
+    let first = flag("ROADSTEAD_SEED").unwrap_or_else(|| count.map_or(SHORT, |_| SHORT + 1));
+    for seed in first..first + count.unwrap_or(1) {
+        let failure = live(start(seed), seed).err();
+        assert!(failure.is_none(), "{}", failure.unwrap_or_default());
     }
+}
+
+#[test]
+fn no_history_of_a_registry_in_a_directory_loses_an_image() {
+    live_all(|_| Box::new(SingleRegistry::new()));
+}
+
+#[test]
+fn no_history_of_a_cluster_in_a_bucket_loses_an_image() {
+    roadstead_tests::shorten_protocol_times();
+    live_all(|seed| Box::new(BucketCluster::new(seed)));
 }

@@ -2,6 +2,8 @@
 
 mod attachments;
 mod immutable;
+mod limits;
+mod periods;
 mod pulls;
 mod quotas;
 pub(crate) mod runs;

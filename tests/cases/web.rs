@@ -9,13 +9,16 @@ mod browser;
 mod cluster;
 mod content;
 mod deletion;
+mod history;
 mod images;
 mod logout;
 mod oidc;
+mod problems;
 mod providers;
 mod proxies;
 mod reload;
 mod search;
+mod space;
 mod tokens;
 
 use roadstead_tests::{Answer, Client, Options, Registry};

@@ -20,6 +20,8 @@ pub enum ProxyFault {
     Refused(usize, u16, &'static str),
     /// Requests with this method (`COPY` for copies) and this text in their target get 403, as from a policy.
     Denied(&'static str, &'static str),
+    /// Each `PUT` is refused, as by a bucket at its quota.
+    Full,
     /// Another server answers all requests: with this status, content type and body.
     Foreign(u16, &'static str, &'static str),
     /// Requests get 503 `SlowDown` with a `Retry-After` of so many seconds.
@@ -183,6 +185,9 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
             }
             ProxyFault::Denied(only, text) => denial(only == shown && target.contains(text)),
+            ProxyFault::Full => first
+                .starts_with("PUT")
+                .then(|| refusal(400, "QuotaExceeded")),
             ProxyFault::Foreign(status, kind, body) => Some(page(status, kind, body)),
             ProxyFault::Throttled(seconds) => {
                 Some(refusal(503, "SlowDown").header("Retry-After", seconds))

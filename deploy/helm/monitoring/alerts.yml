@@ -52,7 +52,51 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The storage of {{ $labels.instance }} refuses an operation that pushes need"
-          description: "Pulls work. The log names the permission, under `pushes will fail`; so does `roadstead check --connect`."
+          description: "Pulls work. Status in the web UI, `/readyz` and the log have the cause, such as a full disk or a missing permission."
+
+      - alert: RoadsteadStorageLow
+        expr: |
+          roadstead_storage_free_bytes < clamp_max(roadstead_storage_size_bytes / 10, 1e10)
+          or roadstead_storage_free_inodes < clamp_max(roadstead_storage_inodes / 10, 1e5)
+          or roadstead_storage_free_bytes < roadstead_storage_free_bytes offset 1d / 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The storage of {{ $labels.instance }} is running out of space or inodes"
+          description: "Little is free, or half as much as a day ago. `roadstead usage` shows what holds the space."
+
+      - alert: RoadsteadQuotaFull
+        expr: |
+          max by (namespace, job, prefix) (roadstead_quota_used_bytes / roadstead_quota_limit_bytes) >= 0.9
+          or sum by (namespace, job, prefix) (increase(roadstead_quota_refusals_total[30m])) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The quota of {{ $labels.prefix }} is nearly full, or refuses pushes"
+          description: "Delete images, or raise the quota. `roadstead usage` lists the largest repositories."
+
+      - alert: RoadsteadRetentionWaits
+        expr: max by (namespace, job) (roadstead_retention_waiting_tags) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention waits for a confirmation of {{ $value }} removals"
+          description: "`roadstead retention preview` lists them, and `roadstead retention run` confirms them."
+
+      - alert: RoadsteadRetentionFails
+        expr: increase(roadstead_retention_failures_total[1h]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "Runs of retention at {{ $labels.instance }} fail"
+          description: "Status in the web UI and the log have the reason."
+
+      - alert: RoadsteadNeedsOperator
+        expr: max by (namespace, job, kind) (roadstead_problems) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job fails or skips content: {{ $labels.kind }}"
+          description: "Status in the web UI and the log have the reason."
 
       - alert: RoadsteadDoubtfulSettings
         expr: roadstead_doubtful_settings > 0

@@ -76,7 +76,7 @@ impl Drop for SocketClass {
 pub(super) struct NodeStream<S> {
     stream: S,
     socket: fn(&S) -> &TcpStream,
-    class: SocketClass,
+    pub(super) class: SocketClass,
     large: LargeBuffers,
 }
 
@@ -89,10 +89,6 @@ impl<S> NodeStream<S> {
             // One piece waits for the client while the next is read.
             large: LargeBuffers::new(2 * super::BUFFER),
         }
-    }
-
-    pub(super) fn is_narrow(&self) -> bool {
-        self.class.is_narrow
     }
 }
 

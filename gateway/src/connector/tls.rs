@@ -2,11 +2,11 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use roadstead_config::UpstreamTls;
 use roadstead_pem::{Contents, FileError, Pair, PairError};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, Error as Tls, InvalidMessage};
@@ -17,25 +17,17 @@ use tokio_rustls::client::TlsStream;
 
 /// The TLS settings for connections to nodes. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
-#[debug("ClientTls({:?})", self.0.name)]
+#[debug("ClientTls({:?})", self.0.settings.name)]
 pub struct ClientTls(Arc<ClientTlsState>);
 
 struct ClientTlsState {
-    files: ClientTlsFiles,
-    /// The name in every node's certificate, if it is configured.
-    name: Option<String>,
+    settings: UpstreamTls,
+    /// The ALPN protocol.
+    alpn: &'static str,
     /// The digest of the files at the start.
     digest: FilesDigest,
     /// The configuration for new connections.
     current: RwLock<Arc<ClientConfig>>,
-}
-
-struct ClientTlsFiles {
-    ca: PathBuf,
-    /// Certificate chain and key.
-    identity: Option<(PathBuf, PathBuf)>,
-    /// The ALPN protocol.
-    alpn: &'static str,
 }
 
 /// A digest of the contents of all files.
@@ -57,24 +49,12 @@ pub enum UpstreamTlsError {
 
 impl ClientTls {
     /// Reads the files: the certificate authorities to trust, and the gateway's certificate chain and key. Blocks.
-    pub fn load(
-        ca: &Path,
-        identity: Option<(&Path, &Path)>,
-        name: Option<String>,
-        alpn: &'static str,
-    ) -> Result<Self, UpstreamTlsError> {
-        let files = ClientTlsFiles {
-            ca: ca.to_owned(),
-            identity: identity.map(|(chain, key)| (chain.to_owned(), key.to_owned())),
-            alpn,
-        };
-        let digest = files.digest();
-        let current = RwLock::new(Arc::new(files.read()?));
+    pub fn load(settings: &UpstreamTls, alpn: &'static str) -> Result<Self, UpstreamTlsError> {
         Ok(Self(Arc::new(ClientTlsState {
-            files,
-            name,
-            digest,
-            current,
+            settings: settings.clone(),
+            alpn,
+            digest: digest(settings),
+            current: RwLock::new(Arc::new(read(settings, alpn)?)),
         })))
     }
 
@@ -93,12 +73,10 @@ impl ClientTls {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let name = self.0.name.as_deref().unwrap_or(server);
+        let name = self.0.settings.name.as_deref().unwrap_or(server);
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-        TlsConnector::from(self.0.current())
-            .connect(name, stream)
-            .await
-            .map_err(explained)
+        let connector = TlsConnector::from(Arc::clone(&self.0.current.read()));
+        connector.connect(name, stream).await.map_err(explained)
     }
 }
 
@@ -123,19 +101,13 @@ fn explained(error: io::Error) -> io::Error {
 }
 
 impl ClientTlsState {
-    fn current(&self) -> Arc<ClientConfig> {
-        let current = self.current.read();
-        Arc::clone(&current)
-    }
-
     /// Reloads the files if their digest differs from `before`.
     fn reload_if_changed(&self, before: FilesDigest) -> FilesDigest {
-        let digest = self.files.digest();
+        let digest = digest(&self.settings);
         if digest != before {
-            match self.files.read() {
+            match read(&self.settings, self.alpn) {
                 Ok(config) => {
-                    let mut current = self.current.write();
-                    *current = Arc::new(config);
+                    *self.current.write() = Arc::new(config);
                     tracing::info!("gateway.upstreamtls: reloaded the certificate files");
                 }
                 Err(error) => {
@@ -147,37 +119,35 @@ impl ClientTlsState {
     }
 }
 
-impl ClientTlsFiles {
-    fn digest(&self) -> FilesDigest {
-        let identity = self.identity.iter().flat_map(|(chain, key)| [chain, key]);
-        let mut hasher = Sha256::new();
-        for path in std::iter::once(&self.ca).chain(identity) {
-            // A file may be missing for a moment while it is replaced.
-            let contents = Contents::read(path);
-            hasher.update(Sha256::digest(
-                contents.as_ref().map_or(&[][..], Contents::bytes),
-            ));
-        }
-        hasher.finalize().into()
+fn digest(files: &UpstreamTls) -> FilesDigest {
+    let identity = files.identity.iter().flat_map(|(chain, key)| [chain, key]);
+    let mut hasher = Sha256::new();
+    for path in std::iter::once(&files.ca).chain(identity) {
+        // A file may be missing for a moment while it is replaced.
+        let contents = Contents::read(path);
+        hasher.update(Sha256::digest(
+            contents.as_ref().map_or(&[][..], Contents::bytes),
+        ));
     }
+    hasher.finalize().into()
+}
 
-    fn read(&self) -> Result<ClientConfig, UpstreamTlsError> {
-        let roots = roadstead_pem::authorities(&self.ca).map_err(UpstreamTlsError::Authorities)?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(UpstreamTlsError::Refused)?
-            .with_root_certificates(roots);
-        let mut config = match &self.identity {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => {
-                let Pair { chain, key } = Pair::read(chain, key)?;
-                builder
-                    .with_client_auth_cert(chain, key)
-                    .map_err(UpstreamTlsError::Refused)?
-            }
-        };
-        config.alpn_protocols = vec![self.alpn.as_bytes().to_vec()];
-        Ok(config)
-    }
+fn read(files: &UpstreamTls, alpn: &str) -> Result<ClientConfig, UpstreamTlsError> {
+    let roots = roadstead_pem::authorities(&files.ca).map_err(UpstreamTlsError::Authorities)?;
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(UpstreamTlsError::Refused)?
+        .with_root_certificates(roots);
+    let mut config = match &files.identity {
+        None => builder.with_no_client_auth(),
+        Some((chain, key)) => {
+            let Pair { chain, key } = Pair::read(chain, key)?;
+            builder
+                .with_client_auth_cert(chain, key)
+                .map_err(UpstreamTlsError::Refused)?
+        }
+    };
+    config.alpn_protocols = vec![alpn.as_bytes().to_vec()];
+    Ok(config)
 }

@@ -179,7 +179,7 @@ impl ClusterNodes {
                 let resolved = resolved.get_or_insert_with(start);
                 let nodes = resolved.borrow_and_update().clone();
                 self.update(|known| {
-                    known.set_fallback(nodes);
+                    known.fallback = nodes;
                     known.has_resolved_fallback |= is_resolved;
                 });
                 let _unchanged = tokio::time::timeout(POLL_INTERVAL, resolved.changed()).await;

@@ -37,7 +37,7 @@ pub(super) struct KnownNodes {
     confirmed: Option<(Instant, Instant)>,
     /// Nodes without a lease by name, and when a member last reported each.
     announced: BTreeMap<String, (NodeInfo, Instant)>,
-    fallback: Vec<NodeInfo>,
+    pub(super) fallback: Vec<NodeInfo>,
     protected: BTreeSet<String>,
     /// The cluster's id.
     pub(super) cluster: Option<String>,
@@ -122,10 +122,6 @@ impl KnownNodes {
             .retain(|_, (_, at)| at.elapsed() <= JOINS_WITHIN);
         self.announced
             .extend(nodes.map(|node| (node.name.clone(), (node, now))));
-    }
-
-    pub(super) fn set_fallback(&mut self, nodes: Vec<NodeInfo>) {
-        self.fallback = nodes;
     }
 
     /// All nodes, each once.

@@ -1,11 +1,12 @@
 //! One attempt to send bytes of an upload to a node.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::body::Body;
 use http::header::EXPECT;
 use http::{HeaderValue, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::UploadForwarder;
@@ -140,11 +141,9 @@ fn expect_continue(request: &mut Request<Body>) -> oneshot::Receiver<()> {
     let expect = HeaderValue::from_static("100-continue");
     request.headers_mut().insert(EXPECT, expect);
     hyper::ext::on_informational(request, move |response| {
-        let sender = match sender.lock() {
-            Ok(mut sender) if response.status() == StatusCode::CONTINUE => sender.take(),
-            _other => None,
-        };
-        if let Some(sender) = sender {
+        if response.status() == StatusCode::CONTINUE
+            && let Some(sender) = sender.lock().take()
+        {
             let _not_awaited = sender.send(());
         }
     });

@@ -16,7 +16,7 @@ const CAPACITY: usize = 256;
 const KEEP_ALIVE: Duration = Duration::from_secs(50);
 
 #[derive(Debug, Default)]
-pub(super) struct IdleConnections(Mutex<Vec<IdleConnection>>);
+pub(crate) struct IdleConnections(Mutex<Vec<IdleConnection>>);
 
 #[derive(Debug)]
 struct IdleConnection {
@@ -38,7 +38,7 @@ impl IdleConnection {
 
 impl IdleConnections {
     /// The most recently used connection of this thread.
-    pub(super) fn take(&self) -> Option<UpstreamConnection> {
+    pub(crate) fn take(&self) -> Option<UpstreamConnection> {
         let (thread, now) = (THREAD.with(|id| *id), Instant::now());
         let mut idle = self.0.lock();
         // A connection may still be finishing its last response.
@@ -52,7 +52,8 @@ impl IdleConnections {
         None
     }
 
-    pub(super) fn prune(&self) {
+    /// Closes the connections that are too old.
+    pub(crate) fn prune(&self) {
         let now = Instant::now();
         self.0.lock().retain(|kept| kept.is_usable(now));
     }

@@ -25,16 +25,8 @@ impl ChallengeResponses {
 
     /// Replaces all responses.
     pub(crate) fn set(&self, all: &[ChallengeResponse]) {
-        let answers = all.iter().map(|answer| {
-            let ChallengeResponse {
-                host: _,
-                token,
-                authorization,
-            } = answer.clone();
-            (token, authorization)
-        });
-        let mut responses = self.0.write();
-        *responses = answers.collect();
+        let answer = |it: &ChallengeResponse| (it.token.clone(), it.authorization.clone());
+        *self.0.write() = all.iter().map(answer).collect();
     }
 }
 

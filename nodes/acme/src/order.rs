@@ -118,15 +118,10 @@ fn remedy(problem: &Problem) -> OrderRecovery {
 
 /// One attempt to get a certificate. Stores its outcome.
 pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
-    let mut document = inner.document();
-    document.fit(
-        &inner.options.settings.directory_url,
-        &inner.options.settings.hosts,
-    );
     let mut attempt = OrderAttempt {
         inner: &inner,
         term,
-        document,
+        document: inner.fitting(),
     };
     let tried = timeout(ATTEMPT_TIMEOUT, attempt.certify()).await;
     let tried = tried.unwrap_or(Err(OrderFailure::Slow));

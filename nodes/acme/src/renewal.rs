@@ -32,9 +32,7 @@ pub(crate) fn refresh_after(document: &AcmeDocument, hosts: &[String], now: u64)
     if document.under_way {
         return ORDERING_REFRESH_INTERVAL;
     }
-    let current = document.certificate.as_ref();
-    let current = current.filter(|certificate| certificate.is_for(hosts));
-    let renew_at = current.map_or(0, |certificate| certificate.renew_at);
+    let renew_at = planned(document, hosts);
     let quiet =
         Duration::from_secs(renew_at.saturating_sub(now)).saturating_sub(ACTIVE_BEFORE_RENEWAL);
     if document.order.is_some() {
@@ -52,15 +50,13 @@ pub(crate) fn is_due(document: &AcmeDocument, hosts: &[String], now: u64) -> boo
         // The process that worked on it is gone.
         return true;
     }
-    if held_back {
-        return false;
-    }
-    if document.order.is_some() {
-        return true;
-    }
-    let current = document.certificate.as_ref();
-    let current = current.filter(|certificate| certificate.is_for(hosts));
-    current.is_none_or(|certificate| now >= certificate.renew_at)
+    !held_back && (document.order.is_some() || now >= planned(document, hosts))
+}
+
+/// The time of the renewal; 0 without a certificate for these names.
+fn planned(document: &AcmeDocument, hosts: &[String]) -> u64 {
+    let current = document.certificate.as_ref().filter(|it| it.is_for(hosts));
+    current.map_or(0, |certificate| certificate.renew_at)
 }
 
 /// Seconds to the next order after so many failed attempts. `random` is uniform over all values.

@@ -175,7 +175,7 @@ impl AcmeService {
     }
 
     /// The adopted state, without parts for another configuration.
-    fn fitting(&self) -> AcmeDocument {
+    pub(crate) fn fitting(&self) -> AcmeDocument {
         let mut document = self.document();
         document.fit(
             &self.options.settings.directory_url,

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use roadstead_config::{CertificateSource, Config, DiskCacheSettings};
+use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
-use rustix::fs::{Access, access, statvfs};
+use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 use crate::finding::{Finding, Outcome};
@@ -117,11 +118,9 @@ fn disk_cache(settings: &DiskCacheSettings) -> Finding {
     let finding = writable(NAME, directory);
     let disk = nearest_writable(directory)
         .ok()
-        .and_then(|it| statvfs(it).ok());
-    match disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize)) {
-        Some(size)
-            if finding.outcome == Outcome::Passed && (1..settings.max_size).contains(&size) =>
-        {
+        .and_then(|it| DiskSpace::of(&it));
+    match disk.map(|disk| disk.size_bytes) {
+        Some(size) if finding.outcome == Outcome::Passed && size < settings.max_size => {
             Finding::warning(
                 NAME,
                 format!(

@@ -11,6 +11,8 @@ pub struct ImmutableRule {
     pub repositories: Vec<String>,
     /// `tags`: globs.
     pub tags: Vec<String>,
+    /// `except`: globs for those of `tags` that the rule leaves out. Default: none.
+    pub except: Vec<String>,
     /// `deletable`: whether clients and retention may remove these tags and their images. Default: true.
     pub deletable: bool,
 }
@@ -18,9 +20,11 @@ pub struct ImmutableRule {
 impl ImmutableRule {
     pub(crate) fn read_all(reader: &mut SettingReader<'_>) -> Vec<Self> {
         reader.each("immutable", |rule| {
+            let (repositories, tags) = (patterns::repositories(rule), patterns::tags(rule));
             Some(Self {
-                repositories: patterns::repositories(rule),
-                tags: patterns::tags(rule),
+                except: patterns::except(rule, &tags),
+                repositories,
+                tags,
                 deletable: rule.read_or("deletable", scalar::boolean, true),
             })
         })
@@ -45,6 +49,7 @@ mod tests {
         let expected = ImmutableRule {
             repositories: vec!["team/**".to_owned()],
             tags: vec!["v*".to_owned(), "release-*".to_owned()],
+            except: Vec::new(),
             deletable: true,
         };
         for text in [
@@ -75,6 +80,19 @@ mod tests {
                 "matches no repository",
             ),
             ("[{repositories: [a], tags: [\"a:v1\"]}]", "matches no tag"),
+            (
+                "[{repositories: [a], except: [latest]}]",
+                "tags (line 3): is missing",
+            ),
+            (
+                "[{repositories: [a], tags: ['*'], except: ['.*SNAPSHOT.*']}]",
+                "matches no tag",
+            ),
+            (
+                "[{repositories: [a], tags: [v1*], except: [v*]}]",
+                "excepts all tags",
+            ),
+            ("[{repositories: [a], tags: ['*', '!latest']}]", "except: ["),
         ] {
             let mistakes = load(text).unwrap_err();
             assert!(mistakes.contains(expected), "{text}: {mistakes}");

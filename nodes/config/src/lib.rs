@@ -93,7 +93,7 @@ pub use redis::{
     RedisCredentials, RedisIdentity, RedisServers, RedisSettings, RedisTimeouts, RedisTls,
 };
 pub use replication::{Deletions, PeerSettings, PullRule, ReplicationSettings};
-pub use retention::{KeepSettings, RetentionRule, RetentionSettings};
+pub use retention::{HistorySettings, KeepSettings, RetentionRule, RetentionSettings};
 pub use s3::{S3Credentials, S3Encryption, S3Parts, S3Settings, S3Variants};
 pub use scalar::parse_period;
 pub use schema::{Sensitivity, Setting, is_file_content, settings};
@@ -171,6 +171,8 @@ pub struct Config {
     pub quotas: Vec<QuotaSettings>,
     /// `retention`. Default: no tag is removed.
     pub retention: Option<RetentionSettings>,
+    /// `history`.
+    pub history: HistorySettings,
     /// `gc`.
     pub gc: GcSettings,
     /// `verify`.
@@ -361,6 +363,7 @@ impl Config {
             let text = "has no effect without storage.cache.blobdescriptor: redis";
             reader.warning("redis", text);
         }
+        let history = HistorySettings::read(reader);
         Self {
             log,
             redirects: RedirectSettings::read(reader, &storage),
@@ -383,7 +386,8 @@ impl Config {
             limits: RequestLimits::read(reader),
             immutable: ImmutableRule::read_all(reader),
             quotas: QuotaSettings::read_all(reader),
-            retention: RetentionSettings::read(reader),
+            retention: RetentionSettings::read(reader, &history),
+            history,
             gc: GcSettings::read(reader),
             verify: VerifySettings::read(reader),
             ui: UiSettings::read(reader),
@@ -441,7 +445,7 @@ fn switch_off(config: &mut Config, suspects: Vec<SuspectSetting>) {
     {
         config.retention = Some(RetentionSettings::keeping_all(config.retention.take()));
     }
-    if suspects.has(StrictSection::Gc) {
+    if suspects.collection().is_some() {
         config.gc.interval = None;
     }
     if suspects.has(StrictSection::UploadPurging) {

@@ -1,6 +1,6 @@
 //! Patterns for repositories and tags, and those that cannot mean what their author meant.
 
-use roadstead_oci::{Name, Tag, is_name_pattern};
+use roadstead_oci::{GlobKind, Globs, Name, Tag, is_name_pattern};
 
 use crate::reader::texts;
 
@@ -27,19 +27,33 @@ pub(crate) fn tags(rule: &mut SettingReader<'_>) -> Vec<String> {
     required(rule, "tags", "[\"v*\"]", PatternKind::Tags)
 }
 
-/// `repositories` and the optional `tags` of a rule of `replication`. Each doubtful pattern is a mistake.
+/// `repositories` and the optional `tags` of a rule of `replication`.
 pub(crate) fn of_pull_rule(rule: &mut SettingReader<'_>) -> (Vec<String>, Vec<String>) {
     if !rule.is_set("repositories") {
         rule.missing("repositories", "write patterns, as in [\"team/**\"]");
     }
-    let mut read = |key: &str, kind: PatternKind| {
-        texts(rule, key, |text| match kind.flaw(text) {
-            Some(reason) => Err(InvalidValue::new(reason)),
-            None => Ok(text.to_owned()),
-        })
-    };
-    let repositories = read("repositories", PatternKind::Repositories);
-    (repositories, read("tags", PatternKind::Tags))
+    let repositories = strict(rule, "repositories", PatternKind::Repositories);
+    (repositories, strict(rule, "tags", PatternKind::Tags))
+}
+
+/// `except` of a rule in `immutable` with these `tags`.
+pub(crate) fn except(rule: &mut SettingReader<'_>, tags: &[String]) -> Vec<String> {
+    let except = strict(rule, "except", PatternKind::Tags);
+    let excepted = Globs::new(GlobKind::Tag, &except);
+    // Only a star matches a star.
+    if let Some(pattern) = tags.iter().find(|it| excepted.matches(it)) {
+        let reason = format!("excepts all tags that {pattern:?} matches; write narrower patterns");
+        rule.mistake("except", reason);
+    }
+    except
+}
+
+/// Each doubtful pattern is a mistake.
+fn strict(rule: &mut SettingReader<'_>, key: &str, kind: PatternKind) -> Vec<String> {
+    texts(rule, key, |text| match kind.flaw(text) {
+        Some(reason) => Err(InvalidValue::new(reason)),
+        None => Ok(text.to_owned()),
+    })
 }
 
 /// `repositories` of a rule in `access`.
@@ -145,6 +159,8 @@ impl PatternKind {
         };
         let remedy = if self.can_match(&meant) {
             format!("write \"{meant}\"")
+        } else if self == Self::Tags && pattern.starts_with('!') {
+            "in immutable, leave tags out with except: [latest]".to_owned()
         } else {
             "write * for any text".to_owned()
         };
@@ -175,7 +191,7 @@ fn without_expressions(pattern: &str, any: &str) -> String {
         let component = replaced.rsplit('/').next().unwrap_or_default();
         let is_version = component.contains(|c: char| c.is_ascii_digit() || c == '*')
             && !component.ends_with(['.', '_', '-']);
-        let is_dot = is_version || after.starts_with('*');
+        let is_dot = is_version && !pattern.starts_with(".*") || after.starts_with('*');
         replaced.push_str(if is_dot { ".*" } else { any });
         rest = after;
     }
@@ -231,6 +247,7 @@ mod tests {
             (Tags, "release-.*", "write \"release-*\""),
             (Tags, "v1-.*", "write \"v1-*\""),
             (Tags, ".*-rc", "write \"*-rc\""),
+            (Tags, ".*SNAPSHOT.*", "write \"*SNAPSHOT*\""),
             (Tags, "^v.+$", "write \"v*\""),
             (Tags, "-rc*", "write * for any text"),
             (Tags, &"a".repeat(129), "up to 128"),

@@ -429,7 +429,7 @@ pub(crate) fn texts_of<'a>(key: &str, list: &'a ConfigNode) -> Vec<LocatedText<'
 }
 
 /// A period of hours or days: for a number without a unit, the message does not suggest milliseconds.
-fn long_period(text: &str) -> Result<Duration, InvalidValue> {
+pub(crate) fn long_period(text: &str) -> Result<Duration, InvalidValue> {
     scalar::duration(text).map_err(|invalid| match scalar::missing_unit(text) {
         Some(remedy) => InvalidValue::new(remedy).tolerated("the default is used"),
         None => invalid,

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use crate::reader::texts;
-
 use crate::patterns;
-use crate::reader::SettingReader;
+use crate::reader::{SettingReader, long_period, texts};
 use crate::scalar;
 
 const INTERVAL: Duration = Duration::from_hours(24);
@@ -16,12 +14,26 @@ const UNDO: Duration = Duration::from_hours(72);
 /// Most deployments replace a machine within a month, and then pull their images again.
 const IN_USE: Duration = Duration::from_hours(720);
 
+/// Settings under `history`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistorySettings {
+    /// `undo`: how long collections spare overwritten and deleted images. Default: not at all.
+    pub undo: Option<Duration>,
+}
+
+impl HistorySettings {
+    pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
+        let undo = reader.period("history.undo", long_period);
+        Self { undo }
+    }
+}
+
 /// Settings under `retention`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionSettings {
     /// `interval`: the time between two runs. Default: 24 h. `None`, the meaning of 0: only on request.
     pub interval: Option<Duration>,
-    /// `undo`: how long removed tags can be restored. Default: 72 h.
+    /// `undo`: how long removed tags can be restored. Default: `history.undo`, or 72 h.
     pub undo: Duration,
     /// `inuse`: how long an image stays after a pull by digest, or after a mark. Default: 720 h.
     pub in_use: Duration,
@@ -64,13 +76,13 @@ impl RetentionSettings {
     pub const DEFAULT_UNDO: Duration = UNDO;
 
     /// `None` without the key.
-    pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut SettingReader<'_>, history: &HistorySettings) -> Option<Self> {
         if reader.is_blank("retention") {
             return None;
         }
         let retention = &mut reader.below("retention");
         let interval = retention.period_or("interval", INTERVAL);
-        let undo = retention.period_or("undo", UNDO);
+        let undo = retention.period_or("undo", history.undo.unwrap_or(UNDO));
         let rules = retention.each("rules", |rule| Some(RetentionRule::read(rule)));
         if !retention.is_set("rules") {
             retention.missing("rules", "write at least one, or remove retention");
@@ -165,6 +177,15 @@ mod tests {
             "{{rules: [{{repositories: [a], tags: [v*], keep: {keep}}}]}}"
         ));
         Ok(loaded?.unwrap().rules[0].keep)
+    }
+
+    #[test]
+    fn undo_defaults_to_that_of_the_history() {
+        let rules = "rules: [{repositories: [a], tags: [v*], keep: {newest: 1}}]";
+        for (own, hours) in [("", 168), ("undo: 1h,", 1)] {
+            let loaded = load(&format!("{{{own} {rules}}}\nhistory: {{undo: 7d}}"));
+            assert_eq!(loaded.unwrap().unwrap().undo, Duration::from_hours(hours));
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub(crate) enum StrictSection {
     Retention,
     Immutable,
     Gc,
+    History,
     UploadPurging,
     Proxy,
     Mirrors,
@@ -29,10 +30,11 @@ pub(crate) enum StrictSection {
 }
 
 impl StrictSection {
-    pub(crate) const DELETING: [Self; 6] = [
+    pub(crate) const DELETING: [Self; 7] = [
         Self::Retention,
         Self::Immutable,
         Self::Gc,
+        Self::History,
         Self::UploadPurging,
         Self::Proxy,
         Self::Mirrors,
@@ -43,6 +45,7 @@ impl StrictSection {
             Self::Retention => "retention",
             Self::Immutable => "immutable",
             Self::Gc => "gc",
+            Self::History => "history",
             Self::UploadPurging => "storage.maintenance.uploadpurging",
             Self::Proxy => "proxy",
             Self::Mirrors => "mirrors",
@@ -104,7 +107,9 @@ impl fmt::Display for SuspectSetting {
             (StrictSection::Immutable, _) => {
                 f.write_str("immutable may not protect all tags, and retention removes nothing")
             }
-            (StrictSection::Gc, _) => f.write_str("the garbage collection removes nothing"),
+            (StrictSection::Gc | StrictSection::History, _) => {
+                f.write_str("the garbage collection removes nothing")
+            }
             (StrictSection::UploadPurging, _) => f.write_str("the upload purge removes nothing"),
             (StrictSection::Proxy, _) => f.write_str("the pull-through cache removes nothing"),
             (StrictSection::Mirrors, Some(name)) => {
@@ -183,7 +188,7 @@ impl SuspectSettings {
 
     /// The reason why the garbage collection must remove nothing.
     pub fn collection(&self) -> Option<String> {
-        self.refusal(|it| it.section == StrictSection::Gc)
+        self.refusal(|it| matches!(it.section, StrictSection::Gc | StrictSection::History))
     }
 
     /// The reason why a mirror must evict nothing of this repository.

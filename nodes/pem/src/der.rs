@@ -26,14 +26,6 @@ pub(crate) enum Der {
     Unknown,
 }
 
-/// An element of a sequence.
-struct Field<'a> {
-    class: Class,
-    tag: Tag,
-    /// Without tag and length.
-    data: &'a [u8],
-}
-
 /// The bytes, if they are one complete ASN.1 sequence. An editor may have added a line end.
 pub(crate) fn sequence(bytes: &[u8]) -> Option<&[u8]> {
     if bytes.first() != Some(&0x30) {
@@ -57,11 +49,11 @@ impl Der {
         };
         let fields = fields(outer.data);
         match fields.as_slice() {
-            [kind, content, ..] if kind.tag == Tag::Oid && kind.data == SIGNED_DATA => {
+            [kind, content, ..] if kind.tag() == Tag::Oid && kind.data == SIGNED_DATA => {
                 Self::Certificates(signed_data(content.data))
             }
             [algorithm, ..] if is_encryption(algorithm) => Self::EncryptedKey,
-            [version, content, ..] if version.data == [3] && content.tag == Tag::Sequence => {
+            [version, content, ..] if version.data == [3] && content.tag() == Tag::Sequence => {
                 Self::Archive
             }
             _ => PrivateKeyDer::try_from(der.to_vec()).map_or(Self::Unknown, Self::Key),
@@ -81,7 +73,7 @@ fn signed_data(content: &[u8]) -> Vec<CertificateDer<'static>> {
     let signed = fields(content);
     let parts = signed.first().map(|signed| fields(signed.data));
     let is_certificates =
-        |part: &Field<'_>| part.class == Class::ContextSpecific && part.tag == Tag(0);
+        |part: &Any<'_>| part.class() == Class::ContextSpecific && part.tag() == Tag(0);
     let found = parts.and_then(|parts| parts.into_iter().find(is_certificates));
     let mut rest = found.map_or(&[][..], |found| found.data);
     let mut certificates = Vec::new();
@@ -92,25 +84,21 @@ fn signed_data(content: &[u8]) -> Vec<CertificateDer<'static>> {
     certificates
 }
 
-fn is_encryption(algorithm: &Field<'_>) -> bool {
+fn is_encryption(algorithm: &Any<'_>) -> bool {
     let id = fields(algorithm.data).into_iter().next();
-    algorithm.tag == Tag::Sequence
+    algorithm.tag() == Tag::Sequence
         && id.is_some_and(|id| {
             id.data.starts_with(PASSWORD_BASED) || id.data.starts_with(PASSWORD_BASED_12)
         })
 }
 
 /// All readable elements.
-fn fields(mut content: &[u8]) -> Vec<Field<'_>> {
+fn fields(mut content: &[u8]) -> Vec<Any<'_>> {
     let mut fields = Vec::new();
     while !content.is_empty()
         && let Ok((after, field)) = Any::from_ber(content)
     {
-        fields.push(Field {
-            class: field.class(),
-            tag: field.tag(),
-            data: field.data,
-        });
+        fields.push(field);
         content = after;
     }
     fields

@@ -1,6 +1,5 @@
 //! Why a file cannot be used.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
@@ -34,10 +33,10 @@ pub enum FileFault {
     #[error("is larger than {} MiB", .0 >> 20)]
     TooLarge(u64),
     /// Text in an unknown encoding.
-    #[error("is not UTF-8 text{}; save it as UTF-8", AtLine(*.0))]
+    #[error("is not UTF-8 text{}; save it as UTF-8", at_line(*.0))]
     NotText(Option<usize>),
     /// Damaged PEM.
-    #[error("is not PEM: {what}{}", AtLine(Some(*.line)))]
+    #[error("is not PEM: {what} (line {line})")]
     Damaged {
         /// The cause.
         what: &'static str,
@@ -74,13 +73,6 @@ pub enum FileFault {
 }
 
 /// ` (line 3)`, if the line is known.
-struct AtLine(Option<usize>);
-
-impl fmt::Display for AtLine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(line) => write!(f, " (line {line})"),
-            None => Ok(()),
-        }
-    }
+fn at_line(line: Option<usize>) -> String {
+    line.map_or_else(String::new, |line| format!(" (line {line})"))
 }

@@ -74,11 +74,7 @@ pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
 
 /// Replaces the two characters `\n`, which JSON and many variables contain, with line ends.
 fn unescaped(text: &str) -> String {
-    if text.contains('\\') {
-        text.replace("\\r", "").replace("\\n", "\n")
-    } else {
-        text.to_owned()
-    }
+    text.replace("\\r", "").replace("\\n", "\n")
 }
 
 /// Lines before `rest`, which is the end of `text`.

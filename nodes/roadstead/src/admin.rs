@@ -1,14 +1,15 @@
 //! Finds the process that carries out a command: the registry or cluster that serves the storage, or this one.
 
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_admin::AdminClient;
 use roadstead_config::{Config, DriverKind};
-use roadstead_server::storage::{self, OpenStorage};
+use roadstead_server::storage::{self, OpenStorage, full};
 use roadstead_storage_driver::claim::Claim;
-use roadstead_storage_driver::layout;
+use roadstead_storage_driver::layout::{self, own};
 
 pub(crate) enum Executor {
     Server(AdminClient),
@@ -27,6 +28,7 @@ pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor
             roadstead_last_known::discard_saved_links(config);
             Ok(Executor::ThisProcess(Box::new(opened)))
         }
+        Err(refused) if full::is_full(&refused) => Err(refused),
         Err(refused) => Ok(Executor::Server(mailbox(config).await.ok_or(refused)?)),
     }
 }
@@ -42,19 +44,38 @@ pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
     }
 }
 
-/// Reaches a single registry in a directory.
+/// Reaches a single registry in a directory, or the server of a full bucket.
 async fn socket(config: &Config) -> io::Result<AdminClient> {
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
-        return Err(ErrorKind::NotFound.into());
+        let client = Box::pin(socket_of_full_bucket(config)).await;
+        return client.ok_or_else(|| ErrorKind::NotFound.into());
     };
     AdminClient::connect(&roadstead_storage_driver::home(root), false).await
 }
 
-/// Reaches a registry or cluster that has claimed the storage.
+async fn socket_of_full_bucket(config: &Config) -> Option<AdminClient> {
+    let client = AdminClient::at(full::socket(config)?).await?;
+    let store = storage::open_unclaimed(config).await.ok()?;
+    let is_full = store
+        .put_one(&own::CLOCK, "now".into())
+        .await
+        .is_err_and(|it| it.is_full());
+    let _or_by_the_next = store.remove_if_exists(&own::CLOCK).await;
+    (is_full || !Claim::is_made(&*store).await.ok()?).then_some(client)
+}
+
+/// Reaches a registry or cluster that has claimed the storage, or had no room for its socket there.
 async fn mailbox(config: &Config) -> Option<AdminClient> {
     let store = storage::open_unclaimed(config).await.ok()?;
-    let is_claimed = Claim::is_made(&*store).await.ok()?;
-    is_claimed.then_some(AdminClient::Store(store))
+    if Claim::is_made(&*store).await.ok()? {
+        return Some(AdminClient::Store(store));
+    }
+    // Any user may have created a socket of this name.
+    let (path, home) = (full::socket(config)?, storage::log_directory(config)?);
+    let owner = home.parent()?.metadata().ok()?.uid();
+    let trusted = [owner, rustix::process::geteuid().as_raw()];
+    let is_trusted = trusted.contains(&path.symlink_metadata().ok()?.uid());
+    AdminClient::at(is_trusted.then_some(path)?).await
 }
 
 /// Fails for a storage that no other process can reach.

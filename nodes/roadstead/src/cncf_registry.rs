@@ -99,6 +99,8 @@ pub(crate) fn run() -> Result<ExitCode> {
                 delete_untagged,
                 quiet,
                 cancel: false,
+                now: false,
+                no_wait: false,
             };
             garbage_collect::run(&arguments, config, &Output::default())
         }

@@ -22,8 +22,8 @@ use roadstead_server::ServerRole;
 
 use crate::output::Output;
 use crate::{
-    archive, check, cluster, garbage_collect, htpasswd, log, mirror, probe, replication, retention,
-    servers, token, usage, verify,
+    archive, check, cluster, garbage_collect, history, htpasswd, log, mirror, probe, replication,
+    restore, retention, servers, token, usage, verify,
 };
 use options::{CommonOptions, UsageError, config, json};
 use sections::PROGRAM;
@@ -88,6 +88,11 @@ enum RoadsteadCommand {
     /// Reads the storage; the registry may be running. Layers that images share count once.
     #[command(args = [config(), json()])]
     Usage(usage::UsageArguments),
+    /// Show who changed which tag when, from which image to which, and why.
+    ///
+    /// Reads the storage; the registry may be running. The newest change comes first.
+    #[command(args = [config(), json()])]
+    History(history::HistoryArguments),
     /// Preview, remove and restore the tags that no retention rule keeps.
     ///
     /// The rules are in the section `retention` of the configuration. A garbage collection frees the space afterwards.
@@ -96,6 +101,12 @@ enum RoadsteadCommand {
         #[command(subcommand)]
         action: retention::Action,
     },
+    /// Undo an overwrite or a deletion, with platforms and signatures.
+    ///
+    /// Works until a garbage collection removes the bytes, and at least for `history.undo`. The registry may be running or
+    /// stopped. A restoration is a push: immutable tags and quotas apply. `roadstead history` lists the changes.
+    #[command(args = [config(), json()])]
+    Restore(restore::RestoreArguments),
     /// Free the space of deleted images.
     ///
     /// Removes blobs that no manifest of any repository refers to, and links to layers that no manifest of their
@@ -103,7 +114,7 @@ enum RoadsteadCommand {
     ///
     /// If the registry is stopped, they are removed at once, and the registry cannot start meanwhile. If a registry
     /// or cluster serves the storage, this command asks it to collect, and prints its progress. That takes the longer of
-    /// `gc.grace` and `gc.window` for each round: days by default. If you interrupt the command, the collection continues.
+    /// `gc.grace` and `gc.window`, a day by default, unless you pass --now. If you interrupt the command, the collection continues.
     #[command(args = [config(), json()], alias = "gc")]
     GarbageCollect(garbage_collect::CollectArguments),
     /// Find damaged and missing content, and name the affected images and the remedy.
@@ -303,7 +314,9 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Htpasswd { arguments } => htpasswd::run(arguments, true),
         C::Token { command } => token::run(command, path, output),
         C::Usage(arguments) => usage::run(&arguments, path, output),
+        C::History(arguments) => history::run(&arguments, path, output),
         C::Retention { action } => retention::run(action, path, output),
+        C::Restore(arguments) => restore::run(arguments, path, output),
         C::GarbageCollect(arguments) => garbage_collect::run(&arguments, path, output),
         C::Verify(arguments) => verify::run(&arguments, path, output),
         C::Export(arguments) => archive::export::run(&arguments, path, output),

@@ -10,9 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
+use roadstead_admin::{
+    AdminClient, AdminCommand, AdminError, AdminReply, CollectTiming, CollectTotals,
+};
 use roadstead_config::Config;
-use roadstead_content::mirror_scope;
+use roadstead_content::{hold_periods, mirror_scope};
 use roadstead_oci::Digest;
 use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_server::storage::{self, OpenStorage};
@@ -42,11 +44,17 @@ pub(crate) struct CollectArguments {
     /// Also remove manifests without a tag, unless they refer to a manifest that is kept (signatures, for example).
     #[arg(short = 'm', long)]
     pub(crate) delete_untagged: bool,
+    /// Free the space of a running registry within two minutes. Pushes in progress are spared.
+    #[arg(long)]
+    pub(crate) now: bool,
+    /// Return as soon as a running registry has saved the request.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) no_wait: bool,
     /// Print no list and no progress.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Cancel the collection of a running registry. Removals that have begun are finished.
-    #[arg(long, conflicts_with_all = ["dry_run", "delete_untagged"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "delete_untagged", "now", "no_wait"])]
     pub(crate) cancel: bool,
 }
 
@@ -72,6 +80,10 @@ pub(crate) fn run(
             options: CollectOptions {
                 dry_run: arguments.dry_run,
                 delete_untagged: arguments.delete_untagged,
+            },
+            timing: CollectTiming {
+                now: arguments.now,
+                no_wait: arguments.no_wait,
             },
             text: (!arguments.quiet && !output.is_json).then(|| BufWriter::new(output::stdout())),
             is_json: output.is_json,
@@ -121,8 +133,8 @@ struct CollectDocument {
     dry_run: bool,
     online: bool,
     marked_blobs: usize,
-    removed: usize,
-    bytes: u64,
+    #[serde(flatten)]
+    totals: CollectTotals,
     blobs: BTreeSet<Digest>,
     manifests: BTreeSet<Link>,
     layer_links: BTreeSet<Link>,
@@ -133,6 +145,7 @@ struct CollectDocument {
 struct Collection<'a> {
     config: &'a Config,
     options: CollectOptions,
+    timing: CollectTiming,
     /// `None` with `--quiet` or `--json`.
     text: Option<BufWriter<output::Stdout>>,
     is_json: bool,
@@ -153,7 +166,29 @@ impl Collection<'_> {
         {
             tracing::warn!(%error, "could not list the images without a tag");
         }
-        Ok(())
+        Ok(self.print_result()?)
+    }
+
+    fn print_result(&mut self) -> io::Result<()> {
+        if self.document.totals.pending || self.text.is_none() {
+            return Ok(());
+        }
+        if self.timing.now && !self.options.delete_untagged && !self.config.gc.untagged {
+            self.print("images without a tag stay, unless you add --delete-untagged; `roadstead usage` shows what holds the space")?;
+        }
+        let size = roadstead_util::format_size(self.document.totals.bytes);
+        let verb = if self.options.dry_run {
+            "would free"
+        } else {
+            "freed"
+        };
+        // Otherwise the standard output is that of the CNCF registry.
+        if self.document.online || self.timing.now {
+            self.print(format_args!("{verb} {size}"))?;
+        } else {
+            output::note(format!("{verb} {size}"));
+        }
+        self.flush()
     }
 
     async fn list_untagged(&mut self) -> Result<()> {
@@ -168,7 +203,11 @@ impl Collection<'_> {
     async fn online(&mut self, server: AdminClient) -> Result<()> {
         self.document.online = true;
         progress::step(COLLECTING);
-        let command = AdminCommand::Collect(self.options);
+        let command = if self.timing == CollectTiming::default() {
+            AdminCommand::Collect(self.options)
+        } else {
+            AdminCommand::CollectWith(self.options, self.timing)
+        };
         let mut on_reply = |reply| {
             match reply {
                 AdminReply::Collect(event) => self.add(event)?,
@@ -188,14 +227,17 @@ impl Collection<'_> {
             ),
             error => error.into(),
         })?;
-        if self.is_json && self.options.dry_run {
-            self.document.bytes = self.size_of_blobs().await?;
+        if self.options.dry_run {
+            self.document.totals.bytes = self.size_of_blobs().await?;
         }
         Ok(())
     }
 
-    /// The replies to a dry run have no sizes.
+    /// The replies of earlier releases have no sizes.
     async fn size_of_blobs(&self) -> Result<u64> {
+        if let Some(bytes) = self.document.totals.planned {
+            return Ok(bytes);
+        }
         progress::step("reading the sizes of the blobs");
         let store = &progress::metered(storage::open_unclaimed(self.config).await?);
         let paths = self.document.blobs.iter().map(layout::blob_data);
@@ -211,19 +253,29 @@ impl Collection<'_> {
         progress::step("marking");
         let store = progress::metered(Arc::clone(&storage.driver));
         let (options, mirrors, mut unwritten) = (self.options, mirror_scope(self.config), None);
+        let periods = hold_periods(self.config);
+        let (config, ends_uploads) = (self.config, self.timing.now && !options.dry_run);
         let mut print = |event| {
             if let Err(error) = self.add(event) {
                 unwritten.get_or_insert(error);
             }
         };
-        let collecting =
-            async { Ok(roadstead_gc::collect(&*store, options, &mirrors, &mut print).await?) };
+        let collecting = async {
+            let summary =
+                roadstead_gc::collect(&*store, options, &mirrors, periods, &mut print).await?;
+            if ends_uploads {
+                let content = Box::pin(storage.content(config)).await?;
+                let ended = roadstead_gc::end_abandoned_uploads(&content.backend).await;
+                ended.into_iter().for_each(&mut print);
+            }
+            Ok(summary)
+        };
         let collected = storage.while_claimed(Box::pin(collecting)).await;
         self.flush()?;
         let summary = collected?;
-        self.document.bytes = summary.bytes;
+        self.document.totals.bytes += summary.bytes;
         if !options.dry_run {
-            self.document.removed = summary.blobs + summary.manifests + summary.layer_links;
+            self.document.totals.removed = summary.blobs + summary.manifests + summary.layer_links;
         }
         unwritten.map_or(Ok(()), |error| Err(error.into()))
     }
@@ -239,6 +291,9 @@ impl Collection<'_> {
 
     fn add(&mut self, event: CollectEvent) -> io::Result<()> {
         self.print(&event)?;
+        if let Some(plan) = self.document.totals.add(&event) {
+            self.print(plan)?;
+        }
         let (document, grace) = (&mut self.document, self.config.gc.grace);
         match event {
             CollectEvent::UnneededManifest(repository, digest, _) if self.is_json => {
@@ -247,19 +302,20 @@ impl Collection<'_> {
             CollectEvent::UnneededLink(repository, digest, _) if self.is_json => {
                 document.layer_links.insert(Link { repository, digest });
             }
-            CollectEvent::UnneededBlob(digest, _) if self.is_json => {
+            CollectEvent::UnneededBlob(digest, _) if self.is_json || document.online => {
                 document.blobs.insert(digest);
             }
             CollectEvent::Marked { needed, .. } => {
                 document.marked_blobs = needed;
                 if !document.online && !document.dry_run {
                     progress::step("removing");
-                } else if document.online && !grace.is_zero() {
+                } else if document.online && !grace.is_zero() && !self.timing.now {
                     // An operator who has just deleted content expects it in this number.
                     let seconds = grace.as_secs();
                     self.print(format_args!(
                         "a registry serves the storage: content that is younger than gc.grace ({seconds} s) is kept for now; to remove it at once, stop the registry first, or reduce gc.grace"
                     ))?;
+                    self.print("with --now, the registry frees the space within two minutes")?;
                 }
             }
             CollectEvent::Waiting { seconds } => {
@@ -269,11 +325,7 @@ impl Collection<'_> {
             CollectEvent::Removing { unneeded, .. } => {
                 progress::step(&format!("the registry removes {unneeded} objects"));
             }
-            CollectEvent::Removed { removed, bytes } => {
-                document.removed += removed;
-                document.bytes += bytes;
-                progress::step(COLLECTING);
-            }
+            CollectEvent::Removed { .. } => progress::step(COLLECTING),
             _ => {}
         }
         Ok(())

@@ -79,7 +79,7 @@ fn execute(arguments: &HtpasswdArguments, notes_removals: bool) -> Result<(), Ht
             .map_err(|error| HtpasswdError::new(code::FILE, error.to_string()))
         }
         Mode::Create(path) => {
-            let mut file = HtpasswdFile::empty();
+            let mut file = HtpasswdFile::default();
             set(&mut file, path, arguments)
         }
         Mode::Update(path) => {

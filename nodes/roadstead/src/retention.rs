@@ -3,7 +3,7 @@
 //! A preview reads the storage by itself. The registry or cluster that serves the storage removes and restores tags;
 //! without one, this process does.
 
-mod answer;
+pub(crate) mod answer;
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -14,11 +14,12 @@ use clap::Subcommand;
 use roadstead_admin::{ImageReference, RetentionCommand, TagSelection};
 use roadstead_config::Config;
 use roadstead_retention::{
-    RepositoryDecisions, Retention, RetentionPlanner, retention_fingerprint,
+    Removals, RepositoryDecisions, Retention, RetentionPlanner, TagCount, retention_fingerprint,
 };
 use roadstead_server::storage;
 use roadstead_tag_rules::Decision;
 use roadstead_telemetry::metrics::RetentionMetrics;
+use roadstead_util::counted;
 use serde_json::{Value, json};
 
 use crate::log::warn;
@@ -104,12 +105,11 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
     let store = progress::metered(storage::open_unclaimed(config).await?);
     let planner = RetentionPlanner::new(store, config);
     let planner = planner.context("retention: the configuration has no rules")?;
-    let (mut walk, mut all, mut to_remove) = (planner.walk().await?, 0, 0);
+    let (mut walk, mut count, mut failure) = (planner.walk().await?, TagCount::default(), None);
+    walk.lists_kept = true;
     let (mut out, mut warnings) = (output::stdout(), Vec::new());
     while let Some(decided) = walk.next().await? {
-        let decisions = decided.images.iter().map(|(_, decision)| decision);
-        to_remove += decisions.filter(|decision| decision.removes()).count();
-        all += decided.images.len();
+        count.add(&decided);
         let text = if json {
             objects(&decided)
         } else {
@@ -118,16 +118,13 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
         if !decided.images.is_empty() {
             writeln!(out, "{text}")?;
         }
-        let untagged = walk.untagged(&decided.name).await?;
-        write!(
-            out,
-            "{}",
-            untagged::previewed(decided.name.as_str(), &untagged, json)
-        )?;
+        let untagged = untagged::previewed(decided.name.as_str(), &decided.untagged, json);
+        write!(out, "{untagged}")?;
         if output::is_closed() {
             return Ok(());
         }
         warnings.extend(decided.warning());
+        failure = failure.or(decided.failure);
     }
     warnings.extend(walk.unmatched_patterns());
     for warning in &warnings {
@@ -144,9 +141,14 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
                 "`roadstead retention run` carries out these decisions, and confirms them"
             )?;
         }
-        writeln!(out, "{to_remove} of {all} tags would be removed")?;
+        let Removals { tags, untagged } = count.to_remove;
+        if untagged > 0 {
+            let images = counted(untagged, "untagged image", "untagged images");
+            writeln!(out, "{images} would be removed")?;
+        }
+        writeln!(out, "{tags} of {} tags would be removed", count.all)?;
     }
-    Ok(())
+    failure.map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// `keep` or `remove`, and the reason.

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use roadstead_api::Health;
 use roadstead_check::{PushTrial, Role};
 use roadstead_config::systemd_variables;
-use roadstead_content::Backend;
+use roadstead_content::{Backend, PushRefusal};
 use roadstead_listen::SystemdSockets;
 use roadstead_metadata_client::read_state;
 use roadstead_objects::ObjectDriver;
@@ -35,20 +35,18 @@ pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCo
     })
 }
 
-fn watch_pushes(
-    backend: &Backend,
-    bucket: Option<ObjectDriver>,
-    health: &Health,
-    workers: &Supervisor,
-) {
+fn watch_pushes(backend: &Backend, bucket: Option<ObjectDriver>, workers: &Supervisor) {
     let Some(trial) = PushTrial::of(&backend.config.storage, bucket) else {
         return;
     };
-    let (server, health) = (backend.clone(), health.clone());
+    let (server, problems) = (backend.clone(), Arc::clone(&backend.problems));
     let may_write = move || {
         server.lease.is_held() && !server.is_read_only() && !server.store.health().is_degraded()
     };
-    let report = move |refusal| health.set_push_refusal(refusal);
+    let report = move |detail: Option<String>| {
+        let cause = "refused at the start";
+        *problems.of_trial.lock() = detail.map(|detail| PushRefusal { cause, detail });
+    };
     // The process waits for it at its end, so that the trial removes its objects.
     let workers = workers.clone().tracked_by(backend.background.clone());
     let trying = trial.watch(may_write, report, workers.stop.clone());

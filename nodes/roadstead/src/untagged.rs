@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use roadstead_config::Config;
-use roadstead_content::{UntaggedImage, UsageCounter, mirror_scope};
+use roadstead_content::{UntaggedImage, UsageCounter};
 use roadstead_oci::Name;
 use roadstead_repository::Hold;
 use roadstead_retention::UntaggedDecision;
@@ -15,8 +15,7 @@ use crate::{output, progress};
 async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {
     progress::step("listing the images without a tag");
     let store = progress::metered(storage::open_unclaimed(config).await?);
-    let mirrors = mirror_scope(config);
-    Ok(UsageCounter::new(store).list_untagged(&mirrors).await?)
+    Ok(UsageCounter::new(store).list_untagged(config).await?)
 }
 
 fn describe(hold: Hold) -> String {

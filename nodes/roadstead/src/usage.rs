@@ -8,10 +8,9 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use roadstead_config::{Config, QuotaSettings};
-use roadstead_content::{
-    SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport, mirror_scope,
-};
+use roadstead_content::{HeldBytes, SpaceReport, SpaceUsage, UsageCounter, UsageReport};
 use roadstead_server::storage;
+use roadstead_storage_driver::DiskSpace;
 use serde_json::{Value, json};
 
 use crate::output::{self, Output};
@@ -34,16 +33,17 @@ type UsedQuota<'a> = (&'a QuotaSettings, u64);
 struct CountedSpace {
     all: UsageReport,
     /// `None` if the records of retention cannot be read.
-    untagged: Option<UntaggedReport>,
+    untagged: Option<SpaceReport>,
+    disk: Option<DiskSpace>,
 }
 
 impl CountedSpace {
-    fn untagged_in_all(&self) -> Option<UntaggedBytes> {
+    fn untagged_in_all(&self) -> Option<HeldBytes> {
         Some(self.untagged.as_ref()?.total)
     }
 
     /// By name.
-    fn repositories(&self) -> impl Iterator<Item = (&str, &SpaceUsage, Option<UntaggedBytes>)> {
+    fn repositories(&self) -> impl Iterator<Item = (&str, &SpaceUsage, Option<HeldBytes>)> {
         self.all.repositories.iter().map(|(name, usage)| {
             let untagged = self
                 .untagged
@@ -64,8 +64,15 @@ pub(crate) fn run(
     let _progress = progress::start("counting");
     if !arguments.untagged {
         let (report, quotas) = process::block_on(count(&config))?;
-        let text = tables(&report, &quotas, arguments.wide);
+        let mut text = tables(&report, &quotas, arguments.wide);
+        if arguments.wide {
+            text = format!("{text}\n{}", storage_table(&report));
+        }
         output.report(text, &object(&report, &quotas))?;
+        // Scripts read the last line of the plain output.
+        if !arguments.wide && !output.is_json {
+            output::note(storage_table(&report));
+        }
     } else if output.is_json {
         let images = process::block_on(untagged::objects(&config))?;
         output.finish(&json!({"images": images}), Ok(()))?;
@@ -83,21 +90,33 @@ async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
         let counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);
         quotas.push((quota, counter.count().await?.total.bytes));
     }
+    let disk = store.disk_space().await;
     let counter = UsageCounter::new(store);
     progress::step("counting the repositories");
     let all = counter.count().await?;
     progress::step("counting the images without a tag");
-    let untagged = counter.count_untagged(&mirror_scope(config)).await;
+    let untagged = counter.count_untagged(config).await;
     if let Err(error) = &untagged {
         output::note(format!("could not count untagged images: {error}"));
     }
     let untagged = untagged.ok();
-    Ok((CountedSpace { all, untagged }, quotas))
+    untagged
+        .iter()
+        .flat_map(|it| &it.failure)
+        .for_each(output::note);
+    Ok((
+        CountedSpace {
+            all,
+            untagged,
+            disk,
+        },
+        quotas,
+    ))
 }
 
 fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>], is_wide: bool) -> String {
-    let row = |(name, it, untagged): (&str, &SpaceUsage, Option<UntaggedBytes>)| {
-        let part = |part: fn(UntaggedBytes) -> u64| {
+    let row = |(name, it, untagged): (&str, &SpaceUsage, Option<HeldBytes>)| {
+        let part = |part: fn(HeldBytes) -> u64| {
             untagged.map_or_else(|| "?".to_owned(), |it| size(part(it)))
         };
         [
@@ -105,7 +124,7 @@ fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>], is_wide: bool) -> St
             it.tags.to_string(),
             it.manifests.to_string(),
             size(it.bytes),
-            part(|it| it.untagged),
+            part(|it| it.untagged + it.garbage),
             part(|it| it.restorable),
             part(|it| it.in_use),
         ]
@@ -147,11 +166,20 @@ fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>], is_wide: bool) -> St
     )
 }
 
+fn storage_table(counted: &CountedSpace) -> String {
+    let mut rows = vec![["SPACE", "SIZE"].map(str::to_owned)];
+    let parts = counted.untagged.iter().flat_map(|it| it.storage.parts());
+    rows.extend(parts.map(|(label, bytes)| [label.to_owned(), size(bytes)]));
+    let table = columns(&rows, [false, true]);
+    let free = counted.disk.map(|disk| format!("\n\nFree space: {disk}"));
+    format!("\n{table}{}", free.unwrap_or_default())
+}
+
 fn object(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> Value {
     let report = &counted.all;
     let sums = |name: &str, it: &SpaceUsage| json!({"name": name, "bytes": it.bytes, "tags": it.tags, "manifests": it.manifests});
-    let with_untagged = |mut object: Value, bytes: Option<UntaggedBytes>| {
-        object["untagged"] = json!(bytes.map(|it| it.untagged));
+    let with_untagged = |mut object: Value, bytes: Option<HeldBytes>| {
+        object["untagged"] = json!(bytes.map(|it| it.untagged + it.garbage));
         object["restorable"] = json!(bytes.map(|it| it.restorable));
         object["inuse"] = json!(bytes.map(|it| it.in_use));
         object
@@ -167,6 +195,8 @@ fn object(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> Value {
         .map(|(it, used)| json!({"prefix": it.label(), "used": used, "limit": it.limit}));
     let all = json!({
         "bytes": report.total.bytes,
+        "storage": counted.untagged.as_ref().map(|it| it.storage),
+        "disk": counted.disk,
         "repositories": repositories.collect::<Value>(),
         "namespaces": namespaces.collect::<Value>(),
         "quotas": quotas.collect::<Value>(),

@@ -17,7 +17,7 @@ use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Sec
 use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::{
     BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseRenewer,
-    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook, boot_clock,
+    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
@@ -78,7 +78,7 @@ pub struct JoiningNode {
     proof: StorageProof,
     secrets: SecretsCopy,
     start: Option<BucketStart>,
-    /// The claim, if it has to wait for the end of an outage.
+    /// The claim, if it has to wait for the end of an outage, or for room.
     postponed: Option<Box<(StorageClaiming, oneshot::Sender<Claim>)>>,
 }
 
@@ -194,15 +194,7 @@ impl JoiningNode {
                 }
                 let description = self.description(backend, config, address).await;
                 let (lease, metadata) = (&backend.lease, Arc::clone(&self.metadata));
-                LeaseRenewer::join_for(
-                    lease,
-                    metadata,
-                    id,
-                    description,
-                    boot_clock(),
-                    hooks.clone(),
-                )
-                .await
+                LeaseRenewer::join_for(lease, metadata, id, description, hooks.clone()).await
             };
             match joining.await {
                 Err(JoinError::Unavailable(error)) => {
@@ -228,7 +220,8 @@ impl JoiningNode {
     pub async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
         if let Some((claiming, claimed)) = self.postponed.take().map(|boxed| *boxed) {
             let joined_as = Some(self.store.as_str());
-            (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
+            (_, self.proof) =
+                Box::pin(claiming.claim(self.cluster, joined_as, &mut Some(claimed))).await?;
         }
         self.proof.after_joining().await?;
         spawn_worker("storage proofs", self.proof.answer(backend.wakeup.clone()));

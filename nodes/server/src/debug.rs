@@ -20,6 +20,7 @@ use crate::wiring::{listeners, side_server};
 pub(crate) struct DebugSources {
     pub(crate) registry: Arc<Registry>,
     pub(crate) health: Health,
+    pub(crate) commands: roadstead_jobs::Dispatcher,
     pub(crate) metrics: Metrics,
     pub(crate) events: Events,
     /// The lease of the node, in a cluster.
@@ -37,7 +38,7 @@ pub(crate) async fn serve(
     };
     let listeners = listen("http.debug.addr", &debug.addr).await?;
     let (registry, health) = (Arc::clone(&sources.registry), sources.health.clone());
-    let reported = sources.events.clone();
+    let (reported, commands) = (sources.events.clone(), sources.commands.clone());
     let metrics = debug.metrics_path.clone().map(|path| {
         startup::metrics_on(&path);
         (path, exposition(sources))
@@ -45,6 +46,7 @@ pub(crate) async fn serve(
     let service = roadstead_api::debug_router(Debug {
         registry,
         health,
+        commands,
         metrics,
         vars: Arc::new(move || vars(&reported)),
     });
@@ -89,7 +91,11 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
             metrics.set_endpoint(&now.name, figures(&now));
         }
         metrics.set_degraded(health.is_degraded());
-        metrics.set_refuses_pushes(health.push_refusal().is_some());
+        let problems = &registry.content.backend.problems;
+        metrics.set_push_refusal(problems.push_refusal().map(|it| it.cause));
+        for (kind, (count, _)) in problems.all() {
+            metrics.set_problem(kind, count);
+        }
         metrics.set_orphaned_events(events.orphaned());
         if let Some(lease_reader) = &lease_reader {
             metrics.set_lease_status(lease_reader());

@@ -78,7 +78,8 @@ pub async fn serve(
     );
     let cluster = remote.and_then(|remote| acme_cluster(config, remote, &gateway, &workers));
     let identity = settings.tls.as_ref().zip(tls.as_ref());
-    let challenges = acme::start(ACME, identity, cluster, metrics.certificates(), &workers).await?;
+    let certificates = metrics.certificates.clone();
+    let challenges = acme::start(ACME, identity, cluster, certificates, &workers).await?;
     for listener in &listeners {
         startup::listening(listener, tls.is_some());
     }

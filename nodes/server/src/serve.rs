@@ -75,7 +75,7 @@ pub struct ServerProcess {
     /// Fails for a configuration with which the process would not start.
     pub accepts: fn(ServerRole, &Config) -> Result<()>,
     /// Starts the trial of a push.
-    pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Health, &Supervisor),
+    pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Supervisor),
 }
 
 async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
@@ -149,8 +149,7 @@ async fn serve_from(
     let health = Health::new(&*registry.content.backend.store);
     let requests = telemetry.requests();
     let ready = (health.clone(), options.readiness.clone());
-    let content = &registry.content;
-    let jobs = registry.jobs(metrics, &drain);
+    let (content, jobs) = (&registry.content, registry.jobs(metrics, &drain));
     let commands = jobs.dispatcher.clone();
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
     let watched = process.file.as_ref().zip(api.authenticator.access_rules());
@@ -163,11 +162,12 @@ async fn serve_from(
     let cluster = config.cluster.as_ref().zip(shared);
     let cluster = outages::start(cluster, &registry, &listeners, workers)?;
     certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
-    (process.watch_pushes)(&content.backend, store.bucket, &health, workers);
+    (process.watch_pushes)(&content.backend, store.bucket, workers);
     wiring::health_checks::start(&content.backend, &health, workers);
     let sources = DebugSources {
         registry: Arc::clone(&registry),
         health,
+        commands: jobs.dispatcher.clone(),
         metrics: metrics.clone(),
         events,
         lease_reader: membership.lease_reader.take(),
@@ -223,11 +223,19 @@ fn end_interrupted_downloads(registry: &Registry, log: Option<&LocalMetadata>) {
     }
 }
 
-/// The sockets for commands, if this is a single registry.
+/// The sockets for commands: those of a single registry, and one for a full storage.
 fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
     let has_log = role == ServerRole::Alone && !config.storage.read_only;
     let directory = storage::log_directory(config).filter(|_| has_log);
-    directory.map_or_else(Vec::new, |it| AdminSocket::open_all(&it))
+    let mut sockets = directory.map_or_else(Vec::new, |it| AdminSocket::open_all(&it));
+    let needs_another = match (&config.storage.driver, storage::log_directory(config)) {
+        (DriverKind::Filesystem { .. }, _) => has_log && sockets.is_empty(),
+        _ if config.storage.read_only => false,
+        (_, directory) => config.metadata_dir.is_some() || directory.is_some_and(|it| it.is_dir()),
+    };
+    let path = storage::full::socket(config).filter(|_| needs_another);
+    sockets.extend(path.and_then(AdminSocket::open_for_full_storage));
+    sockets
 }
 
 fn server_options(
@@ -262,6 +270,8 @@ async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &
             "some repositories have names that this registry does not serve; their images are kept, and garbage-collect lists them"
         );
     }
+    let measuring = content.maintenance.clone().keep_measuring(metrics.clone());
+    workers.spawn("storage metrics", measuring);
     if config.storage.read_only {
         return;
     }
@@ -276,7 +286,6 @@ async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &
         let purging = maintenance.clone().purge_periodically(settings, first);
         workers.spawn("upload purge", purging);
     }
-    maintenance.count_uploads(metrics.clone(), workers);
     let content = Arc::clone(content);
     let resolving = async move { content.uploads.resolve_segments().await };
     workers.spawn("unresolved segments", resolving);

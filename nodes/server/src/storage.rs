@@ -25,6 +25,7 @@ use session_directory::SessionDirectory;
 
 mod bucket_start;
 mod event_file;
+pub mod full;
 pub mod log_copy;
 mod root_lock;
 mod session_directory;
@@ -51,7 +52,7 @@ pub struct OpenStorage {
     pub claim: Option<Claim>,
     /// Its lease, also while the claim is postponed.
     pub claim_lease: Option<ClaimLease>,
-    /// The rest of a single registry's start during an outage of its bucket.
+    /// The rest of a single registry's start while its bucket fails or is full.
     pub postponed: Option<PostponedClaim>,
     /// The lock on a storage root: to be held while the registry serves.
     pub lock: Option<RootLock>,
@@ -215,9 +216,15 @@ async fn in_directory(writers: Writers, root: &Path, instance: &str) -> Result<O
     let driver: Arc<dyn Driver> = Arc::new(FilesystemDriver::open(root)?);
     let lock = RootLock::alone(root)?;
     let home = roadstead_storage_driver::home(root);
-    let metadata = match LocalMetadata::open(LogLocation::File(home.join(SESSIONS)), system_clock())
-    {
+    let log = home.join(SESSIONS);
+    let is_new = !log.metadata().is_ok_and(|it| it.len() > 0);
+    let metadata = match LocalMetadata::open(LogLocation::File(log.clone()), system_clock()) {
         Ok(metadata) => metadata,
+        Err(error) if error.is_full() && is_new => {
+            // The next start has to find it new, too.
+            let _never_created = std::fs::remove_file(&log);
+            LocalMetadata::open(LogLocation::NewFile(log), system_clock())?
+        }
         Err(error) if error.is_in_use() => bail!(
             "storage.filesystem.rootdirectory: {} is in use by another roadstead; give each its own root",
             root.display()
@@ -278,11 +285,25 @@ async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<
         is_command,
     });
     let (lease, kind) = (ClaimLease::pending(), config.storage.driver.clone());
-    let claiming = claim_bucket(start, kind, Arc::clone(&driver), claimant, lease.clone());
+    let claiming = claim_bucket(
+        start,
+        kind,
+        Arc::clone(&driver),
+        claimant.clone(),
+        lease.clone(),
+    );
     let (claim, postponed) = if is_postponed {
         (None, Some(AbortOnDropHandle::new(tokio::spawn(claiming))))
     } else {
-        (Box::pin(claiming).await?, None)
+        match (Box::pin(claiming).await, claimant) {
+            (Err(error), Some(claimant)) if full::is_full(&error) => {
+                if is_command && Claim::is_made(&*driver).await? {
+                    return Err(error);
+                }
+                (None, full::claim_later(&driver, claimant, &lease))
+            }
+            (claimed, _) => (claimed?, None),
+        }
     };
     let claim_lease = may_write.then_some(lease);
     let driver: Arc<dyn Driver> = match &claim_lease {
@@ -312,7 +333,7 @@ async fn claim_bucket(
 ) -> Result<Option<Claim>> {
     let take = || async {
         anyhow::Ok(match claimant.clone() {
-            Some(claimant) => Some(Claim::take(Arc::clone(&driver), claimant).await?),
+            Some(claimant) => Some(Claim::take_or_resume(Arc::clone(&driver), claimant).await?),
             None => None,
         })
     };

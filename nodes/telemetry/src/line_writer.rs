@@ -4,15 +4,34 @@
 //! shutdown must not wait for them. The queue is bounded: lines beyond it, and lines that the output refuses, are
 //! dropped and counted.
 
-mod queue;
-
 use std::io::{Error, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use queue::LineQueue;
-pub(crate) use queue::QueueLimits;
+use crate::thread_queue::{Queued, ThreadQueue};
+
+/// The capacity of the queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QueueLimits {
+    pub(crate) lines: usize,
+    pub(crate) bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Lines {
+    count: usize,
+    text: String,
+    /// The writer is busy and checks the queue again afterwards. It needs no wake-up, which would cost a system call
+    /// per line.
+    is_writing: bool,
+}
+
+impl Lines {
+    fn is_all_written(&self) -> bool {
+        self.text.is_empty() && !self.is_writing
+    }
+}
 
 /// The maximum number of queued lines and bytes: about one second of a busy registry, and little enough to lose in a
 /// crash.
@@ -40,7 +59,8 @@ pub(crate) enum WriteProblem {
 /// Queues lines for the thread. Cheap to clone. The thread runs until [`LineWriter::finish`].
 #[derive(Clone, Debug)]
 pub(crate) struct LineWriter {
-    queue: Arc<LineQueue>,
+    limits: QueueLimits,
+    queue: Arc<ThreadQueue<Lines>>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -53,7 +73,8 @@ impl LineWriter {
         report: fn(&WriteProblem),
     ) -> std::io::Result<Self> {
         let lines = Self {
-            queue: Arc::new(LineQueue::new(limits)),
+            limits,
+            queue: Arc::new(ThreadQueue::new(Lines::default())),
             dropped: Arc::default(),
         };
         let writer = lines.clone();
@@ -65,8 +86,20 @@ impl LineWriter {
 
     /// Queues a line with its line end. Never blocks.
     pub(crate) fn push(&self, line: &str) {
-        if !self.queue.push(line) {
+        let mut queued = self.queue.lock();
+        let (is_open, lines) = (queued.is_open(), &mut queued.work);
+        let fits =
+            lines.count < self.limits.lines && lines.text.len() + line.len() <= self.limits.bytes;
+        if !is_open || !fits {
             self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        lines.count += 1;
+        lines.text.push_str(line);
+        let is_awake = lines.is_writing || lines.count > 1;
+        drop(queued);
+        if !is_awake {
+            self.queue.more.notify_one();
         }
     }
 
@@ -77,18 +110,44 @@ impl LineWriter {
 
     /// Waits up to `timeout` until all lines are written. Returns whether they are. Blocks.
     pub(crate) fn flush(&self, timeout: Duration) -> bool {
-        self.queue.flush(timeout)
+        let mut queued = self.queue.lock();
+        let is_busy = |queued: &mut Queued<Lines>| !queued.work.is_all_written();
+        self.queue
+            .done
+            .wait_while_for(&mut queued, is_busy, timeout);
+        queued.work.is_all_written()
     }
 
     /// Accepts no more lines, and waits up to `timeout` until the queued ones are written or refused by the output.
     /// Returns whether they are. Blocks.
     pub(crate) fn finish(&self, timeout: Duration) -> bool {
-        self.queue.finish(timeout)
+        self.queue.finish(timeout).is_closed()
+    }
+
+    /// Confirms the previous batch, then waits for lines and returns all of them with their number. `None` once the
+    /// queue is closed.
+    fn next_batch(&self) -> Option<(String, usize)> {
+        let mut queued = self.queue.lock();
+        queued.work.is_writing = false;
+        if queued.work.is_all_written() {
+            self.queue.done.notify_all();
+        }
+        let is_idle = |queued: &mut Queued<Lines>| queued.is_open() && queued.work.text.is_empty();
+        self.queue.more.wait_while(&mut queued, is_idle);
+        let lines = &mut queued.work;
+        if lines.text.is_empty() {
+            drop(queued);
+            self.queue.close();
+            return None;
+        }
+        lines.is_writing = true;
+        let text = std::mem::replace(&mut lines.text, String::with_capacity(BATCH));
+        Some((text, std::mem::take(&mut lines.count)))
     }
 
     fn write(&self, mut out: impl Write, report: fn(&WriteProblem)) {
         let (mut reported, mut is_refused) = (0, false);
-        while let Some((batch, lines)) = self.queue.next(BATCH) {
+        while let Some((batch, lines)) = self.next_batch() {
             let masked = roadstead_util::mask_tokens(&batch);
             let written = out.write_all(masked.as_bytes()).and_then(|()| out.flush());
             if batch.len() < BATCH {

@@ -163,22 +163,16 @@ pub fn subscriber(
 /// The names of this project's crates begin alike. Of all others, only warnings and errors matter to an operator.
 /// Openraft warns with each heartbeat that a member is away, which the metadata service logs once.
 fn filter(level: LogLevel) -> Targets {
-    let ours = match level {
-        LogLevel::Error => LevelFilter::ERROR,
-        LogLevel::Warn => LevelFilter::WARN,
-        LogLevel::Info => LevelFilter::INFO,
-        LogLevel::Debug => LevelFilter::DEBUG,
+    let (ours, raft) = match level {
+        LogLevel::Error => (LevelFilter::ERROR, LevelFilter::OFF),
+        LogLevel::Warn => (LevelFilter::WARN, LevelFilter::OFF),
+        LogLevel::Info => (LevelFilter::INFO, LevelFilter::OFF),
+        LogLevel::Debug => (LevelFilter::DEBUG, LevelFilter::WARN),
     };
     Targets::new()
         .with_default(ours.min(LevelFilter::WARN))
         .with_target("roadstead", ours)
-        .with_target(
-            "openraft",
-            match level {
-                LogLevel::Debug => LevelFilter::WARN,
-                LogLevel::Error | LogLevel::Warn | LogLevel::Info => LevelFilter::OFF,
-            },
-        )
+        .with_target("openraft", raft)
 }
 
 #[cfg(test)]

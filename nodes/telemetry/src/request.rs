@@ -61,14 +61,9 @@ impl RequestFields<'_> {
 }
 
 /// The name of a request's span in traces, from a small fixed set.
-fn span_name(method: &str) -> &'static str {
+fn span_name(method: &str) -> &str {
     match method {
-        "GET" => "GET",
-        "HEAD" => "HEAD",
-        "PUT" => "PUT",
-        "POST" => "POST",
-        "PATCH" => "PATCH",
-        "DELETE" => "DELETE",
+        "GET" | "HEAD" | "PUT" | "POST" | "PATCH" | "DELETE" => method,
         _ => "HTTP",
     }
 }

@@ -6,7 +6,6 @@
 mod masking;
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -26,6 +25,7 @@ use opentelemetry_sdk::trace::{SdkTracerProvider, Tracer};
 use roadstead_config::{TraceCollector, without_password};
 use roadstead_http_client::{Client, ClientOptions, TlsTrust};
 use roadstead_pem::FileError;
+use roadstead_util::FailureStreak;
 use tokio::runtime::{Builder, Runtime};
 use tracing::{Span, Subscriber};
 use tracing_opentelemetry::{OpenTelemetryLayer, OpenTelemetrySpanExt as _};
@@ -171,7 +171,7 @@ struct CollectorClient {
     runtime: Runtime,
     timeout: Duration,
     /// Whether the last batch was lost, so that a collector's failure is logged once.
-    failing: AtomicBool,
+    failures: FailureStreak,
 }
 
 impl CollectorClient {
@@ -184,7 +184,7 @@ impl CollectorClient {
             }),
             runtime: Builder::new_current_thread().enable_all().build()?,
             timeout,
-            failing: AtomicBool::new(false),
+            failures: FailureStreak::default(),
         })
     }
 }
@@ -201,16 +201,13 @@ impl HttpClient for CollectorClient {
             Ok(answer) => Some(answer.status().to_string()),
             Err(error) => Some(error.to_string()),
         };
-        let failed = problem.is_some();
-        if self.failing.swap(failed, Ordering::Relaxed) != failed {
-            if let Some(problem) = problem {
-                tracing::warn!(
-                    problem,
-                    "traces are lost: the collector does not accept them"
-                );
-            } else {
-                tracing::info!("the collector accepts traces again");
-            }
+        match problem {
+            Some(problem) if self.failures.begin() => tracing::warn!(
+                problem,
+                "traces are lost: the collector does not accept them"
+            ),
+            None if self.failures.end() => tracing::info!("the collector accepts traces again"),
+            _ => {}
         }
         Ok(answer?)
     }

@@ -126,12 +126,20 @@ fn a_requested_collection_can_be_cancelled_and_survives_its_coordinator() {
     wait_until("the collection waits", DEADLINE, || {
         condemned(&cluster) == 1
     });
-    let refused = collect(&config, &[]).fails().printed();
-    assert!(
-        refused.contains("another collection has been requested"),
-        "{refused}"
-    );
+    let second = {
+        let config = config.clone();
+        thread::spawn(move || collect(&config, &[]).fails().printed())
+    };
+    wait_until("a request with other options is taken", DEADLINE, || {
+        let record = std::fs::read_to_string(root.join("roadstead/collection")).unwrap_or_default();
+        record.matches("\"scope\":[").count() == 2 || second.is_finished()
+    });
     assert_eq!(output_of(&config, &["--cancel"]), "");
+    let second = second.join().expect("the command ends");
+    assert!(
+        second.contains("another run comes first") && second.contains("was cancelled"),
+        "{second}"
+    );
     let reported = asking.join().expect("the command ends");
     assert!(
         reported.contains("the collection was cancelled"),

@@ -9,7 +9,6 @@ use roadstead_tests::{Client, Content, Family, Image, Options, Registry, Seaweed
 use super::requested::{GC, collect, lose, output_of};
 use super::{BlobStore, CONDEMNED, DEADLINE, LIST_EVERY, node};
 use crate::cluster::nodes::Cluster;
-use crate::durability::disk::Disk;
 use crate::failures::session::pause;
 use crate::operations::observed;
 
@@ -22,7 +21,7 @@ fn request(config: PathBuf) -> JoinHandle<String> {
 }
 
 /// The number of its documents that are stored. A request for one would spare it.
-fn stored(store: BlobStore<'_>, content: &Content) -> usize {
+pub(super) fn stored(store: BlobStore<'_>, content: &Content) -> usize {
     let files = store.files();
     let paths = content
         .documents()
@@ -202,19 +201,6 @@ fn a_cancelled_request_does_not_return_after_a_crash() {
     assert_kept(&registry.client(), &[lost]);
 }
 
-#[test]
-fn a_request_that_cannot_be_saved_is_carried_out() {
-    let disk = Disk::mount();
-    let (mut cluster, root) = (Cluster::start(0), disk.root());
-    cluster.add_with(&node(GC), Some(&root));
-    let lost = lose(&cluster.node(0).client(), 1);
-    // Room for the command and its replies.
-    disk.power().fill_after(16 << 10);
-    output_of(&cluster.node_with(&node(GC), Some(&root)), &["-m"]);
-    assert!(cluster.node(0).has_logged("could not save the request"));
-    assert_eq!(stored(BlobStore::Directory(&root), &lost), 0);
-}
-
 /// Starts the stopped registry, and waits until its requests have ended.
 fn finish_requests(registry: &mut Registry) {
     registry.restart();
@@ -228,9 +214,12 @@ fn a_late_survey_spares_the_image_that_a_tag_had_at_the_request() {
     let mut registry = Registry::roadstead(Options::default().yaml(GC));
     let client = registry.client();
     let [lost, former] = [1, 2].map(|seed| push_latest(&client, seed));
+    let (other, deleted) = (client.repository("asked"), Image::new(5).build());
+    other.push("deleted", &deleted);
     let at = UNIX_EPOCH.elapsed().expect("a time").as_millis();
     // File times lag behind the clock by some milliseconds.
     pause(Duration::from_millis(50));
+    other.delete_manifest("deleted").expect_status(202);
     let later = [3, 4].map(|seed| push_latest(&client, seed));
     registry.stop();
     // As a crash during the survey leaves it.
@@ -238,7 +227,7 @@ fn a_late_survey_spares_the_image_that_a_tag_had_at_the_request() {
     std::fs::write(registry.root().join("roadstead/collection"), record).expect("a file");
     finish_requests(&mut registry);
     assert_eq!(stored(BlobStore::Directory(registry.root()), &lost), 0);
-    assert_kept(&registry.client(), &[former]);
+    assert_kept(&registry.client(), &[former, deleted]);
     assert_kept(&registry.client(), &later);
 }
 

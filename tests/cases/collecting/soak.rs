@@ -4,7 +4,10 @@
 //! The clients record each response and its time. It is an error if the registry refuses content that it confirmed
 //! within the window, or does not serve acknowledged content. `ROADSTEAD_SOAK=70` sends more than 100,000 requests.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use roadstead_tests::wait_until;
@@ -44,6 +47,27 @@ struct FailureCounts {
 
 #[test]
 fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
+    soak_with(GC);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn sixteen_clients_lose_nothing_to_immediate_collections_with_default_settings() {
+    soak_with("");
+}
+
+/// Repeats `garbage-collect --now` until the sender is dropped. A command may fail with its leader.
+fn keep_collecting(config: PathBuf) -> (mpsc::Sender<()>, JoinHandle<()>) {
+    let (stop, stopped) = mpsc::channel();
+    let operator = thread::spawn(move || {
+        while stopped.recv_timeout(WINDOW) == Err(mpsc::RecvTimeoutError::Timeout) {
+            super::requested::collect(&config, &["--now", "--no-wait", "-m"]).ends();
+        }
+    });
+    (stop, operator)
+}
+
+fn soak_with(gc: &str) {
     let mut group = Group::new(MEMBERS);
     group.start_all();
     let mut cluster = Cluster::around(group, 0);
@@ -54,9 +78,10 @@ fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
         root.display()
     ));
     for _ in 0..3 {
-        cluster.add_with(&node(GC), None);
+        cluster.add_with(&node(gc), None);
     }
     let writers = Writers::start(&urls(&cluster), CLIENTS, WINDOW, SEED);
+    let (stop, operator) = keep_collecting(cluster.node_with(&node(gc), None));
     let shared = std::sync::Arc::clone(&writers.shared);
     let goal = REQUESTS * usize::try_from(soak()).expect("a number");
     let (mut rng, mut toll) = (Rng::new(SEED), FailureCounts::default());
@@ -73,7 +98,7 @@ fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
         };
         let failure = if turn < 4 { turn } else { rng.below(4) };
         match failure {
-            0 => kill(&mut cluster, n, &shared, &mut toll),
+            0 => kill(&mut cluster, n, gc, &shared, &mut toll),
             1 => pause(&mut cluster, n, &shared, &mut toll),
             2 => kill_leader(&mut cluster, &mut toll),
             _ => pause_leader(&mut cluster, &mut toll),
@@ -83,6 +108,13 @@ fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
     let collected = toll.runs + runs(&cluster);
     let kept = writers.stop();
     report(shared.counts(), &toll, kept.len(), collected);
+    drop(stop);
+    operator.join().expect("the commands end");
+    // With default settings, the layers of interrupted pushes stay for minutes.
+    for n in (0..3).filter(|_| gc != GC) {
+        cluster.kill(n);
+        cluster.restart_with(n, &node(GC));
+    }
     check_and_empty(&clients(&cluster), &kept, BlobStore::Directory(&root));
 }
 
@@ -94,14 +126,14 @@ fn progresses(cluster: &Cluster, shared: &Shared) {
     });
 }
 
-fn kill(cluster: &mut Cluster, n: usize, shared: &Shared, toll: &mut FailureCounts) {
+fn kill(cluster: &mut Cluster, n: usize, gc: &str, shared: &Shared, toll: &mut FailureCounts) {
     toll.runs += overs(&cluster.node(n).log());
     cluster.kill(n);
     let asked = shared.operations() + BETWEEN;
     wait_until("the other nodes answer", DEADLINE, || {
         shared.operations() >= asked || !shared.has_no_violation()
     });
-    cluster.restart_with(n, &node(GC));
+    cluster.restart_with(n, &node(gc));
     shared.serve_at(&urls(cluster));
     wait_until("all nodes are members", DEADLINE, || {
         cluster.nodes().len() == 3

@@ -10,8 +10,8 @@ use roadstead_tests::registry::command;
 use roadstead_tests::{Content, Family, Image, Options, Registry, Run, scratch, wait_until};
 use serde_json::Value;
 
+use super::DEADLINE;
 use super::files::copy_without_times;
-use super::world::DEADLINE;
 use crate::failures::rng::Rng;
 use crate::retention::runs::retention;
 use crate::web::Visitor;
@@ -20,7 +20,7 @@ const RULES: &str = "gc: {window: 1s}\nretention: {interval: 0, undo: 1s, rules:
     [{repositories: ['team/**'], tags: ['v*'], keep: {newest: 1}, removeuntagged: true}]}\n";
 
 /// Checks a copy of a stopped registry's storage.
-pub(super) fn check(root: &Path, mirrors: &str) {
+pub(super) fn check(root: &Path, settings: &str) {
     let home = scratch();
     let (copy, config) = (home.path().join("copy"), home.path().join("config.yml"));
     Run::new("cp").arg("-a").arg(root).arg(&copy).ok();
@@ -31,7 +31,7 @@ pub(super) fn check(root: &Path, mirrors: &str) {
     );
     fs::write(
         &config,
-        format!("version: 0.1\n{storage}\n{RULES}{mirrors}"),
+        format!("version: 0.1\n{storage}\n{RULES}{settings}"),
     )
     .expect("a file");
     assert_agreement(&config);

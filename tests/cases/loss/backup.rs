@@ -5,7 +5,7 @@ use std::path::Path;
 
 use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_until};
 
-use super::world::DEADLINE;
+use super::DEADLINE;
 
 /// Says that it has copied, and ends when the test has answered.
 const PAUSING_RSYNC: &str = r#"#!/bin/sh

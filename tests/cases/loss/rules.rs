@@ -12,7 +12,7 @@ const MISTAKES: [&str; 5] = [
 ];
 
 /// One rule for the releases `v*` of all repositories below `team`, and maybe one for `latest`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) newest: usize,
     pub(super) keeps_latest: bool,
@@ -20,7 +20,7 @@ pub(super) struct Rules {
     pub(super) mistake: Option<Mistake>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mistake {
     Line(&'static str),
     /// All tags, as a regular expression.
@@ -30,6 +30,13 @@ pub(super) enum Mistake {
 }
 
 impl Rules {
+    pub(super) const ON_REQUEST: Self = Self {
+        newest: 1,
+        keeps_latest: true,
+        is_scheduled: false,
+        mistake: None,
+    };
+
     pub(super) fn random(rng: &mut Rng) -> Self {
         let mistake = match rng.below(16) {
             0 | 1 => Some(Mistake::Line(MISTAKES[rng.size(0, MISTAKES.len())])),

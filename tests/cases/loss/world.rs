@@ -1,18 +1,24 @@
 //! A registry, its operator and its clients: the steps of a history, and the check after each.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+mod ending;
+mod storage;
+mod undo;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_tests::registry::command;
 use roadstead_tests::{
-    Content, Family, Image, MockUpstream, Options, Output, Registry, Repository, wait_until,
+    Content, Document, Family, Image, MockUpstream, Output, Repository, Run, poll, wait_for,
 };
 
-use super::agreement;
-use super::files::{FlippedByte, copy_without_times};
+use super::client::{assert_parts, assert_whole, available, push_like_docker};
+use super::deployment::Deployment;
 use super::model::{ImageName, Model, Signature};
 use super::rules::Rules;
+use super::steps::Step;
+use super::{DEADLINE, SHORT};
 use crate::failures::rng::Rng;
+use undo::PERIODS;
 
 /// Rules name those below `team`, and `partner` may become a mirror's prefix.
 const REPOSITORIES: [&str; 6] = [
@@ -25,103 +31,98 @@ const REPOSITORIES: [&str; 6] = [
 ];
 /// The images of the mirrored registry: in a repository with pushed images, and in another.
 const CACHED: [(&str, &str); 2] = [("app", "cached"), ("base", "v1")];
-/// Images have the layers of one of so many seeds, so that repositories and the mirror share them.
+/// Most images have the layers of one of so many seeds, so that repositories and the mirror share them.
 const LAYERS: u64 = 12;
-pub(super) const DEADLINE: Duration = Duration::from_mins(2);
 
 pub(super) struct World {
+    seed: u64,
     rng: Rng,
     model: Model,
-    registry: Registry,
+    deployment: Box<dyn Deployment>,
     upstream: MockUpstream,
-    /// The configuration without rules and mirror.
-    base: String,
     /// The rules in the file, and those with which the registry has started.
     written: Option<Rules>,
     running: Option<Rules>,
+    /// `history.undo`
+    undo: Option<&'static str>,
     is_mirror: bool,
+    is_collecting: bool,
     history: Vec<String>,
+    /// How often the history has come to each outcome.
+    reached: BTreeMap<&'static str, usize>,
 }
 
 impl World {
-    pub(super) fn new(seed: u64) -> Self {
-        let options = Options::default().yaml("gc: {grace: 0s, window: 1s}");
-        let registry = Registry::roadstead(options);
-        let mut world = Self {
+    pub(super) fn new(deployment: Box<dyn Deployment>, seed: u64) -> Self {
+        Self {
+            seed,
             rng: Rng::new(seed),
             model: Model::default(),
-            base: std::fs::read_to_string(registry.config()).expect("the configuration"),
-            registry,
+            deployment,
             upstream: MockUpstream::start(),
             written: None,
             running: None,
+            undo: None,
             is_mirror: false,
+            is_collecting: false,
             history: Vec::new(),
-        };
+            reached: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn begin(&mut self) {
         for (repository, tag) in CACHED {
-            let image = world.image(repository);
-            world.upstream.push(repository, tag, &image);
+            let image = self.image(repository);
+            self.upstream.push(repository, tag, &image);
         }
+        if self.avoids_restarts() {
+            self.written = Some(Rules::ON_REQUEST);
+            self.set_undo(PERIODS[0]);
+            return (0..3).for_each(|_| self.push());
+        }
+        self.step(Step::ChangeUndo);
         for _ in 0..8 {
-            world.push();
+            self.push();
         }
-        world.edit_rules();
-        world
+        self.edit_rules();
+    }
+
+    /// The short history of a cluster has no time for them.
+    fn avoids_restarts(&self) -> bool {
+        self.seed == SHORT && self.deployment.directory().is_none()
     }
 
     pub(super) fn history(&self) -> &[String] {
         &self.history
     }
 
-    pub(super) fn step(&mut self) {
-        let with_tags = self.repositories_with_tags();
-        let choice = self.rng.below(40);
-        match choice {
-            0..5 => self.run_retention(),
-            5..17 => self.push(),
-            17..20 => self.sign(),
-            20..24 => self.edit_rules(),
-            24..27 => self.restore(),
-            27..30 => self.collect(),
-            30..32 => self.switch_mirror(),
-            32..34 => self.use_mirror(),
-            34 => self.restart_after_kill(),
-            35..37 => self.copy(),
-            _ => self.flip_a_byte(),
-        }
-        self.check();
-        let emptied = &with_tags - &self.repositories_with_tags();
-        assert!(
-            choice < 5 || emptied.is_empty(),
-            "{emptied:?} lost all tags without a command"
-        );
+    pub(super) fn reached(&self) -> &BTreeMap<&'static str, usize> {
+        &self.reached
     }
 
-    /// The mirror's content expires, a collection takes all that it may, and every removed tag is restored.
-    pub(super) fn finish(&mut self) {
-        self.written = self.written.map(|rules| Rules {
-            is_scheduled: false,
-            ..rules
-        });
-        self.is_mirror = true;
-        self.write_settings();
-        self.restart();
-        let cached = self.registry.repository("partner/base");
-        let digest = cached.manifest("v1").expect_status(200);
-        let digest = digest.expect_header("docker-content-digest");
-        let link = format!(
-            "docker/registry/v2/repositories/partner/base/_manifests/revisions/{}/link",
-            digest.replace(':', "/")
-        );
-        self.note("wait until the mirror evicts".to_owned());
-        wait_until("the mirror has evicted its image", DEADLINE, || {
-            !self.registry.root().join(&link).is_file()
-        });
-        self.registry.stop();
-        self.collect_with(&["--delete-untagged"]);
-        self.restart();
-        while !self.model.removed.is_empty() {
-            self.restore();
+    pub(super) fn step(&mut self, step: Step) {
+        match step {
+            Step::Push => self.push(),
+            Step::Sign => self.sign_any(),
+            Step::Mistake => self.make_any_mistake(),
+            Step::Undo => self.undo_any(),
+            Step::UndoInOtherRepository => self.undo_in_other_repository(),
+            Step::ChangeUndo => {
+                let period = PERIODS[self.rng.size(0, PERIODS.len())];
+                self.set_undo(period);
+            }
+            Step::ReadHistory => self.read_history(),
+            Step::EditRules => self.edit_rules(),
+            Step::RunRetention => self.run_retention(),
+            Step::RestoreRemoved => self.restore(),
+            Step::Collect => self.collect(),
+            Step::CollectNow => self.collect_now(&[Step::Push, Step::Mistake, Step::Undo]),
+            Step::FillStorage => self.fill_storage(),
+            Step::SwitchMirror => self.switch_mirror(),
+            Step::UseMirror => self.use_mirror(),
+            Step::Kill => self.restart_after_kill(),
+            Step::Copy => self.copy(),
+            Step::FlipByte => self.flip_a_byte(),
         }
         self.check();
     }
@@ -130,10 +131,33 @@ impl World {
         self.history.push(step);
     }
 
-    fn command(&self, arguments: &[&str]) -> Output {
-        let config = self.registry.config();
+    fn reach(&mut self, outcome: &'static str) {
+        *self.reached.entry(outcome).or_default() += 1;
+    }
+
+    fn prepare(&self, arguments: &[&str]) -> Run {
+        let config = self.deployment.config();
         let command = command().args(arguments).arg(&config).deadline(DEADLINE);
-        command.dir(config.parent().expect("a directory")).ends()
+        command.dir(config.parent().expect("a directory"))
+    }
+
+    /// With a full bucket, only the leading node takes a command.
+    fn command(&self, arguments: &[&str]) -> Output {
+        let homes = self.deployment.homes();
+        wait_for("a node takes the command", DEADLINE, || {
+            let mut outputs = homes
+                .iter()
+                .map(|it| self.prepare(arguments).dir(it).ends());
+            outputs.find(|it| !it.printed().contains("run it at the leading node"))
+        })
+    }
+
+    fn repository(&self, name: &str) -> Repository {
+        self.deployment.client().repository(name)
+    }
+
+    fn is_mirrored(&self, repository: &str) -> bool {
+        self.is_mirror && repository.starts_with("partner/")
     }
 
     fn repositories_with_tags(&self) -> BTreeSet<&'static str> {
@@ -142,10 +166,18 @@ impl World {
 
     /// A new image or index.
     fn image(&mut self, mark: &str) -> Content {
-        let mark = format!("{mark} {}", self.history.len());
         let is_index = self.rng.below(4) == 0;
+        self.image_or_index(mark, is_index)
+    }
+
+    fn image_or_index(&mut self, mark: &str, is_index: bool) -> Content {
+        let mark = format!("{mark} {}", self.history.len());
         let mut platform = |architecture| {
-            let image = Image::new(self.rng.below(LAYERS)).layer_size(512);
+            let layers = match self.rng.below(3) {
+                0 => self.rng.next() >> 32,
+                _ => self.rng.below(LAYERS),
+            };
+            let image = Image::new(layers).layer_size(512);
             let image = image.architecture(architecture);
             image.annotation("step", &mark).build()
         };
@@ -155,15 +187,17 @@ impl World {
         platform("amd64")
     }
 
-    /// A tag that accepts pushes.
-    fn any_tag(&mut self) -> Option<(ImageName, Content)> {
+    /// A tag that accepts pushes, and stays.
+    fn any_tag(&mut self) -> (ImageName, Content) {
         let tags = self.model.tags.iter();
-        let is_mirrored = |name: &ImageName| self.is_mirror && name.0.starts_with("partner/");
         let tags: Vec<_> = tags
-            .filter(|(name, it)| !is_mirrored(name) && !it.may_go)
+            .filter(|(name, it)| !self.is_mirrored(name.0) && !it.may_go)
             .collect();
-        let (name, tagged) = *tags.get(self.rng.size(0, tags.len()))?;
-        Some((name.clone(), tagged.content.clone()))
+        if let Some(&(name, tagged)) = tags.get(self.rng.size(0, tags.len())) {
+            return (name.clone(), tagged.content.clone());
+        }
+        self.push();
+        self.any_tag()
     }
 
     fn push(&mut self) {
@@ -179,35 +213,59 @@ impl World {
         };
         let image = self.image(repository);
         for tag in tags {
-            self.push_image((repository, tag), image.clone());
+            self.push_image(&(repository, tag), image.clone());
         }
     }
 
-    fn push_image(&mut self, name: ImageName, image: Content) {
+    fn push_image(&mut self, name: &ImageName, image: Content) {
         self.note(format!("push {name:?} {}", image.root().digest));
-        push_like_docker(&self.registry.repository(name.0), &name.1, &image);
+        let was_repeated = self.upload(name.0, &name.1, &image);
         self.model.push(name, image);
+        self.model.doubt_history(|it| was_repeated && it == name);
+        self.expose_to_jobs();
     }
 
-    fn sign(&mut self) {
-        let Some(((repository, tag), signed)) = self.any_tag() else {
-            return;
-        };
-        let signature = Image::new(LAYERS + self.rng.next() % 1000).layer_size(64);
-        let (reference, content) = if self.rng.below(2) == 0 {
-            let tag = format!("sha256-{}.sig", signed.root().digest.hex());
-            (tag, signature.build())
+    /// Returns whether the push was repeated: a collection may take the layers of a push that outlasts `gc.window`.
+    fn upload(&self, name: &str, reference: &str, image: &Content) -> bool {
+        let push = || push_like_docker(&self.repository(name), reference, image);
+        let mut attempts = 0;
+        let answer = poll(DEADLINE, || {
+            attempts += 1;
+            let answer = push();
+            let is_late = answer.status == 400 && answer.text().contains("BLOB_UNKNOWN");
+            let is_repeated = answer.status == 503 || (is_late && self.may_collect());
+            (!is_repeated).then_some(answer)
+        });
+        answer.unwrap_or_else(push).expect_status(201);
+        attempts > 1
+    }
+
+    fn sign_any(&mut self) {
+        let ((repository, _), image) = self.any_tag();
+        let signed = &image.manifests()[self.rng.size(0, image.manifests().len())];
+        let has_tag = self.rng.below(2) == 0;
+        self.sign(repository, signed, has_tag);
+    }
+
+    fn sign(&mut self, repository: &'static str, signed: &Document, has_tag: bool) {
+        let signature = Image::new(self.rng.next() >> 32).layers(1).layer_size(64);
+        let (reference, content) = if has_tag {
+            (
+                format!("sha256-{}.sig", signed.digest.hex()),
+                signature.build(),
+            )
         } else {
-            let referrer = signature.subject(signed.root()).build();
+            let referrer = signature.subject(signed).build();
             (referrer.root().digest.to_string(), referrer)
         };
-        self.note(format!("sign {repository}:{tag} as {reference}"));
-        push_like_docker(&self.registry.repository(repository), &reference, &content);
-        let signatures = &mut self.model.signatures;
-        signatures.retain(|it| it.repository != repository || it.reference != reference);
-        signatures.push(Signature {
+        self.note(format!(
+            "sign {repository}@{} as {reference}",
+            signed.digest
+        ));
+        self.upload(repository, &reference, &content);
+        self.model.sign(Signature {
             repository,
-            signed,
+            signed: signed.clone(),
             reference,
             content,
         });
@@ -223,11 +281,33 @@ impl World {
         }
     }
 
-    fn write_settings(&self) {
+    fn undo_settings(&self) -> String {
+        self.undo
+            .map_or_else(String::new, |it| format!("history: {{undo: {it}}}\n"))
+    }
+
+    fn write_settings(&mut self) {
         let rules = self.written.map(Rules::yaml).unwrap_or_default();
-        let mirror = self.mirror_settings();
-        let settings = format!("{}{rules}{mirror}", self.base);
-        std::fs::write(self.registry.config(), settings).expect("the configuration");
+        let (mirror, undo) = (self.mirror_settings(), self.undo_settings());
+        let settings = format!("gc: {{grace: 0s, window: 1s}}\n{rules}{mirror}{undo}");
+        self.deployment.write_settings(&settings);
+    }
+
+    /// Beside scheduled runs, the model could not tell which tags a deletion or a restoration meets.
+    fn pause_schedule(&mut self) {
+        if [self.running, self.written]
+            .iter()
+            .flatten()
+            .any(|it| it.is_scheduled)
+        {
+            self.note("retention only on request".to_owned());
+            self.written = self.written.map(|rules| Rules {
+                is_scheduled: false,
+                ..rules
+            });
+            self.write_settings();
+            self.restart();
+        }
     }
 
     /// Operators do not always restart the registry afterwards.
@@ -249,6 +329,7 @@ impl World {
         let ran = self.command(&["retention", "run", "--config"]);
         self.note(format!("retention run: {}", ran.printed().trim()));
         self.model.expose_to(self.written.expect("rules"));
+        self.check_tags();
     }
 
     fn restore(&mut self) {
@@ -257,37 +338,16 @@ impl World {
             return;
         };
         // The command needs the file with which the registry has started.
-        self.restart();
+        if self.running != self.written {
+            self.restart();
+        }
         let image = format!("{}:{}", name.0, name.1);
         self.note(format!("restore {image}"));
         let restored = self.command(&["retention", "restore", &image, "--config"]);
         let output = restored.printed();
         assert!(output.contains(&format!("{image} restored")), "{output}");
-        self.model.restore(name);
-    }
-
-    /// While the registry serves, a collection takes seconds.
-    fn collect(&mut self) {
-        let is_stopped = self.rng.below(6) > 0;
-        if is_stopped {
-            self.registry.stop();
-        }
-        let untagged: &[&str] = [&[][..], &["--delete-untagged"]][self.rng.size(0, 2)];
-        self.collect_with(untagged);
-        if is_stopped {
-            self.restart();
-        }
-    }
-
-    fn collect_with(&mut self, flags: &[&str]) {
-        let is_stopped = self.registry.process().ended().is_some();
-        if is_stopped {
-            agreement::check(self.registry.root(), &self.mirror_settings());
-        }
-        let status = self.command(&[&["garbage-collect"], flags].concat()).status;
-        self.note(format!(
-            "garbage-collect {flags:?}, stopped: {is_stopped}, {status}"
-        ));
+        let digest = self.model.removed[name].digest().to_owned();
+        self.model.restore(name, &digest);
     }
 
     fn switch_mirror(&mut self) {
@@ -314,70 +374,57 @@ impl World {
     /// The new process runs the rules in the file.
     fn restart(&mut self) {
         self.note("restart".to_owned());
-        self.registry.restart();
+        self.deployment.restart();
         self.running = self.written;
         self.check();
         self.model.end_exposure();
-        self.expose_to_schedule();
+        self.expose_to_jobs();
     }
 
     fn restart_after_kill(&mut self) {
         self.note("kill -9".to_owned());
-        self.registry.kill();
+        self.deployment.kill();
         self.restart();
     }
 
-    fn copy(&mut self) {
-        // Without the records, a tag that goes at this moment could not be restored.
-        let is_quiet = self.running.is_none_or(|rules| !rules.is_scheduled);
-        let with_records = self.rng.below(3) > 0 || !is_quiet;
-        self.note(format!("copy without times, with records: {with_records}"));
-        self.registry.stop();
-        copy_without_times(self.registry.root(), with_records, &mut self.rng);
-        if !with_records {
-            self.model.forget_removed();
-        }
-        self.restart();
+    /// A mirror collects after it has evicted.
+    fn may_collect(&self) -> bool {
+        self.is_collecting || self.is_mirror
     }
 
-    /// A collection meets the damage. Then the file comes back from a backup, or a push heals what `verify` has found.
-    fn flip_a_byte(&mut self) {
-        let Some((name, image)) = self.any_tag() else {
-            return;
-        };
-        self.registry.stop();
-        let flipped = FlippedByte::of(self.registry.root(), &name, &image, &mut self.rng);
-        self.note(format!("flip a byte of {name:?}: {flipped:?}"));
-        self.collect_with(&["--delete-untagged"]);
-        if self.written.is_some_and(|rules| rules.is_scheduled) || self.rng.below(2) == 0 {
-            self.note("take the file from a backup".to_owned());
-            flipped.undo();
-            return self.restart();
-        }
-        self.registry.restart();
-        self.running = self.written;
-        let found = self.command(&["verify", "--content", "--config"]);
-        let is_named = found.printed().contains(&format!("{}:{}", name.0, name.1));
-        assert!(
-            found.status.code() == Some(1) && is_named,
-            "verify: {}",
-            found.printed()
-        );
-        self.push_image(name, image);
-    }
-
-    fn expose_to_schedule(&mut self) {
+    fn expose_to_jobs(&mut self) {
         if let Some(rules) = self.running.filter(|rules| rules.is_scheduled) {
             self.model.expose_to(rules);
         }
+        if self.may_collect() {
+            self.model.expose_to_collection();
+        }
     }
 
-    /// Each tag has its whole image, unless retention was allowed to remove it. So has each signature of those.
+    /// Also: each signature of a tagged image is whole, and no tag has returned by itself.
     fn check(&mut self) {
-        self.expose_to_schedule();
+        let with_tags = self.repositories_with_tags();
+        self.check_tags();
+        let emptied = &with_tags - &self.repositories_with_tags();
+        assert!(
+            emptied.is_empty(),
+            "{emptied:?} lost all tags without a command"
+        );
+        for signature in self.model.expected_signatures() {
+            let repository = self.repository(signature.repository);
+            assert_whole(&repository, &signature.reference, &signature.content);
+        }
+        for (name, tag) in self.model.absent_tags() {
+            available(|| self.repository(name).manifest(tag)).expect_status(404);
+        }
+    }
+
+    /// Each tag has its whole image, unless retention was allowed to remove it.
+    fn check_tags(&mut self) {
+        self.expose_to_jobs();
         for (name, tagged) in self.model.tags.clone() {
-            let repository = self.registry.repository(name.0);
-            let answer = repository.manifest(&name.1);
+            let repository = self.repository(name.0);
+            let answer = available(|| repository.manifest(&name.1));
             if answer.status == 404 && tagged.may_go {
                 self.note(format!("  retention has removed {name:?}"));
                 self.model.remove(&name);
@@ -387,39 +434,5 @@ impl World {
             assert!(is_served, "{name:?} is lost: {}", answer.text());
             assert_parts(&repository, &tagged.content);
         }
-        for signature in self.model.expected_signatures() {
-            let repository = self.registry.repository(signature.repository);
-            repository.assert_serves(&signature.reference, &signature.content);
-        }
     }
-}
-
-/// Asks for nothing by the digest of the image itself, which would protect it.
-fn assert_parts(repository: &Repository, image: &Content) {
-    for child in image.root_and_children().1 {
-        let answer = repository.manifest(&child.digest.to_string());
-        let answer = answer.expect_status(200);
-        assert!(answer.body == child.bytes, "{} differs", answer.request);
-    }
-    for blob in image.blobs() {
-        let answer = repository.blob(&blob.digest).expect_status(200);
-        assert!(answer.body == blob.bytes, "{} differs", answer.request);
-    }
-}
-
-/// Uploads only the blobs that the registry says it lacks.
-fn push_like_docker(repository: &Repository, reference: &str, image: &Content) {
-    for blob in image.blobs() {
-        let path = repository.path(&format!("blobs/{}", blob.digest));
-        if repository.client().head(&path).status != 200 {
-            let pushed = repository.push_blob(&blob.bytes, &blob.digest);
-            pushed.expect_status(201);
-        }
-    }
-    let (root, children) = image.root_and_children();
-    for child in children {
-        let pushed = repository.push_manifest(&child.digest.to_string(), child);
-        pushed.expect_status(201);
-    }
-    repository.push_manifest(reference, root).expect_status(201);
 }

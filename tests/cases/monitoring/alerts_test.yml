@@ -204,3 +204,33 @@ tests:
           - {labels: '{alertname="RoadsteadMemberBehind"}', value: 1}
           - {labels: '{alertname="RoadsteadMemberDiskSlow"}', value: 1}
           - {labels: '{alertname="RoadsteadElections"}', value: 1}
+
+  - name: little space, and safeguards that wait
+    interval: 1m
+    input_series:
+      - {series: 'roadstead_storage_free_bytes{job="bytes"}', values: '9x30'}
+      - {series: 'roadstead_storage_size_bytes{job="bytes"}', values: '100x30'}
+      - {series: 'roadstead_storage_free_inodes{job="inodes"}', values: '9x30'}
+      - {series: 'roadstead_storage_inodes{job="inodes"}', values: '100x30'}
+      - {series: 'roadstead_storage_free_bytes{job="well"}', values: '50x30'}
+      - {series: 'roadstead_storage_size_bytes{job="well"}', values: '100x30'}
+      - {series: 'roadstead_storage_free_inodes{job="well"}', values: '0x30'}
+      - {series: 'roadstead_storage_inodes{job="well"}', values: '0x30'}
+      - {series: 'roadstead_problems{job="well"}', values: '0x30'}
+      - {series: 'roadstead_quota_used_bytes{job="r"}', values: '95x30'}
+      - {series: 'roadstead_quota_limit_bytes{job="r"}', values: '100x30'}
+      - {series: 'roadstead_quota_refusals_total{job="refused"}', values: '0 1x30'}
+      - {series: 'roadstead_retention_waiting_tags{job="r"}', values: '101x30'}
+      - {series: 'roadstead_retention_failures_total{job="r"}', values: '0+1x30'}
+      - {series: 'roadstead_problems{job="r"}', values: '1x30'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RoadsteadStorageLow", job="bytes"}', value: 1}
+          - {labels: '{alertname="RoadsteadStorageLow", job="inodes"}', value: 1}
+          - {labels: '{alertname="RoadsteadQuotaFull", job="r"}', value: 1}
+          - {labels: '{alertname="RoadsteadQuotaFull", job="refused"}', value: 1}
+          - {labels: '{alertname="RoadsteadRetentionWaits", job="r"}', value: 1}
+          - {labels: '{alertname="RoadsteadRetentionFails", job="r"}', value: 1}
+          - {labels: '{alertname="RoadsteadNeedsOperator", job="r"}', value: 1}

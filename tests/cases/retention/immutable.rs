@@ -45,6 +45,23 @@ fn an_immutable_tag_is_written_once() {
 }
 
 #[test]
+fn all_tags_except_some_are_immutable() {
+    let keys = "immutable: [{repositories: ['**'], tags: ['*'], except: [latest, '*SNAPSHOT*'], deletable: false}]
+retention: {interval: 0, rules: [{repositories: ['**'], tags: [none], keep: {always: true}}]}";
+    let registry = Registry::roadstead(Options::default().yaml(keys));
+    let images = push(&registry.client(), &["v1", "latest", "1-SNAPSHOT", "v2"]);
+    let app = registry.repository("team/app");
+    for (tag, status) in [("v1", 400), ("latest", 201), ("1-SNAPSHOT", 201)] {
+        app.push_manifest(tag, images[3].root())
+            .expect_status(status);
+    }
+    app.delete_manifest("v1").expect_status(403);
+    app.delete_manifest("latest").expect_status(202);
+    retention(&registry.config(), &["run"]);
+    assert_eq!(app.tags(), ["v1", "v2"]);
+}
+
+#[test]
 fn docker_shows_that_a_tag_is_immutable() {
     let (registry, docker) = (registry(), Docker::start());
     let image = registry.image("team/app:v1");

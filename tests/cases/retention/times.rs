@@ -36,6 +36,14 @@ fn copy(options: &str, from: &Path, to: &Path) {
     Run::new("cp").arg(options).arg(from).arg(to).ok();
 }
 
+/// As in the storage of an earlier release.
+fn remove_journal(root: &Path) {
+    Run::new("rm")
+        .args(["-rf", "roadstead/journal", "roadstead/replication"])
+        .dir(root)
+        .ok();
+}
+
 /// Writes the files again, in the order of their paths.
 fn copy_sorted(from: &Path, to: &Path) {
     let script = "find docker -type f | LC_ALL=C sort | tar cT - | tar xmC \"$0\"";
@@ -86,6 +94,7 @@ fn after_a_copy_without_times_no_release_goes() {
     copy("-r", &source.root().join("."), whole.path());
     copy("-r", &source.root().join("docker"), images.path());
     copy_sorted(source.root(), sorted.path());
+    remove_journal(whole.path());
     for root in [sorted, images, whole] {
         let registry = serve(root.path(), &newest(2, "interval: 1s"));
         waits_and_keeps_all(&registry, "were copied without their file times");
@@ -279,6 +288,7 @@ fn a_copy_in_the_order_of_pushes_is_noticed_before_any_run() {
     let mut registry = Registry::roadstead(Options::default().yaml(&rules));
     push_each(&registry.client(), &["v1", "v2"], 1);
     registry.stop();
+    remove_journal(registry.root());
     // The newest tag is copied first.
     let script = "find . -type f -exec touch {} + && touch docker/registry/v2/repositories/team/app/_manifests/tags/v1/current/link";
     Run::new("sh")

@@ -211,11 +211,13 @@ fn a_rule_frees_overwritten_images_of_its_repositories() {
     let tag = "docker/registry/v2/repositories/team/damaged/_manifests/tags/v1/current/link";
     std::fs::write(registry.root().join(tag), digest(&image(9))).expect("a link");
     let printed = retention(&registry.config(), &["run"]);
-    assert_eq!(printed.matches("removed: untagged").count(), 1, "{printed}");
+    assert_eq!(printed.matches("removed: untagged").count(), 2, "{printed}");
     collect(&registry, &[]);
     registry.restart();
     assert_used_image_is_left(&registry, "team/app", &content);
-    for name in ["other", "team/digests", "team/damaged"] {
+    let tagless = registry.repository("team/digests");
+    tagless.manifest(&digest(unused)).expect_status(404);
+    for name in ["other", "team/damaged"] {
         registry
             .repository(name)
             .assert_serves(&digest(unused), unused);

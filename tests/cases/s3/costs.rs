@@ -164,8 +164,8 @@ fn everything_else(bench: &Bench, digest: &Digest) {
     });
     assert_eq!(
         put.len(),
-        2 * blobs + 5,
-        "link and head of each blob; data, revision, the tag's former digest, its index, and the tag: {put:?}"
+        2 * blobs + 6,
+        "link and head of each blob; data, revision, the tag's former digest, its index, the tag, and the journal: {put:?}"
     );
     let tag = bench.asked(|repository| drop(repository.manifest("v1").expect_status(200)));
     assert_eq!(

@@ -193,3 +193,54 @@ fn immutable_tags_are_named_in_the_question_or_refused() {
     }
     assert_eq!(registry.repository("shop/web").tags(), ["latest", "v1"]);
 }
+
+#[test]
+fn undo_restores_exactly_its_deletion() {
+    let registry = Registry::roadstead(Options::default());
+    let (repository, one) = (registry.repository("shop/api"), image(1));
+    for tag in ["earlier", "v1", "v2"] {
+        repository.push(tag, &one);
+    }
+    repository.delete_manifest("earlier").expect_status(202);
+    let visitor = Visitor::anonymous(registry.client());
+    let (tag, digest) = (selected("v1", &one), one.root().digest.to_string());
+    for what in ["tags", "images", "repository"] {
+        let page = visitor.get("/ui/shop/api").expect_status(200);
+        let field = |page: &Answer, name| between(page, &format!("name=\"{name}\" value=\""), '"');
+        let fields = [
+            ("name", "shop/api"),
+            ("what", what),
+            ("tag", &tag),
+            ("image", &digest),
+        ];
+        let question = visitor.submit(&page, "/ui/-/delete", &fields);
+        let named = field(&question, if what == "tags" { "name" } else { "named" });
+        let sure = [&fields[..], &[("sure", "yes"), ("named", &named)]].concat();
+        let answer = visitor.submit(&question, "/ui/-/delete", &sure);
+        repository.manifest("v1").expect_status(404);
+        if what == "repository" {
+            repository.push("v2", &image(2));
+        }
+        let (from, to) = (field(&answer, "from"), field(&answer, "to"));
+        let undo = [("name", "shop/api"), ("from", &from), ("to", &to)];
+        visitor
+            .submit(&answer, "/ui/-/restore", &undo)
+            .expect_status(303);
+        assert_eq!(repository.tags(), ["v1", "v2"]);
+        repository.assert_serves("v1", &one);
+    }
+    repository.assert_serves("v2", &image(2));
+
+    let history = visitor.get("/ui/-/history/shop/api:v2").expect_status(200);
+    assert_in_order(&history, &["/ui/-/restore", &digest, "Restore"]);
+    let fields = [("name", "shop/api"), ("tag", "v2"), ("digest", &digest)];
+    visitor
+        .submit(&history, "/ui/-/restore", &fields)
+        .expect_status(303);
+    repository.assert_serves("v2", &one);
+
+    let guarded = Guarded::start();
+    let bob = Visitor::log_in(guarded.registry.client(), "bob", "secret");
+    bob.submit(&bob.get("/ui/"), "/ui/-/restore", &fields)
+        .expect_status(403);
+}

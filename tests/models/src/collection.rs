@@ -33,7 +33,7 @@ pub enum Flaw {
     DeposedLeaderRenews,
     /// A node without a lease can write links and tags.
     UnfencedLinks,
-    /// All untagged objects are condemned at once, not only those that no manifest names.
+    /// All untagged objects are reaped at once, not only those that no manifest names.
     WholeTrees,
     /// Condemned objects are reaped without a second mark.
     NoSecondMark,
@@ -49,6 +49,8 @@ pub enum Flaw {
     PromisesWithoutLease,
     /// Data goes without a wait although a link leads to it.
     EvictsLinked,
+    /// In a run without a wait, a node does not veto the layers that it has confirmed.
+    ForgetsLookups,
     /// Retention removes a tag before it lists it.
     ListsLate,
     /// A restoration writes the manifest that it read earlier, without asking whether the store still has it.
@@ -70,6 +72,8 @@ pub struct Collecting {
     pub versions: u64,
     /// Condemnations of unlinked data at most.
     pub evictions: u8,
+    /// Runs without a wait at most. Each replaces a run that waits.
+    pub immediate: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +104,7 @@ pub enum Action {
     Deliver(Message),
     Lose(Message),
     Coordinate(usize),
+    CollectNow(usize),
     Lapse(usize),
     Crash(usize),
     Depart(usize),
@@ -117,7 +122,7 @@ impl Action {
     fn is_fault(&self) -> bool {
         matches!(
             self,
-            Self::Lose(_) | Self::Lapse(_) | Self::Crash(_) | Self::Depart(_)
+            Self::Lose(_) | Self::Lapse(_) | Self::Crash(_) | Self::Depart(_) | Self::CollectNow(_)
         )
     }
 }
@@ -149,6 +154,8 @@ impl Collecting {
         world.crashes = self.crashes;
         world.losses = self.losses;
         world.departures = self.departures;
+        world.immediate = self.immediate;
+        world.has_immediate = self.immediate > 0;
         world.evictions = self.evictions;
         let client = |todo| Client {
             todo,
@@ -193,6 +200,9 @@ impl Collecting {
             if world.has_work(node, self.flaw, self.versions) {
                 actions.push(Action::Coordinate(node));
             }
+            if world.immediate > 0 {
+                actions.push(Action::CollectNow(node));
+            }
             if is_member && world.lapses > 0 {
                 actions.push(Action::Lapse(node));
             }
@@ -224,7 +234,7 @@ impl Collecting {
         }
     }
 
-    /// Only faults can still happen.
+    /// Only faults and requests of operators can still happen.
     fn is_at_rest(&self, world: &World) -> bool {
         let mut actions = Vec::new();
         self.actions(world, &mut actions);
@@ -278,6 +288,7 @@ impl Model for Collecting {
                 world.acks.remove(&ack);
             }
             Action::Coordinate(node) => world.coordinate(node, self.flaw),
+            Action::CollectNow(node) => world.collect_now(node),
             Action::Lapse(node) => self.lapse(&mut world, node),
             Action::Crash(node) => Self::crash(&mut world, node),
             Action::Depart(client) => world.leave_unanswered(client),

@@ -24,7 +24,7 @@ fn hosts(known: &KnownNodes) -> Vec<String> {
 async fn an_old_list_replaces_neither_a_newer_one_nor_the_demand_for_a_login() {
     let mut known = KnownNodes::default();
     assert!(known.consequence().starts_with("no node"));
-    known.set_fallback(vec![NodeInfo::at("a", 1)]);
+    known.fallback = vec![NodeInfo::at("a", 1)];
     assert_eq!(known.nodes()[0].expect, None);
     known.suggest(list("b", 2, OPEN), "a test");
     assert_eq!(known.nodes()[1].expect, OPEN);
@@ -47,7 +47,7 @@ async fn nodes_without_a_lease_serve_reads_until_they_had_time_to_join() {
     known.confirm(list("a", 1, OPEN));
     advance(JOINS_WITHIN * 2).await;
     known.add_announced(["a", "b"].into_iter().map(|host| NodeInfo::at(host, 1)));
-    known.set_fallback(vec![NodeInfo::at("b", 1), NodeInfo::at("c", 1)]);
+    known.fallback = vec![NodeInfo::at("b", 1), NodeInfo::at("c", 1)];
     assert_eq!(known.to_save().unwrap().nodes.len(), 2);
     for _ in 0..=JOINS_WITHIN.as_secs() {
         known.confirm(list("a", 1, OPEN));

@@ -117,9 +117,6 @@ fn record_id(parts: &[&str]) -> RecordId {
         digest.update(part.as_bytes());
         digest.update(b"\n");
     }
-    let mut id = [0; 16];
-    for (to, from) in id.iter_mut().zip(digest.finish().as_ref()) {
-        *to = *from;
-    }
-    RecordId(id)
+    let digest = digest.finish();
+    RecordId(std::array::from_fn(|at| digest.as_ref()[at]))
 }

@@ -31,6 +31,7 @@ impl StrictSection {
             Self::Retention => &["reten"],
             Self::Immutable => &["immut"],
             Self::Gc => &["garbage"],
+            Self::History => &["histor"],
             Self::UploadPurging => &["upload", "purg"],
             Self::Proxy | Self::Mirrors | Self::Auth | Self::Access | Self::Protection(_) => &[],
         };
@@ -52,6 +53,7 @@ impl StrictSection {
         let distinct: &[&str] = match self {
             Self::Retention => &["undo", "inuse", "ignorepulls", "keep"],
             Self::Gc => &["grace", "untagged"],
+            Self::History => &["undo"],
             Self::Proxy | Self::Mirrors => &["pinned", "remoteurl"],
             Self::Immutable
             | Self::UploadPurging
@@ -113,7 +115,8 @@ fn remedy(section: StrictSection, name: &str) -> &'static str {
         StrictSection::Gc if is_switch => {
             "is not a setting; write interval: 0 for no scheduled collections, and use `roadstead garbage-collect --dry-run`"
         }
-        StrictSection::Retention if name.starts_with("exclude") => {
+        StrictSection::Immutable if name.starts_with("excl") => "is not a setting; write except",
+        StrictSection::Retention if name.starts_with("exc") => {
             "is not a setting; keep tags by another rule with keep: {always: true}"
         }
         StrictSection::Retention if schema::has_name("retention.rules[0].keep", name) => {

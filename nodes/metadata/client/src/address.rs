@@ -4,13 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_machine::{Node, NodeId};
+use roadstead_machine::NodeId;
 use roadstead_util::FailureStreak;
 use tokio::time::sleep;
 
-use crate::boot_clock::BootClock;
 use crate::lease_renewer::{JoinError, LEASE, LEASE_MARGIN};
-use crate::{ClusterView, Metadata};
+use crate::{ClusterView, Lease, Metadata};
 
 /// Whether the process of that node is known to have ended, because it ran on the same machine.
 pub type HasEnded = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
@@ -30,26 +29,18 @@ const ENDED_WITHIN: Duration = LEASE
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The node that holds an address.
-#[derive(Debug, Clone, derive_more::Display)]
-#[display("node {} (version {})", self.node, self.version)]
-pub struct AddressHolder {
-    pub node: NodeId,
-    pub version: String,
-}
-
 /// Waits until no other node holds the address. Returns the epoch of the latest lease there, 0 for none.
 pub(crate) async fn wait_for_address(
     metadata: &dyn Metadata,
     address: &str,
     own: NodeId,
     has_ended: Option<&HasEnded>,
-    elapsed: &BootClock,
+    lease: &Lease,
 ) -> Result<u64, JoinError> {
-    let started = elapsed();
+    let started = lease.now();
     let failures = FailureStreak::default();
     loop {
-        let since = elapsed().saturating_sub(started);
+        let since = lease.now().saturating_sub(started);
         let view = metadata.cluster_view().await?;
         let at_address = view.nodes.iter().filter(|(_, at)| at.address == address);
         let Some((id, latest)) = at_address.max_by_key(|(_, at)| at.epoch) else {
@@ -60,7 +51,11 @@ pub(crate) async fn wait_for_address(
             return Ok(latest.epoch);
         }
         if is_alive(&view, *id, since) {
-            return Err(taken(address, *id, latest));
+            return Err(JoinError::Taken {
+                address: address.to_owned(),
+                node: *id,
+                version: latest.version.clone(),
+            });
         }
         if failures.begin() {
             tracing::info!(address, node = %id, "another node has this address: waiting until it has ended");
@@ -80,15 +75,5 @@ fn is_alive(view: &ClusterView, node: NodeId, since: Duration) -> bool {
     match view.last_renewed.get(&node) {
         Some(ago) => *ago + LATE_BY < since,
         None => since > ENDED_WITHIN,
-    }
-}
-
-fn taken(address: &str, node: NodeId, latest: &Node) -> JoinError {
-    JoinError::Taken {
-        address: address.to_owned(),
-        holder: AddressHolder {
-            node,
-            version: latest.version.clone(),
-        },
     }
 }

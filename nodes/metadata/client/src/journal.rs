@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use roadstead_machine::{FormatError, LogEntry, Machine, decode_entry, encode_entry};
-use roadstead_util::open_private;
+use roadstead_util::{is_disk_full, open_database};
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 /// Key: the index of the first entry after the snapshot.
@@ -23,6 +23,8 @@ const CACHE_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub enum LogLocation {
     File(PathBuf),
+    /// In memory until the disk has room for this file, which has no entries. The caller keeps other processes out.
+    NewFile(PathBuf),
     /// For storage that also lives in memory.
     Memory,
     /// In memory, beginning with the content of this file, which is only read.
@@ -35,6 +37,8 @@ pub(crate) enum JournalError {
     Database(Box<redb::Error>),
     #[error("another process has it open")]
     InUse,
+    #[error("I/O error: {0}")]
+    Full(std::io::Error),
     #[error("snapshot: {0}")]
     Snapshot(#[source] FormatError),
     #[error("log entry: {0}")]
@@ -43,7 +47,11 @@ pub(crate) enum JournalError {
 
 impl<E: Into<redb::Error>> From<E> for JournalError {
     fn from(error: E) -> Self {
-        Self::Database(Box::new(error.into()))
+        match error.into() {
+            redb::Error::DatabaseAlreadyOpen => Self::InUse,
+            redb::Error::Io(error) if is_disk_full(&error) => Self::Full(error),
+            other => Self::Database(Box::new(other)),
+        }
     }
 }
 
@@ -51,6 +59,7 @@ impl<E: Into<redb::Error>> From<E> for JournalError {
 #[derive(Debug)]
 pub(crate) struct Journal {
     database: Database,
+    awaited_file: Option<PathBuf>,
     next: u64,
     /// Bytes of the entries since the last snapshot, and of the snapshot.
     since_snapshot: u64,
@@ -64,7 +73,13 @@ impl Journal {
         builder.set_cache_size(CACHE_BYTES);
         let database = match home {
             LogLocation::Memory => builder.create_with_backend(InMemoryBackend::new())?,
-            LogLocation::File(path) => create(&builder, path)?,
+            // The file holds the secret that signs upload sessions.
+            LogLocation::File(path) => open_database(&builder, path)?,
+            LogLocation::NewFile(path) => {
+                let (mut journal, machine) = Self::open(&LogLocation::Memory)?;
+                journal.awaited_file = Some(path.clone());
+                return Ok((journal, machine));
+            }
             LogLocation::CopyOf(path) => builder.create_with_backend(copy_of(path)?)?,
         };
         // Both tables are created together, once: a commit would cost each start a sync.
@@ -76,12 +91,28 @@ impl Journal {
         }
         let mut journal = Self {
             database,
+            awaited_file: None,
             next: 0,
             since_snapshot: 0,
             snapshot: 0,
         };
         let machine = journal.replay()?;
         Ok((journal, machine))
+    }
+
+    /// Moves a [`LogLocation::NewFile`] to the disk, if that has room now. Returns its location there.
+    pub(crate) fn move_to_disk(
+        &mut self,
+        machine: &Machine,
+    ) -> Result<Option<LogLocation>, JournalError> {
+        let Some(home) = self.awaited_file.clone().map(LogLocation::File) else {
+            return Ok(None);
+        };
+        match Self::open(&home).and_then(|(mut it, _)| it.save_snapshot(machine).map(|()| it)) {
+            Err(JournalError::Full(_)) => return Ok(None),
+            moved => *self = moved?,
+        }
+        Ok(Some(home))
     }
 
     fn replay(&mut self) -> Result<Machine, JournalError> {
@@ -125,6 +156,10 @@ impl Journal {
         if self.since_snapshot < SNAPSHOT_EVERY.max(self.snapshot) {
             return Ok(());
         }
+        self.save_snapshot(machine)
+    }
+
+    fn save_snapshot(&mut self, machine: &Machine) -> Result<(), JournalError> {
         let bytes = machine.encode().map_err(JournalError::Snapshot)?;
         let write = self.database.begin_write()?;
         {
@@ -138,15 +173,6 @@ impl Journal {
         self.snapshot = bytes.len() as u64;
         Ok(())
     }
-}
-
-/// The file holds the secret that signs upload sessions.
-fn create(builder: &redb::Builder, path: &Path) -> Result<Database, JournalError> {
-    let opened = builder.create_file(open_private(path)?);
-    opened.map_err(|error| match error {
-        redb::DatabaseError::DatabaseAlreadyOpen => JournalError::InUse,
-        other => other.into(),
-    })
 }
 
 fn copy_of(path: &Path) -> std::io::Result<InMemoryBackend> {

@@ -17,7 +17,7 @@ pub struct Lease {
     state: Arc<Mutex<HeldLeaseState>>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct HeldLeaseState {
     epoch: u64,
     /// When the lease expires; `None` for never.
@@ -35,13 +35,7 @@ impl Lease {
         Self {
             elapsed: boot_clock(),
             is_pending: Arc::default(),
-            state: Arc::new(Mutex::new(HeldLeaseState {
-                epoch: 0,
-                until: None,
-                renewed: None,
-                is_draining: false,
-                is_renounced: false,
-            })),
+            state: Arc::default(),
         }
     }
 

@@ -14,7 +14,7 @@ use roadstead_util::FailureStreak;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::address::{AddressHolder, HasEnded, wait_for_address};
+use crate::address::{HasEnded, wait_for_address};
 use crate::boot_clock::BootClock;
 use crate::lease::Lease;
 use crate::secrets::SigningSecrets;
@@ -98,12 +98,13 @@ pub enum JoinError {
     #[error("the cluster has reached its limit of nodes")]
     Full,
     #[error(
-        "cluster.advertise: {address} belongs to {holder}, which still serves: give each node an address of its own (by \
-         cluster.advertise, or by the name of its machine or container)"
+        "cluster.advertise: {address} belongs to node {node} (version {version}), which still serves: give each node an \
+         address of its own (by cluster.advertise, or by the name of its machine or container)"
     )]
     Taken {
         address: String,
-        holder: AddressHolder,
+        node: NodeId,
+        version: String,
     },
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
@@ -115,7 +116,6 @@ pub struct LeaseRenewer {
     node: NodeId,
     description: NodeDescription,
     metadata: Arc<dyn Metadata>,
-    elapsed: BootClock,
     lease: Lease,
     epoch: u64,
     hooks: LeaseHooks,
@@ -135,8 +135,7 @@ impl LeaseRenewer {
         elapsed: BootClock,
         hooks: LeaseHooks,
     ) -> Result<Self, JoinError> {
-        let lease = Lease::none(Arc::clone(&elapsed));
-        Self::join_for(&lease, metadata, node, description, elapsed, hooks).await
+        Self::join_for(&Lease::none(elapsed), metadata, node, description, hooks).await
     }
 
     /// As [`Self::join`], and renews a [pending](Lease::pending) lease.
@@ -145,7 +144,6 @@ impl LeaseRenewer {
         metadata: Arc<dyn Metadata>,
         node: NodeId,
         description: NodeDescription,
-        elapsed: BootClock,
         hooks: LeaseHooks,
     ) -> Result<Self, JoinError> {
         let mut renewer = Self {
@@ -153,7 +151,6 @@ impl LeaseRenewer {
             description,
             metadata,
             lease: lease.for_renewer(),
-            elapsed,
             epoch: 0,
             hooks,
             secret_since: None,
@@ -210,7 +207,7 @@ impl LeaseRenewer {
             );
             return self.join_cluster().await.map(drop);
         }
-        let sent_at = (self.elapsed)();
+        let sent_at = self.lease.now();
         match self.ask_renewal(self.epoch).await? {
             Renewal::Held {
                 is_draining,
@@ -257,20 +254,14 @@ impl LeaseRenewer {
     async fn join_cluster(&mut self) -> Result<Vec<String>, JoinError> {
         // A late proposal of this process must not end the lease of the next process at this address.
         let has_ended = self.hooks.has_ended.as_ref();
-        let free = wait_for_address(
-            &*self.metadata,
-            &self.description.address,
-            self.node,
-            has_ended,
-            &self.elapsed,
-        );
-        let over = free.await?;
+        let (metadata, address) = (&*self.metadata, &self.description.address);
+        let over = wait_for_address(metadata, address, self.node, has_ended, &self.lease).await?;
         let own = self.description.fingerprint.authentication.clone();
         let in_force = self.metadata.cluster_view().await?.authentication;
         let in_force = in_force.unwrap_or_else(|| own.clone());
         self.check_rejoin(&own, &in_force)?;
         let brings_auth = is_rolling_change(&own, &in_force);
-        let sent_at = (self.elapsed)();
+        let sent_at = self.lease.now();
         match self
             .metadata
             .propose(self.join_command(over, brings_auth))

@@ -35,7 +35,7 @@ pub use roadstead_machine::{
 use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
 
-pub use address::{AddressHolder, HasEnded};
+pub use address::HasEnded;
 pub use boot_clock::{BootClock, boot_clock};
 pub use deferred::MAX_DEFERRED;
 pub use lease::Lease;

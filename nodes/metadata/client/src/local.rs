@@ -38,6 +38,10 @@ pub struct LogOpenError {
 }
 
 impl LogOpenError {
+    pub fn is_full(&self) -> bool {
+        matches!(self.source, JournalError::Full(_))
+    }
+
     /// Whether another process has the log open, and so the same storage.
     pub fn is_in_use(&self) -> bool {
         matches!(self.source, JournalError::InUse)
@@ -74,7 +78,9 @@ impl LocalMetadata {
     /// Opens the log and starts the thread that appends to it. Blocks.
     pub fn open(home: LogLocation, clock: Clock) -> Result<Self, LogOpenError> {
         let named = match &home {
-            LogLocation::File(path) | LogLocation::CopyOf(path) => path.display().to_string(),
+            LogLocation::File(path) | LogLocation::NewFile(path) | LogLocation::CopyOf(path) => {
+                path.display().to_string()
+            }
             LogLocation::Memory => "in memory".to_owned(),
         };
         let failed = |source| LogOpenError {

@@ -10,6 +10,7 @@ mod secret_keys;
 mod secret_use;
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
@@ -61,7 +62,7 @@ fn channel(
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PONG_WITHIN)
         .keep_alive_while_idle(true);
-    let connector = TlsConnector::from(identity.client());
+    let connector = TlsConnector::from(Arc::clone(&identity.client));
     let (addr, auth, refusal) = (addr.to_owned(), identity.auth(), TlsRefusal::default());
     let refused = refusal.clone();
     let dial = move |_uri: Uri| {

@@ -215,16 +215,7 @@ impl Client {
 /// Reads a short response to its end, so that its connection can be used again. After a long or slow one the connection is
 /// closed.
 pub async fn drain(response: Response<Incoming>) {
-    let mut body = response.into_body();
-    let mut read = 0;
-    let to_the_end = async {
-        while let Some(Ok(frame)) = body.frame().await {
-            read += frame.data_ref().map_or(0, Bytes::len);
-            if read > DRAINED_BYTES {
-                break;
-            }
-        }
-    };
+    let to_the_end = Limited::new(response.into_body(), DRAINED_BYTES).collect();
     let _slow = tokio::time::timeout(DRAIN_TIMEOUT, to_the_end).await;
 }
 

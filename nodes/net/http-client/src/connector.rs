@@ -18,7 +18,7 @@ use tower::Service;
 use crate::client::BoxError;
 use crate::resolver::Resolver;
 use crate::response_limit::ResponseLimit;
-use crate::{ClientOptions, OutgoingProxy, Proxies, TlsTrust};
+use crate::{ClientOptions, OutgoingProxy};
 
 /// A proxy may have to look the host up and connect on another continent before it answers.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,18 +34,13 @@ type LimitedStream = TokioIo<ResponseLimit<TokioIo<MaybeHttpsStream<RoutedStream
 
 /// Connects to the host of a URL.
 #[derive(Clone, Debug)]
-pub(crate) struct Connector {
-    route: ConnectionRoute,
-    response_limit: u64,
-}
+pub(crate) struct Connector(ConnectionRoute);
 
 /// The connection below TLS: to the host or to its proxy.
 #[derive(Clone, Debug)]
 struct ConnectionRoute {
     tcp: Tcp,
-    trust: TlsTrust,
-    proxies: Proxies,
-    tunnel_http: bool,
+    options: ClientOptions,
 }
 
 impl Connector {
@@ -55,15 +50,8 @@ impl Connector {
         tcp.set_nodelay(true);
         tcp.set_keepalive(Some(TCP_KEEPALIVE));
         tcp.set_connect_timeout(options.connect_timeout);
-        Self {
-            route: ConnectionRoute {
-                tcp,
-                trust: options.trust.clone(),
-                proxies: options.proxies.clone(),
-                tunnel_http: options.tunnel_http,
-            },
-            response_limit: options.response_limit,
-        }
+        let options = options.clone();
+        Self(ConnectionRoute { tcp, options })
     }
 }
 
@@ -73,29 +61,20 @@ impl Service<Uri> for Connector {
     type Future = Opening<LimitedStream>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.route.poll_ready(context)
+        self.0.poll_ready(context)
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let (route, limit) = (self.route.clone(), self.response_limit);
+        let (route, limit) = (self.0.clone(), self.0.options.response_limit);
         Box::pin(async move {
-            let proxy = route.proxies.proxy_for(&url);
+            let proxy = route.options.proxies.proxy_for(&url);
             let to_proxy = proxy.is_some_and(|proxy| route.is_read_by(&proxy, &url));
-            let tls = route.trust.config_for(&url).await?;
+            let tls = route.options.trust.config_for(&url).await?;
             let stream = HttpsConnector::from((route, tls)).call(url).await?;
             let limited = ResponseLimit::new(TokioIo::new(stream), limit, to_proxy);
             Ok(TokioIo::new(limited))
         })
     }
-}
-
-/// Why a proxy gives no connection.
-#[derive(Debug, thiserror::Error)]
-#[error("the proxy {proxy} (from {variable}) gives no connection: {cause}")]
-struct ProxyError {
-    proxy: OutgoingProxy,
-    variable: &'static str,
-    cause: String,
 }
 
 impl Service<Uri> for ConnectionRoute {
@@ -108,7 +87,7 @@ impl Service<Uri> for ConnectionRoute {
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let Some(proxy) = self.proxies.proxy_for(&url) else {
+        let Some(proxy) = self.options.proxies.proxy_for(&url) else {
             let connecting = self.tcp.call(url);
             return Box::pin(async move { Ok(MaybeHttpsStream::Http(connecting.await?)) });
         };
@@ -125,12 +104,7 @@ impl Service<Uri> for ConnectionRoute {
                 Ok(Err(error)) => error_chain(&*error),
                 Err(_elapsed) => format!("no answer within {} s", PROXY_TIMEOUT.as_secs()),
             };
-            Err(ProxyError {
-                proxy,
-                variable,
-                cause,
-            }
-            .into())
+            Err(format!("the proxy {proxy} (from {variable}) gives no connection: {cause}").into())
         })
     }
 }
@@ -138,7 +112,7 @@ impl Service<Uri> for ConnectionRoute {
 impl ConnectionRoute {
     /// An HTTP proxy reads requests for `http` URLs itself, unless a tunnel is wanted; anything else goes through a tunnel.
     fn is_read_by(&self, proxy: &OutgoingProxy, url: &Uri) -> bool {
-        !is_socks(proxy.intercept.uri()) && !is_https(url) && !self.tunnel_http
+        !is_socks(proxy.intercept.uri()) && !is_https(url) && !self.options.tunnel_http
     }
 
     /// Connects by way of the proxy.
@@ -155,7 +129,7 @@ impl ConnectionRoute {
             return Ok(MaybeHttpsStream::Http(tunnel));
         }
         let is_read = self.is_read_by(proxy, url);
-        let tls = self.trust.config_for(address).await?;
+        let tls = self.options.trust.config_for(address).await?;
         let mut to_proxy = HttpsConnector::from((self.tcp, tls));
         if is_read {
             return to_proxy.call(address.clone()).await;

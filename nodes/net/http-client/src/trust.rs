@@ -32,16 +32,11 @@ struct SystemCertificates {
 }
 
 /// The certificate authorities that a client accepts.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct TlsTrust {
-    authorities: Authorities,
+    /// `None` for the machine's authorities.
+    fixed: Option<Arc<ClientConfig>>,
     identity: Option<Arc<Identity>>,
-}
-
-#[derive(Clone, Debug)]
-enum Authorities {
-    System,
-    Fixed(Arc<ClientConfig>),
 }
 
 /// The machine has no CA certificates.
@@ -50,9 +45,9 @@ enum Authorities {
 pub struct NoSystemCertificates;
 
 impl TlsTrust {
-    fn of(authorities: Authorities) -> Self {
+    fn fixed(config: ClientConfig) -> Self {
         Self {
-            authorities,
+            fixed: Some(Arc::new(config)),
             identity: None,
         }
     }
@@ -60,7 +55,7 @@ impl TlsTrust {
     /// The CA certificates of this machine, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. They are read when a connection
     /// needs them.
     pub fn system() -> Self {
-        Self::of(Authorities::System)
+        Self::default()
     }
 
     /// Only the CA certificates of this file, PEM or DER. Blocks.
@@ -77,12 +72,12 @@ impl TlsTrust {
 
     /// Only these CA certificates.
     pub fn roots(roots: impl Into<Arc<RootCertStore>>) -> Self {
-        Self::of(Authorities::Fixed(Arc::new(config(roots.into()))))
+        Self::fixed(config(roots.into()))
     }
 
     /// Any certificate, also an expired one or one for another name. The server must still have its key.
     pub fn unverified() -> Self {
-        Self::of(Authorities::Fixed(Arc::new(trusting(Trusted::Any))))
+        Self::fixed(trusting(Trusted::Any))
     }
 
     /// Shows this certificate to servers that ask for one. Each new connection reads the files again. Blocks.
@@ -93,9 +88,9 @@ impl TlsTrust {
 
     /// Reads the machine's certificates now if they are needed, so that their absence is found at the start. Blocks.
     pub fn load(&self) -> Result<(), NoSystemCertificates> {
-        match self.authorities {
-            Authorities::System => read_system_certificates().map(drop),
-            Authorities::Fixed(_) => Ok(()),
+        match self.fixed {
+            None => read_system_certificates().map(drop),
+            Some(_) => Ok(()),
         }
     }
 
@@ -120,7 +115,7 @@ impl TlsTrust {
     }
 
     async fn verifying(&self) -> Result<Arc<ClientConfig>, NoSystemCertificates> {
-        if let Authorities::Fixed(config) = &self.authorities {
+        if let Some(config) = &self.fixed {
             return Ok(Arc::clone(config));
         }
         if let Some(known) = &*SYSTEM.lock()

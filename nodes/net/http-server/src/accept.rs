@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use roadstead_listen::{Listener, Peer, ServerTls, Stream};
 use roadstead_telemetry::metrics::Metrics;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -105,53 +106,32 @@ pub async fn serve(
     options: ServerOptions,
     drain: CancellationToken,
 ) -> DrainOutcome {
-    let service = SharedService::new(service, options.node.clone());
-    start(listeners, tls, service, options, drain).await
+    let context = ServerContext {
+        has_logged_distrust: AtomicBool::new(false),
+        tls,
+        http_builders: HttpBuilders::new(),
+        service: SharedService::new(service, options.node.clone()),
+        options,
+        shutdown: Shutdown {
+            drain,
+            close: CancellationToken::new(),
+            cut_off: CancellationToken::new(),
+        },
+    };
+    start(listeners, context).await
 }
 
 /// An `async fn` is compiled in the crate that polls it, with that crate's optimization. The box keeps it here.
-fn start(
-    listeners: Vec<Listener>,
-    tls: Option<ServerTls>,
-    service: SharedService,
-    options: ServerOptions,
-    drain: CancellationToken,
-) -> BoxFuture<'static, DrainOutcome> {
-    Box::pin(run(listeners, tls, service, options, drain))
+fn start(listeners: Vec<Listener>, context: ServerContext) -> BoxFuture<'static, DrainOutcome> {
+    Box::pin(run(listeners, Arc::new(context)))
 }
 
-async fn run(
-    listeners: Vec<Listener>,
-    tls: Option<ServerTls>,
-    service: SharedService,
-    options: ServerOptions,
-    drain: CancellationToken,
-) -> DrainOutcome {
+async fn run(listeners: Vec<Listener>, context: Arc<ServerContext>) -> DrainOutcome {
+    let (options, shutdown) = (&context.options, &context.shutdown);
     let connections = TaskTracker::new();
     let limiter = ConnectionLimiter::new(options.connections);
-    let shutdown = Shutdown {
-        drain,
-        close: CancellationToken::new(),
-        cut_off: CancellationToken::new(),
-    };
-    let distrust_log = DistrustLog::default();
-    let accepting = listeners.into_iter().map(|listener| {
-        let context = ServerContext {
-            distrust_log: distrust_log.clone(),
-            tls: tls.clone(),
-            http_builders: HttpBuilders::new(),
-            service: service.clone(),
-            options: options.clone(),
-            shutdown: shutdown.clone(),
-        };
-        accept(
-            listener,
-            Arc::new(context),
-            limiter.clone(),
-            connections.clone(),
-        )
-    });
-    futures::future::join_all(accepting).await;
+    let accepting = |listener| accept(listener, &context, &limiter, &connections);
+    futures::future::join_all(listeners.into_iter().map(accepting)).await;
     shutdown.close.cancel();
     connections.close();
     let is_complete = tokio::select! {
@@ -170,13 +150,20 @@ async fn run(
     DrainOutcome::CutOff
 }
 
-/// Clients that do not trust the certificate. The first one is logged with the remedy.
-#[derive(Clone, Default)]
-struct DistrustLog(Arc<AtomicBool>);
+/// Everything that a connection needs of its server.
+struct ServerContext {
+    has_logged_distrust: AtomicBool,
+    tls: Option<ServerTls>,
+    http_builders: HttpBuilders,
+    service: SharedService,
+    options: ServerOptions,
+    shutdown: Shutdown,
+}
 
-impl DistrustLog {
-    fn log(&self, peer: &Peer) {
-        if self.0.swap(true, Ordering::Relaxed) {
+impl ServerContext {
+    /// Logs a client that does not trust the certificate, the first one with the remedy.
+    fn log_distrust(&self, peer: &Peer) {
+        if self.has_logged_distrust.swap(true, Ordering::Relaxed) {
             tracing::debug!(%peer, "a client does not trust the certificate");
         } else {
             tracing::warn!(
@@ -189,32 +176,19 @@ impl DistrustLog {
     }
 }
 
-/// Everything that a connection needs of its server.
-struct ServerContext {
-    distrust_log: DistrustLog,
-    tls: Option<ServerTls>,
-    http_builders: HttpBuilders,
-    service: SharedService,
-    options: ServerOptions,
-    shutdown: Shutdown,
-}
-
 async fn accept(
     listener: Listener,
-    context: Arc<ServerContext>,
-    limiter: ConnectionLimiter,
-    connections: TaskTracker,
+    context: &Arc<ServerContext>,
+    limiter: &ConnectionLimiter,
+    connections: &TaskTracker,
 ) {
     let drain = context.shutdown.drain.clone();
     let begin = |permit, stream, peer| {
-        let connection = Connection::new(permit, peer, Arc::clone(&context));
+        let connection = Connection::new(permit, peer, Arc::clone(context));
         let slot = context.options.workers.as_ref().and_then(Workers::assign);
-        spawn_connection(slot, connection, stream, &connections);
+        spawn_connection(slot, connection, stream, connections);
     };
-    loop {
-        let Some(accepted) = drain.run_until_cancelled(listener.accept()).await else {
-            break;
-        };
+    while let Some(accepted) = drain.run_until_cancelled(listener.accept()).await {
         match accepted {
             Ok((stream, peer)) => {
                 // An accepted connection is served, even if the drain begins at this moment.
@@ -266,7 +240,7 @@ fn spawn_connection(
         connections.spawn(connection.serve(stream));
         return;
     };
-    let runtime = slot.runtime.clone();
+    let runtime = Handle::clone(&slot);
     let moved = async move {
         let _until_it_ends = slot;
         match stream.move_here() {

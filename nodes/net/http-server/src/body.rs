@@ -108,18 +108,14 @@ impl Body {
         }
         self.is_sending = true;
         loop {
-            match tokio::time::timeout(self.idle, self.pieces.next()).await {
-                Err(_elapsed) => return Err(BodyError::Idle(self.idle)),
-                Ok(None) => {
+            let next = tokio::time::timeout(self.idle, self.pieces.next()).await;
+            match next.map_err(|_elapsed| BodyError::Idle(self.idle))? {
+                Some(Ok(piece)) if piece.is_empty() => {}
+                Some(Ok(piece)) => return Ok(Some(piece)),
+                end => {
                     self.is_sending = false;
-                    return Ok(None);
+                    return end.transpose();
                 }
-                Ok(Some(Err(error))) => {
-                    self.is_sending = false;
-                    return Err(error);
-                }
-                Ok(Some(Ok(piece))) if piece.is_empty() => {}
-                Ok(Some(Ok(piece))) => return Ok(Some(piece)),
             }
         }
     }

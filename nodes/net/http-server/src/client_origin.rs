@@ -46,9 +46,7 @@ impl ClientOrigin {
             client: address,
         };
         let is_trusted = |address: &IpAddr| trusted.iter().any(|range| range.contains(address));
-        if !ForwardedHeaders::are_in(headers)
-            || address.is_some_and(|address| !is_trusted(&address))
-        {
+        if !ForwardedHeaders::are_in(headers) || !is_trusted_peer(peer.address, trusted) {
             return own;
         }
         let forwarded_headers = ForwardedHeaders::of(headers);
@@ -58,6 +56,12 @@ impl ClientOrigin {
             host: forwarded_headers.host.or(own.host),
         }
     }
+}
+
+/// Whether the other end of a connection is a trusted proxy. That of a unix socket has no address, and is trusted.
+pub fn is_trusted_peer(address: Option<SocketAddr>, trusted: &[IpNet]) -> bool {
+    let address = address.map(|address| address.ip().to_canonical());
+    address.is_none_or(|address| trusted.iter().any(|range| range.contains(&address)))
 }
 
 /// The path that a trusted proxy has removed from the request's `path`, by `X-Forwarded-Prefix`; without a last slash.
@@ -73,14 +77,12 @@ pub fn forwarded_prefix<'a>(
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
         !matches!(part, "" | "." | "..") && part.bytes().all(is_allowed)
     };
-    let address = peer.address.map(|address| address.ip().to_canonical());
-    let is_trusted = address.is_none_or(|it| trusted.iter().any(|range| range.contains(&it)));
     // Some proxies send the header, and leave the path as it is.
     let is_kept = path
         .strip_prefix(prefix)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     let is_valid = prefix.strip_prefix('/')?.split('/').all(is_plain);
-    (is_trusted && is_valid && !is_kept).then_some(prefix)
+    (is_trusted_peer(peer.address, trusted) && is_valid && !is_kept).then_some(prefix)
 }
 
 /// The address by which a client is counted. For IPv6 it is the /64, in which a machine chooses its addresses freely.

@@ -29,7 +29,7 @@ pub use attempt_budget::{
 };
 pub use axum::Router;
 pub use client_origin::{
-    ClientOrigin, ConnectionInfo, client_network, forwarded_prefix, names_its_host,
+    ClientOrigin, ConnectionInfo, client_network, forwarded_prefix, is_trusted_peer, names_its_host,
 };
 pub use readiness::{GATEWAY_AGENT, Readiness};
 pub use receipt::node_proof::{NODE_CHALLENGE, NODE_PROOF, NodeChallenge, NodeIdentity};

@@ -1,8 +1,17 @@
 //! Responses that the registry and the gateway have in common.
 
+use std::fmt::Display;
+
 use axum::body::Body;
 use axum::response::IntoResponse as _;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+
+pub const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
+pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+/// In each response of a node whose storage fails.
+pub const DEGRADED: HeaderName = HeaderName::from_static("roadstead-degraded");
+/// The status that nginx logs for a client that closed the connection.
+pub const CLIENT_CLOSED: u16 = 499;
 
 /// A response without a body.
 pub fn empty(status: StatusCode) -> Response<Body> {
@@ -21,9 +30,40 @@ pub fn set(response: &mut Response<Body>, name: HeaderName, value: impl AsRef<st
     }
 }
 
+pub fn uncached(mut response: Response<Body>) -> Response<Body> {
+    set(&mut response, header::CACHE_CONTROL, "no-cache");
+    response
+}
+
+/// A line of JSON about the present state.
+pub fn document(status: StatusCode, json: impl Display) -> Response<Body> {
+    let media_type = [(header::CONTENT_TYPE, "application/json")];
+    uncached((status, media_type, Body::from(format!("{json}\n"))).into_response())
+}
+
+/// `/livez` always succeeds: a restart would not help a process that answers.
+pub fn live() -> Response<Body> {
+    document(StatusCode::OK, r#"{"status":"live"}"#)
+}
+
+/// `/readyz` while the storage fails. Balancers may match the first word.
+pub fn degraded() -> Response<Body> {
+    let text = "degraded: the storage fails; serving last-known content\n";
+    uncached(plain(StatusCode::OK, text))
+}
+
+pub fn page_not_found() -> Response<Body> {
+    plain(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+pub fn exposition(metrics: String) -> Response<Body> {
+    let media_type = roadstead_telemetry::metrics::CONTENT_TYPE;
+    ([(header::CONTENT_TYPE, media_type)], metrics).into_response()
+}
+
 /// For the log: the client closed the connection before the response.
 pub fn client_closed() -> Response<Body> {
-    empty(StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST))
+    empty(StatusCode::from_u16(CLIENT_CLOSED).unwrap_or(StatusCode::BAD_REQUEST))
 }
 
 /// Closes the connection: a request without a clear host may hide a second one.

@@ -136,8 +136,8 @@ impl Buf for FilePart {
 #[derive(Debug)]
 pub(crate) struct SendfileStream {
     stream: Stream,
-    files: FileParts,
-    unwritten: PendingWrites,
+    pub(crate) files: FileParts,
+    pub(crate) unwritten: PendingWrites,
     /// For unsent bytes in the kernel.
     large: LargeBuffers,
 }
@@ -164,14 +164,6 @@ impl SendfileStream {
             unwritten: PendingWrites::default(),
             large: LargeBuffers::new(MANY_UNSENT),
         }
-    }
-
-    pub(crate) fn files(&self) -> FileParts {
-        self.files.clone()
-    }
-
-    pub(crate) fn unwritten(&self) -> PendingWrites {
-        self.unwritten.clone()
     }
 
     /// Tells the kernel whether the connection has large buffers.
@@ -213,9 +205,7 @@ impl SendfileStream {
             }
         }
     }
-}
 
-impl SendfileStream {
     fn poll_write_any(
         &mut self,
         context: &mut Context<'_>,

@@ -7,80 +7,49 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The threads stop when the last handle is dropped. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Workers(Arc<WorkerThreads>);
-
-#[derive(Debug)]
-struct WorkerThreads {
-    workers: Vec<Worker>,
-    _until_dropped: DropGuard,
+pub struct Workers {
+    runtimes: Arc<[Arc<Handle>]>,
+    _until_dropped: Arc<DropGuard>,
 }
 
-#[derive(Debug)]
-struct Worker {
-    runtime: Handle,
-    connections: Arc<AtomicUsize>,
-}
-
-/// A connection's slot on a worker, until it is dropped.
-#[derive(Debug)]
-pub(crate) struct WorkerSlot {
-    pub(crate) runtime: Handle,
-    connections: Arc<AtomicUsize>,
-}
+/// A connection's slot on a worker, until it is dropped: the references to a runtime count its connections.
+pub(crate) type WorkerSlot = Arc<Handle>;
 
 impl Workers {
     /// Starts this many threads, at least one.
     pub fn start(number: usize) -> io::Result<Self> {
         let stop = CancellationToken::new();
-        let workers = (0..number.max(1)).map(|nth| Worker::start(nth, stop.clone()));
-        let workers = workers.collect::<io::Result<_>>()?;
-        Ok(Self(Arc::new(WorkerThreads {
-            workers,
-            _until_dropped: stop.drop_guard(),
-        })))
+        let runtimes = (0..number.max(1)).map(|nth| start_worker(nth, stop.clone()));
+        Ok(Self {
+            runtimes: runtimes.collect::<io::Result<_>>()?,
+            _until_dropped: Arc::new(stop.drop_guard()),
+        })
     }
 
     /// Assigns the worker with the fewest connections.
     pub(crate) fn assign(&self) -> Option<WorkerSlot> {
-        let count = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
-        let worker = self.0.workers.iter().min_by_key(count)?;
-        worker.connections.fetch_add(1, Ordering::Relaxed);
-        Some(WorkerSlot {
-            runtime: worker.runtime.clone(),
-            connections: Arc::clone(&worker.connections),
-        })
+        let runtimes = self.runtimes.iter();
+        runtimes.min_by_key(|it| Arc::strong_count(it)).cloned()
     }
 }
 
-impl Worker {
-    fn start(nth: usize, stop: CancellationToken) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        let worker = Self {
-            runtime: runtime.handle().clone(),
-            connections: Arc::default(),
-        };
-        std::thread::Builder::new()
-            .name(format!("serve-{nth}"))
-            .spawn(move || {
-                runtime.block_on(stop.cancelled());
-                // A DNS lookup may still be running.
-                runtime.shutdown_background();
-            })?;
-        Ok(worker)
-    }
-}
-
-impl Drop for WorkerSlot {
-    fn drop(&mut self) {
-        self.connections.fetch_sub(1, Ordering::Relaxed);
-    }
+fn start_worker(nth: usize, stop: CancellationToken) -> io::Result<Arc<Handle>> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let worker = Arc::new(runtime.handle().clone());
+    std::thread::Builder::new()
+        .name(format!("serve-{nth}"))
+        .spawn(move || {
+            runtime.block_on(stop.cancelled());
+            // A DNS lookup may still be running.
+            runtime.shutdown_background();
+        })?;
+    Ok(worker)
 }
 
 #[cfg(test)]
@@ -92,7 +61,7 @@ mod tests {
         let workers = Workers::start(2).unwrap();
         let name = |slot: &WorkerSlot| {
             let (sender, receiver) = std::sync::mpsc::channel();
-            slot.runtime.spawn(async move {
+            slot.spawn(async move {
                 let name = std::thread::current().name().map(str::to_owned);
                 sender.send(name).unwrap();
             });
@@ -111,7 +80,7 @@ mod tests {
         let workers = Workers::start(1).unwrap();
         let slot = workers.assign().unwrap();
         let (sender, receiver) = std::sync::mpsc::channel::<()>();
-        slot.runtime.spawn(async move {
+        slot.spawn(async move {
             std::future::pending::<()>().await;
             drop(sender);
         });

@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 
+use rustix::io::retry_on_intr;
+use rustix::net::{SocketFlags, acceptfrom_with};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use crate::stream::Stream;
@@ -85,35 +87,25 @@ impl Listener {
     /// runtime may not know of the latest ones yet.
     pub fn close(self) -> Vec<(Stream, Peer)> {
         let mut waiting = Vec::new();
-        let next: Box<dyn Fn() -> io::Result<(Stream, Peer)>> = match self.0 {
-            Socket::Tcp(socket, _) => {
-                let Ok(socket) = socket.into_std() else {
-                    return waiting;
-                };
-                Box::new(move || {
-                    let (stream, peer) = socket.accept()?;
-                    stream.set_nonblocking(true)?;
-                    Ok(tcp(TcpStream::from_std(stream)?, peer))
-                })
-            }
-            Socket::Unix(socket, _) => {
-                let Ok(socket) = socket.into_std() else {
-                    return waiting;
-                };
-                Box::new(move || {
-                    let (stream, _unnamed) = socket.accept()?;
-                    stream.set_nonblocking(true)?;
-                    Ok((Stream::Unix(UnixStream::from_std(stream)?), Peer::Unix))
-                })
-            }
-        };
         loop {
-            match next() {
+            match self.accept_now() {
                 Ok(accepted) => waiting.push(accepted),
                 Err(error) if is_about_one_connection(&error) => {}
                 Err(_none_waiting) => return waiting,
             }
         }
+    }
+
+    fn accept_now(&self) -> io::Result<(Stream, Peer)> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let (socket, peer) = retry_on_intr(|| acceptfrom_with(self, flags))?;
+        Ok(match peer.and_then(|peer| peer.try_into().ok()) {
+            Some(peer) => tcp(TcpStream::from_std(socket.into())?, peer),
+            None => (
+                Stream::Unix(UnixStream::from_std(socket.into())?),
+                Peer::Unix,
+            ),
+        })
     }
 
     async fn accept_any(&self) -> io::Result<(Stream, Peer)> {

@@ -106,9 +106,4 @@ impl ServerTls {
     fn served(&self) -> Arc<ServingConfig> {
         Arc::clone(&self.0.served.read())
     }
-
-    fn serve(&self, serving_config: ServingConfig) {
-        let mut served = self.0.served.write();
-        *served = Arc::new(serving_config);
-    }
 }

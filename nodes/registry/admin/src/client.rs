@@ -30,15 +30,20 @@ pub enum AdminClient {
 impl AdminClient {
     /// Finds the socket of the single registry whose log is in this directory.
     pub async fn connect(directory: &Path, for_tokens: bool) -> io::Result<Self> {
-        let path = directory.join(SOCKET);
-        if UnixStream::connect(&path).await.is_ok() {
-            return Ok(Self::Socket(path, Codec::Json));
+        if let Some(client) = Self::at(directory.join(SOCKET)).await {
+            return Ok(client);
         }
         let name = for_tokens.then_some(legacy::TOKEN_SOCKET);
         let path = directory.join(name.unwrap_or(legacy::SOCKET));
         let named = |it: io::Error| io::Error::new(it.kind(), format!("{}: {it}", path.display()));
         UnixStream::connect(&path).await.map_err(named)?;
         Ok(Self::Socket(path, Codec::Legacy))
+    }
+
+    /// `None` if no server listens on this socket.
+    pub async fn at(path: PathBuf) -> Option<Self> {
+        UnixStream::connect(&path).await.ok()?;
+        Some(Self::Socket(path, Codec::Json))
     }
 
     /// Waits for the end of the command. A long one is sent in parts: if the server refuses one, the others follow.

@@ -10,6 +10,7 @@
 
 mod client;
 mod codec;
+mod collection;
 mod mailbox;
 mod replies;
 mod retention;
@@ -28,12 +29,13 @@ use uuid::Uuid;
 
 pub use client::AdminClient;
 pub use codec::Codec;
+pub use collection::{CollectTiming, CollectTotals};
 pub use mailbox::responder::{MAILBOX_INTERVAL, serve_mailbox};
-pub use mailbox::{post_command, send_by_mailbox};
+pub use mailbox::{is_posted, post_command, send_by_mailbox};
 pub use replies::{AdminError, OnReply};
 pub use retention::{
-    ImageReference, InvalidRetentionCommand, RetentionCommand, RetentionFingerprint,
-    RetentionReply, TagSelection,
+    ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage, RetentionCommand,
+    RetentionFingerprint, RetentionReply, TagSelection,
 };
 pub use scheduler::{Job, NextRun, Schedule, Scheduler, StopReason, Turn};
 pub use socket::AdminSocket;
@@ -43,6 +45,8 @@ pub use socket::AdminSocket;
 pub enum AdminCommand {
     /// A dry run begins beside the present run; a collection waits for its end.
     Collect(CollectOptions),
+    /// A variant of its own, so that earlier releases refuse it.
+    CollectWith(CollectOptions, CollectTiming),
     /// Ends the present run, and all requested collections. Objects whose removal has begun are removed.
     CancelCollection,
     Retention(RetentionCommand),
@@ -64,7 +68,9 @@ impl AdminCommand {
 
     /// Whether the next leader continues it. Otherwise the client asks the operator to repeat it.
     fn is_resumed(&self) -> bool {
-        !matches!(self, Self::Mirror(_) | Self::Import(_))
+        // A second restoration of a tag would undo the first.
+        let is_undo = matches!(self, Self::Retention(RetentionCommand::Undo(..)));
+        !is_undo && !matches!(self, Self::Mirror(_) | Self::Import(_))
     }
 }
 

@@ -50,6 +50,17 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(6);
 /// After this time without a reply, an empty page shows the client that the node works.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
+fn command_path(id: Uuid) -> Result<StorePath, StoreError> {
+    Ok(COLLECT.join(&format!("{PREFIX}{id}"))?)
+}
+
+/// Whether a command is still in the mailbox.
+pub async fn is_posted(store: &dyn Driver, id: Uuid) -> Result<bool, StoreError> {
+    let shared = CommandFile::read(store, COLLECT_REQUEST).await?;
+    Ok(shared.is_some_and(|it| it.id == id)
+        || store.stat_optional(&command_path(id)?).await?.is_some())
+}
+
 struct CommandFile {
     id: Uuid,
     envelope: Envelope,
@@ -97,12 +108,8 @@ impl CommandFile {
         id: Uuid,
         envelope: Envelope,
     ) -> Result<Self, AdminError> {
-        let own = COLLECT.join(&format!("{PREFIX}{id}"));
         let (path, content) = match codec {
-            Codec::Json => (
-                own.map_err(StoreError::from)?,
-                codec.write_command(&envelope)?,
-            ),
+            Codec::Json => (command_path(id)?, codec.write_command(&envelope)?),
             Codec::Legacy => legacy::files::write(id, &envelope)?,
         };
         let mut file = Self {
@@ -138,6 +145,11 @@ impl CommandFile {
 
     fn command(&self) -> &AdminCommand {
         &self.envelope.command
+    }
+
+    /// A collection waits for days, and another node takes over if one fails.
+    fn needs_heartbeat(&self) -> bool {
+        self.path != COLLECT_REQUEST && !self.command().is_collection()
     }
 
     /// Each page is written in these, since clients of any release may wait for it.
@@ -203,9 +215,7 @@ impl CommandFile {
                 if number == 0 {
                     return Err(obstacle.unwrap_or(AdminError::NoResponse));
                 }
-                // The response to this file needs no heartbeat: another node takes over if one fails.
-                let pending = Self::read(store, COLLECT_REQUEST).await?;
-                if pending.is_none_or(|it| it.id != self.id) {
+                if self.needs_heartbeat() || !is_posted(store, self.id).await? {
                     return Err(AdminError::Interrupted);
                 }
                 sleep(LATER_POLL_INTERVAL).await;
@@ -213,7 +223,11 @@ impl CommandFile {
             let is_overdue = self.codecs() == [Codec::Json]
                 && match number {
                     0 => silence > TAKEN_WITHIN,
-                    _ => silence > 2 * HEARTBEAT && self.command().is_resumed(),
+                    _ => {
+                        silence > 2 * HEARTBEAT
+                            && self.needs_heartbeat()
+                            && self.command().is_resumed()
+                    }
                 };
             if (number == 0 || is_overdue) && woken_at.elapsed() >= WAKEUP_INTERVAL {
                 if is_overdue {
@@ -242,6 +256,11 @@ pub async fn send_by_mailbox(
     let mut file = loop {
         match CommandFile::post(store, envelope).await {
             Err(AdminError::Occupied) if Instant::now() < deadline => sleep(WAKEUP_INTERVAL).await,
+            // The shared file holds a collection with other options.
+            Err(AdminError::Conflict) => {
+                break CommandFile::write(store, Codec::Json, Uuid::new_v4(), envelope.clone())
+                    .await?;
+            }
             posted => break posted?,
         }
     };

@@ -18,7 +18,11 @@ pub enum AdminError {
     #[error(transparent)]
     Failed(#[from] StopReason),
     #[error("could not communicate with the registry that serves the storage: {0}")]
-    Connection(#[from] io::Error),
+    Connection(#[source] io::Error),
+    #[error(
+        "the registry has not taken this command: its release, or that of the leading node, may be too old for it"
+    )]
+    Unsupported,
     #[error(
         "the registry ended the connection: it has stopped, or its release is older than this command"
     )]
@@ -36,6 +40,15 @@ pub enum AdminError {
     /// The error of [`OnReply`].
     #[error(transparent)]
     Output(io::Error),
+}
+
+impl From<io::Error> for AdminError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::Unsupported => Self::Unsupported,
+            _ => Self::Connection(error),
+        }
+    }
 }
 
 /// Passes on the replies of a connection or a page. Without the last reply, the result is [`AdminError::Disconnected`].

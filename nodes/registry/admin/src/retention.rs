@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_util::Age;
+use roadstead_util::{Age, counted};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +22,47 @@ pub enum RetentionCommand {
     Restore(Vec<TagSelection>),
     /// Marks images as in use.
     Mark(Vec<ImageReference>),
+    /// Restores images from the history of a repository; with `true`, as a dry run.
+    Undo(Name, RestoreSelection, bool),
+    /// Ends the undo of an image.
+    Forget(Name, Digest),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreSelection {
+    /// A tag with this image, or with its previous one.
+    Tag(
+        #[serde(with = "roadstead_content::as_text")] Tag,
+        Option<Digest>,
+    ),
+    /// A manifest, with the tags that went with it.
+    Digest(Digest),
+    /// The images that were overwritten or deleted within this time.
+    Since(Duration),
+    /// The images that the same user deleted in the web UI between these times.
+    WebDeletion(RangeInclusive<Timestamp>),
+}
+
+/// The result of an image's restoration.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredImage {
+    pub repository: Name,
+    pub tag: Option<String>,
+    pub digest: Digest,
+    pub error: Option<String>,
+}
+
+impl fmt::Display for RestoredImage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, digest) = (&self.repository, &self.digest);
+        match (&self.tag, &self.error) {
+            (Some(tag), None) => write!(f, "{name}:{tag} restored: {digest}"),
+            (Some(tag), Some(error)) => write!(f, "{name}:{tag} not restored: {error}"),
+            (None, None) => write!(f, "{name}@{digest} restored"),
+            (None, Some(error)) => write!(f, "{name}@{digest} not restored: {error}"),
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, derive_more::Display, Serialize, Deserialize)]
@@ -46,6 +89,22 @@ pub enum RetentionReply {
     UnknownImage(ImageReference),
     #[display("{_0} images marked as in use for {}", Age(*_1))]
     Marked(usize, Duration),
+    Image(RestoredImage),
+    #[display("{_0}@{_1} can no longer be restored")]
+    Forgotten(Name, Digest),
+}
+
+impl RetentionReply {
+    /// The text of the next reply. `untagged` counts the removed untagged images, since `RunEnded` has only tags.
+    pub fn line(&self, untagged: &mut usize) -> String {
+        *untagged += usize::from(matches!(self, Self::UntaggedRemoved(..)));
+        let (Self::RunEnded(tags, undo), 1..) = (self, *untagged) else {
+            return self.to_string();
+        };
+        let (tags, undo) = (counted(*tags, "tag", "tags"), Age(*undo));
+        let images = counted(*untagged, "untagged image", "untagged images");
+        format!("{tags} and {images} removed; they can be restored for {undo}")
+    }
 }
 
 /// An image as container engines name it: `team/app:v1`, `team/app@sha256:…`, with both, or with neither for `latest`.

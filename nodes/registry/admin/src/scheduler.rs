@@ -4,9 +4,10 @@
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::{CollectionTracker, RegistryError};
+use roadstead_content::{CollectionTracker, Problems, RegistryError};
 use roadstead_metadata_client::{Lease, Unavailable};
 use roadstead_repository::CollectError;
 use roadstead_storage_driver::StoreError;
@@ -107,6 +108,9 @@ pub trait Job: Send {
     /// For messages.
     const NAME: &str;
 
+    /// Otherwise a failure is a problem in Status until a run ends well.
+    const HAS_OWN_STATUS: bool = false;
+
     fn schedule(&self) -> Schedule;
 
     /// Called at every node before each check. Returns whether there is work that cannot wait until the job is due.
@@ -133,6 +137,7 @@ pub struct Scheduler {
     pub lease: Lease,
     pub collection: CollectionTracker,
     pub drain: CancellationToken,
+    pub problems: Arc<Problems>,
 }
 
 impl Scheduler {
@@ -153,7 +158,11 @@ impl Scheduler {
             if !is_due && !has_work {
                 continue;
             }
-            match Box::pin(self.take_turn(&mut job, is_due)).await {
+            let result = Box::pin(self.take_turn(&mut job, is_due)).await;
+            if result.is_ok() {
+                self.problems.set(J::NAME, 0, "");
+            }
+            match result {
                 Ok(None) | Err(StopReason::NotLeading | StopReason::Stopping) => {}
                 Ok(Some(delay)) => (due, last_failure) = (schedule.due_after(delay), None),
                 Err(StopReason::Cancelled) => due = schedule.due_after(Schedule::INTERVAL),
@@ -162,6 +171,11 @@ impl Scheduler {
                     let failure = reason.to_string();
                     if last_failure.as_ref() != Some(&failure) {
                         tracing::error!("{} failed, and will be tried again: {failure}", J::NAME);
+                    }
+                    // Status reports the metadata service itself.
+                    if !J::HAS_OWN_STATUS && !matches!(reason, StopReason::Metadata(_)) {
+                        let sentence = format!("The last run of {} failed: {failure}", J::NAME);
+                        self.problems.set(J::NAME, 1, sentence);
                     }
                     last_failure = Some(failure);
                     let pause = sleep(schedule.failure_pause);

@@ -6,14 +6,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use roadstead_util::{Reserve, is_disk_full};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::Handler;
 use crate::codec::{Codec, legacy};
+use crate::{AdminCommand, AdminReply, Handler};
 
 pub(crate) const SOCKET: &str = "admin.sock";
 
@@ -28,6 +29,8 @@ pub struct AdminSocket {
     codec: Codec,
     path: PathBuf,
     listener: UnixListener,
+    /// It replaces the mailbox, and has its limits.
+    is_for_full_storage: bool,
 }
 
 impl AdminSocket {
@@ -39,14 +42,23 @@ impl AdminSocket {
         all.map_while(open).collect()
     }
 
+    pub fn open_for_full_storage(path: PathBuf) -> Option<Self> {
+        std::fs::create_dir_all(path.parent()?).ok()?;
+        let mut socket = Self::open(path, Codec::Json)?;
+        socket.is_for_full_storage = true;
+        Some(socket)
+    }
+
     fn open(path: PathBuf, codec: Codec) -> Option<Self> {
-        let listener = bind(&path).inspect_err(|error| {
+        let bound = Reserve::beside(&path).lend(0, is_disk_full, || bind(&path));
+        let listener = bound.inspect_err(|error| {
             tracing::warn!(%error, socket = %path.display(), "could not create the socket for commands");
         });
         Some(Self {
             codec,
             listener: listener.ok()?,
             path,
+            is_for_full_storage: false,
         })
     }
 
@@ -59,7 +71,8 @@ impl AdminSocket {
             while clients.try_join_next().is_some() {}
             if clients.len() < CLIENTS {
                 // A failure means that the client is gone, or only checked whether a registry runs.
-                clients.spawn(answer(self.codec, stream, handler.clone()));
+                let has_tokens = !self.is_for_full_storage;
+                clients.spawn(answer(self.codec, has_tokens, stream, handler.clone()));
             }
         }
         clients.shutdown().await;
@@ -84,9 +97,25 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn answer(codec: Codec, stream: UnixStream, handler: impl Handler) -> io::Result<()> {
+async fn answer(
+    codec: Codec,
+    has_tokens: bool,
+    stream: UnixStream,
+    handler: impl Handler,
+) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    let envelope = timeout(TIMEOUT, codec.read_command(&mut stream)).await??;
+    let mut envelope = timeout(TIMEOUT, codec.read_command(&mut stream)).await??;
+    if !has_tokens
+        && let AdminCommand::ReadTokens | AdminCommand::ChangeTokens(_) = envelope.command
+    {
+        envelope.command = AdminCommand::Unknown;
+    }
+    let backend = handler.backend();
+    if !backend.collection.is_leader(&backend.lease).await {
+        let text = "the storage is too full to carry the command; run it at the leading node";
+        let refusal = codec.write_reply(&envelope.command, &AdminReply::End(Err(text.into())))?;
+        return stream.write_all(&refusal).await;
+    }
     let mut replies = handler.start(envelope.clone(), None);
     while let Some(reply) = replies.recv().await {
         let bytes = codec.write_reply(&envelope.command, &reply)?;

@@ -18,7 +18,7 @@ pub(crate) fn is_requested(request: &ApiRequest) -> bool {
 
 /// The copy in the storage. Only for a request with the signed report of a gateway.
 pub(crate) async fn answer(api: &Api) -> Response<Body> {
-    let store = &api.registry.content.backend.store;
+    let store = &api.backend().store;
     let limit = SealedRecords::MAX_BYTES;
     match store.get_lenient(&own::CERTIFICATES, limit).await {
         Ok(Some(copy)) => {

@@ -254,7 +254,6 @@ impl From<Denied> for ErrorResponse {
             Denied::Unavailable(reason) => {
                 let seconds = whole_seconds(reason.retry_after());
                 Self::new(ErrorCode::Unavailable, reason.to_string())
-                    .with_status(StatusCode::SERVICE_UNAVAILABLE)
                     .with_header(header::RETRY_AFTER, seconds)
             }
         }

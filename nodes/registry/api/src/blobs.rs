@@ -8,7 +8,7 @@ use roadstead_content::{FoundBlob, RegistryError};
 use roadstead_http_server::FileBody;
 use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
-use roadstead_oci::{ByteRange, ErrorCode, Name};
+use roadstead_oci::{ByteRange, Digest, ErrorCode, Name};
 use roadstead_storage_driver::{OpenFile, UrlMethod};
 
 use crate::error::{self, ErrorResponse, HandlerResult, valid_digest, valid_name};
@@ -32,14 +32,9 @@ pub(crate) async fn answer(
 ) -> HandlerResult {
     let (name, digest) = (valid_name(name)?, valid_digest(digest)?);
     if request.method == Method::DELETE {
-        Box::pin(
-            api.registry
-                .content
-                .manifests
-                .check_deletable(name, &digest),
-        )
-        .await?;
-        Box::pin(api.registry.content.blobs.delete(name, &digest)).await?;
+        let content = &api.registry.content;
+        Box::pin(content.manifests.check_deletable(name, &digest)).await?;
+        Box::pin(content.blobs.delete(name, &digest)).await?;
         Box::pin(api.notify_blob_deleted(request, name, &digest)).await;
         if let Some(replication) = &api.registry.replication {
             let recording = replication.read_through.record_deleted_blob(name, &digest);
@@ -50,12 +45,7 @@ pub(crate) async fn answer(
     get(api, request, name, &digest).await
 }
 
-async fn get(
-    api: &Api,
-    request: &ApiRequest,
-    name: &Name,
-    digest: &roadstead_oci::Digest,
-) -> HandlerResult {
+async fn get(api: &Api, request: &ApiRequest, name: &Name, digest: &Digest) -> HandlerResult {
     let known = &api.registry.last_known;
     // The client would not upload the blob. No client pushes to a mirror.
     let is_promise = request.is_head() && request.mirrored.is_none();
@@ -79,10 +69,10 @@ async fn send(
     api: &Api,
     request: &ApiRequest,
     name: &Name,
-    digest: &roadstead_oci::Digest,
+    digest: &Digest,
     found: FoundBlob,
 ) -> HandlerResult {
-    let text = digest.as_str();
+    let (blobs, text) = (&api.registry.content.blobs, digest.as_str());
     let mut response = if etag_matches(request, text) {
         empty(StatusCode::NOT_MODIFIED)
     } else {
@@ -104,10 +94,7 @@ async fn send(
             // Another site may not reach this one's bucket.
             && !request.is_from_peer();
         if is_redirected
-            && let Some(url) = api
-                .registry
-                .content
-                .blobs
+            && let Some(url) = blobs
                 .redirect_url(&found, fetch, request.via.client)
                 .await?
             && !(is_ollama(request) && is_own_host(request, &url))
@@ -116,14 +103,14 @@ async fn send(
             return Ok(redirect(url, text));
         }
         let response = if let ByteRange::Parts(parts) = range {
-            let stored = api.registry.content.blobs.stored_at(&found.digest);
+            let stored = blobs.stored_at(&found.digest);
             let answer = MultipartRanges::new(&found.digest, size, parts);
-            answer.answer(api.registry.content.blobs.open(name, found).await?, stored)
+            answer.answer(blobs.open(name, found).await?, stored)
         } else {
             let opened = if request.is_head() {
                 None
             } else {
-                Some(api.registry.content.blobs.open(name, found).await?)
+                Some(blobs.open(name, found).await?)
             };
             content(range, size, opened)?
         };
@@ -155,7 +142,7 @@ async fn find(
     api: &Api,
     request: &ApiRequest,
     name: &Name,
-    digest: &roadstead_oci::Digest,
+    digest: &Digest,
 ) -> Result<FoundBlob, ErrorResponse> {
     let (known, blobs) = (&api.registry.last_known, &api.registry.content.blobs);
     let stamp = known.stamp();

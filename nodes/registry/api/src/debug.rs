@@ -24,11 +24,12 @@ use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
 use http::header::ALLOW;
 use http::{Method, Response, StatusCode, header};
+use roadstead_http_server::responses::exposition;
 use serde_json::{Value, json};
 
 use crate::health::Health;
 use crate::registry::Registry;
-use crate::responses::{empty, json as json_answer, page_not_found, set};
+use crate::responses::{empty, json as json_answer, page_not_found};
 
 /// The services of the debug address.
 #[derive(Clone, derive_more::Debug)]
@@ -36,6 +37,7 @@ use crate::responses::{empty, json as json_answer, page_not_found, set};
 pub struct Debug {
     pub registry: Arc<Registry>,
     pub health: Health,
+    pub commands: roadstead_jobs::Dispatcher,
     /// The path of the metrics, and the function that renders them.
     pub metrics: Option<(String, MetricsText)>,
     pub vars: DebugVars,
@@ -112,8 +114,8 @@ async fn health(State(debug): State<Debug>) -> Response<Body> {
     let mut failures = debug.health.failures();
     // Balancers and kubelets act on the status, and a node that takes no push still serves pulls.
     let is_failing = !failures.is_empty();
-    if let Some(refusal) = debug.health.push_refusal() {
-        failures.insert(crate::health::PUSHES.to_owned(), refusal);
+    if let Some(refusal) = debug.registry.content.backend.problems.push_refusal() {
+        failures.insert(crate::health::PUSHES.to_owned(), refusal.detail);
     }
     let mut response = json_answer(&failures);
     if is_failing {
@@ -159,11 +161,4 @@ async fn read_only_off(State(debug): State<Debug>) -> Response<Body> {
     tracing::warn!("registry accepts pushes and deletions again (/debug/readonly/off)");
     debug.registry.content.backend.set_read_only(false);
     read_only(State(debug)).await
-}
-
-fn exposition(text: String) -> Response<Body> {
-    let mut response = Response::new(Body::from(text));
-    let media_type = "text/plain; version=0.0.4; charset=utf-8";
-    set(&mut response, header::CONTENT_TYPE, media_type);
-    response
 }

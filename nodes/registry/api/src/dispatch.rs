@@ -9,6 +9,7 @@ use roadstead_admission::RequestKind;
 use roadstead_config::ProbeMode;
 use roadstead_content::client;
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::responses::{API_VERSION, DEGRADED, live};
 use roadstead_http_server::{ClientClosed, GATEWAY_REPORT, GatewayReport};
 use roadstead_storage_driver::budget;
 use tokio::task::JoinHandle;
@@ -25,11 +26,6 @@ use crate::{
     acme_state, authorize, blobs, error, listings, login, manifests, mirror, probes, referrers,
     replication, responses, uploads,
 };
-
-const API_VERSION: http::HeaderName =
-    http::HeaderName::from_static("docker-distribution-api-version");
-
-const DEGRADED: http::HeaderName = http::HeaderName::from_static("roadstead-degraded");
 
 /// Parses a request, responds to it and logs it.
 pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
@@ -179,23 +175,15 @@ fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Res
     if endpoint.admits_itself() {
         return None;
     }
-    if !request.is_read() && api.registry.content.backend.is_read_only() {
+    if !request.is_read() && api.backend().is_read_only() {
         return Some(error::read_only());
     }
-    if !request.is_read()
-        && api
-            .registry
-            .content
-            .backend
-            .store
-            .health()
-            .is_start_postponed()
-    {
+    if !request.is_read() && api.backend().store.health().is_start_postponed() {
         return Some(error::start_postponed());
     }
     // Only the metadata service knows the offset of an upload.
     let needs_lease = !request.is_read() || matches!(endpoint, ApiEndpoint::Upload { .. });
-    (needs_lease && !api.registry.content.backend.lease.is_held()).then(error::no_lease)
+    (needs_lease && !api.backend().lease.is_held()).then(error::no_lease)
 }
 
 /// Runs a write to its end even if the client leaves, so that the handler releases what it holds.
@@ -222,7 +210,7 @@ fn spawn_write(
     body: Incoming,
     left: CancellationToken,
 ) -> JoinHandle<Response<Body>> {
-    let tracker = api.registry.content.backend.background.clone();
+    let tracker = api.backend().background.clone();
     let may_delete =
         request.method == Method::DELETE || matches!(endpoint, ApiEndpoint::Page { .. });
     let work = async move {
@@ -248,7 +236,7 @@ async fn handle(
 ) -> Response<Body> {
     let answered = match endpoint {
         ApiEndpoint::Root => Ok(probes::root(api)),
-        ApiEndpoint::Live => Ok(probes::live()),
+        ApiEndpoint::Live => Ok(live()),
         ApiEndpoint::Ready => Ok(probes::ready(api, &request).await),
         ApiEndpoint::Page { path } => Ok(match &api.pages {
             Some(pages) => pages.answer(api, request, &path, body).await,

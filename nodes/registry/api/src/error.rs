@@ -6,6 +6,7 @@ use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Missing, RegistryError};
 use roadstead_http_server::body::BodyError;
+use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_mirror::{MirrorError, PullError};
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
 use roadstead_sharing::SharedError;
@@ -15,9 +16,6 @@ use serde_json::{Value, json};
 
 use crate::responses::{json as json_answer, method_list, set};
 use crate::route::RawName;
-
-/// The status that nginx logs for a client that closed the connection.
-pub(crate) const CLIENT_CLOSED: u16 = 499;
 
 /// The time after which a client may repeat a request that failed through no fault of its own.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -94,13 +92,7 @@ impl ErrorResponse {
 
     pub fn into_response(self) -> Response<Body> {
         let status = self.status();
-        self.response(status)
-    }
-
-    fn response(self, status: StatusCode) -> Response<Body> {
-        let (missing, needs_login) = (self.missing, self.needs_login);
-        let reported = self.entries.first();
-        let reported = reported.map(|entry| LoggedError::of(entry, missing, needs_login));
+        let reported = self.entries.first().map(|entry| self.logged(entry));
         let mut response = json_answer(&ErrorDocument {
             errors: self.entries,
         });
@@ -113,6 +105,22 @@ impl ErrorResponse {
         }
         response
     }
+
+    fn logged(&self, entry: &ErrorEntry) -> LoggedError {
+        let no_login = self.needs_login.then_some(NO_LOGIN);
+        LoggedError {
+            // The spelling of the CNCF registry's log: `manifest unknown`.
+            code: entry.code().to_ascii_lowercase().replace('_', " "),
+            message: entry.message().to_owned(),
+            detail: match entry.detail() {
+                Value::Null => None,
+                Value::String(text) => Some(text.clone()),
+                other => Some(other.to_string()),
+            },
+            cause: self.missing.map(Missing::cause),
+            explanation: no_login.or_else(|| self.missing.map(Missing::explanation)),
+        }
+    }
 }
 
 /// The first error of a response, for the log.
@@ -121,38 +129,13 @@ pub struct LoggedError {
     pub(crate) code: String,
     pub(crate) message: String,
     pub detail: Option<String>,
-    pub(crate) missing: Option<Missing>,
-    needs_login: bool,
-}
-
-impl LoggedError {
+    pub(crate) cause: Option<&'static str>,
     /// Why the content is missing, with the remedy.
-    pub(crate) fn explanation(&self) -> Option<&'static str> {
-        let no_login = self.needs_login.then_some(NO_LOGIN);
-        no_login.or_else(|| self.missing.map(Missing::explanation))
-    }
-
-    fn of(entry: &ErrorEntry, missing: Option<Missing>, needs_login: bool) -> Self {
-        // The spelling of the CNCF registry's log: `manifest unknown`.
-        let code = entry.code().to_ascii_lowercase().replace('_', " ");
-        let message = entry.message().to_owned();
-        let detail = match entry.detail() {
-            Value::Null => None,
-            Value::String(text) => Some(text.clone()),
-            other => Some(other.to_string()),
-        };
-        Self {
-            code,
-            message,
-            detail,
-            missing,
-            needs_login,
-        }
-    }
+    pub(crate) explanation: Option<&'static str>,
 }
 
 pub(crate) fn unsupported(why: &str) -> Response<Body> {
-    ErrorResponse::new(ErrorCode::Unsupported, why).response(StatusCode::METHOD_NOT_ALLOWED)
+    ErrorResponse::new(ErrorCode::Unsupported, why).into_response()
 }
 
 pub fn read_only() -> Response<Body> {
@@ -162,25 +145,25 @@ pub fn read_only() -> Response<Body> {
 /// The response while a health check fails.
 pub(crate) fn unhealthy() -> Response<Body> {
     let detail = "health check failed: please see /debug/health";
-    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+    unavailable(detail).into_response()
 }
 
 /// This node cannot check the credentials that the cluster requires.
 pub(crate) fn superseded() -> Response<Body> {
     let detail = "the cluster has another kind of auth than this node, which waits for its restart: try again";
-    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+    unavailable(detail).into_response()
 }
 
 /// Without a lease, other nodes may treat this one as gone.
 pub fn no_lease() -> Response<Body> {
     let detail = "this node cannot reach the cluster's metadata service: try again";
-    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+    unavailable(detail).into_response()
 }
 
 /// The server has started during an outage of its storage, and has not claimed it yet.
 pub(crate) fn start_postponed() -> Response<Body> {
     let detail = "the registry's storage has been unavailable since its start: try again";
-    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+    unavailable(detail).into_response()
 }
 
 /// The store cannot tell whether it has the content. A gateway may try another node.
@@ -192,7 +175,7 @@ pub(crate) fn store_outage() -> ErrorResponse {
 }
 
 pub(crate) fn internal() -> Response<Body> {
-    ErrorResponse::new(ErrorCode::Unknown, Value::Null).response(StatusCode::INTERNAL_SERVER_ERROR)
+    ErrorResponse::new(ErrorCode::Unknown, Value::Null).into_response()
 }
 
 impl From<RegistryError> for ErrorResponse {
@@ -281,11 +264,8 @@ impl ErrorResponse {
             .iter()
             .map(|digest| ErrorEntry::new(code, json!({ "digest": digest.to_string() })));
         Self {
-            status: code.status(),
             entries: entries.collect(),
-            headers: Vec::new(),
-            missing: None,
-            needs_login: false,
+            ..Self::new(code, Value::Null)
         }
     }
 

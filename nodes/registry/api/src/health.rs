@@ -57,8 +57,6 @@ pub struct Health {
     /// The name of the check of a bucket. Its failure degrades the node, which has answers from before.
     bucket_check: Option<Arc<str>>,
     store: StoreHealth,
-    /// Why the storage takes no push. Pulls work, so the node stays in service.
-    push_refusal: Arc<Mutex<Option<String>>>,
 }
 
 impl Health {
@@ -68,7 +66,6 @@ impl Health {
             failures: Arc::default(),
             bucket_check: health.has_breaker().then(|| check_name(store).into()),
             store: health,
-            push_refusal: Arc::default(),
         }
     }
 
@@ -100,15 +97,6 @@ impl Health {
             .values()
             .map(|it| (it.debug_name.clone(), it.reason.clone()))
             .collect()
-    }
-
-    /// Why the storage takes no push, if a trial has shown that.
-    pub fn push_refusal(&self) -> Option<String> {
-        self.push_refusal.lock().clone()
-    }
-
-    pub fn set_push_refusal(&self, refusal: Option<String>) {
-        *self.push_refusal.lock() = refusal;
     }
 
     pub fn is_healthy(&self) -> bool {

@@ -44,7 +44,7 @@ impl ListKey {
         let mirrored = request.mirrored.as_ref();
         Self {
             path: request.path.clone(),
-            query: request.query_text.clone(),
+            query: request.uri.query().map(str::to_owned),
             mirrored: mirrored.map(|it| it.repository.name.clone()),
             is_from_peer: request.is_from_peer(),
             shown: None,

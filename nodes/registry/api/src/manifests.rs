@@ -34,27 +34,18 @@ pub(crate) async fn answer(
     body: Incoming,
 ) -> HandlerResult {
     let name = valid_name(name)?;
-    let reference = match (reference.parse::<Reference>(), &request.method) {
-        (Ok(reference), _) => reference,
-        (Err(ReferenceError::Digest(malformed)), _) => {
-            return Err(ErrorResponse::new(
-                ErrorCode::DigestInvalid,
-                malformed.to_string(),
-            ));
+    let reference: Reference = reference.parse().map_err(|error| match error {
+        ReferenceError::Digest(why) => {
+            ErrorResponse::new(ErrorCode::DigestInvalid, why.to_string())
         }
-        (Err(ReferenceError::Tag(malformed)), &Method::PUT) => {
-            return Err(ErrorResponse::new(
-                ErrorCode::TagInvalid,
-                malformed.to_string(),
-            ));
+        ReferenceError::Tag(why) if request.method == Method::PUT => {
+            ErrorResponse::new(ErrorCode::TagInvalid, why.to_string())
         }
         // A malformed tag does not exist.
-        (Err(ReferenceError::Tag(_)), _) => {
-            return Err(
-                RegistryError::manifest_unknown(name, &reference, Missing::TagMalformed).into(),
-            );
+        ReferenceError::Tag(_) => {
+            RegistryError::manifest_unknown(name, &reference, Missing::TagMalformed).into()
         }
-    };
+    })?;
     match request.method {
         Method::PUT => Box::pin(put(api, request, name, &reference, body)).await,
         Method::DELETE => Box::pin(delete(api, request, name, &reference)).await,
@@ -228,10 +219,10 @@ async fn put(
     if length.is_some_and(|length| length > limit as u64) {
         return Err(RegistryError::ManifestTooLarge { limit }.into());
     }
-    let store = &*api.registry.content.backend.store;
+    let store = &*api.backend().store;
     let (bytes, _room) = api.manifest_bodies.read(store, body).await?;
     let client = request.other_end.address;
-    refuse_abandoned(&api.registry.content.backend, client).await?;
+    refuse_abandoned(api.backend(), client).await?;
     let content_type = request.header(header::CONTENT_TYPE);
     let push = ManifestPush {
         name,

@@ -102,8 +102,7 @@ pub(crate) async fn refuse(
     let is_deletion = request.method == Method::DELETE && !repository.is_proxy();
     if is_upload || !(request.is_read() || is_deletion) {
         let why = "this repository mirrors another registry: push there, or to another repository";
-        let refused = ErrorResponse::new(ErrorCode::Unsupported, why);
-        return Some(refused.with_status(StatusCode::METHOD_NOT_ALLOWED));
+        return Some(ErrorResponse::new(ErrorCode::Unsupported, why));
     }
     if is_deletion {
         return None;

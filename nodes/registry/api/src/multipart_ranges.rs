@@ -35,9 +35,7 @@ pub(crate) struct MultipartRanges {
 impl MultipartRanges {
     /// The digest separates the parts, since no content contains its own digest.
     pub(crate) fn new(digest: &Digest, size: u64, parts: Vec<Range<u64>>) -> Self {
-        let text = digest.to_string();
-        let hex = text.rsplit(':').next().unwrap_or_default();
-        let boundary = hex.chars().take(BOUNDARY).collect();
+        let boundary = digest.hex().chars().take(BOUNDARY).collect();
         Self {
             parts,
             size,

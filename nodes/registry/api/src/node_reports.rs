@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{PushRefusal, RegistryError};
 use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_util::spawn_worker;
+use roadstead_storage_driver::{Driver, Put, StoreError};
+use roadstead_util::{spawn_worker, system_clock};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -63,14 +63,33 @@ impl NodeReport {
             format!("The section {section} of the configuration has a doubtful setting, which roadstead check names")
         });
         let problems = gateways.iter().filter_map(GatewayStatus::problem);
+        let content = &api.registry.content;
+        let refusal = content.backend.problems.push_refusal();
+        let mut problems: BTreeSet<_> = problems.chain(suspects).collect();
+        problems.extend(refusal.as_ref().map(PushRefusal::sentence));
+        problems.extend(content.quotas.refusals());
+        let counted = content.backend.problems.all().into_values();
+        if let Some(notifier) = &content.backend.notifier {
+            let aside = notifier
+                .events
+                .stats()
+                .into_iter()
+                .map(|it| it.metrics.set_aside);
+            let count = aside.sum::<u64>() + notifier.events.orphaned();
+            let sentence = format!(
+                "Notifications ({count}) wait for an endpoint that refuses them or was removed; the log names it"
+            );
+            problems.extend((count > 0).then_some(sentence));
+        }
+        problems.extend(counted.filter(|it| it.0 > 0).map(|it| it.1));
         Self {
             mirrors: mirrors.collect(),
-            refuses_pushes: api.options.health.push_refusal().is_some(),
+            refuses_pushes: refusal.is_some(),
             failing_checks: api
                 .options
                 .health
                 .obstacles(api.registry.config().probes.ready),
-            problems: problems.chain(suspects).collect(),
+            problems,
         }
     }
 }
@@ -91,9 +110,18 @@ pub async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
     Ok(reports)
 }
 
+/// Whether the storage refuses reports: then other nodes cannot tell that it refuses their pushes.
+pub async fn try_writing(store: &dyn Driver) -> Option<PushRefusal> {
+    let name = NodeFiles::timed_name(system_clock()().into());
+    let path = own::CHECKS.join(&name).ok()?;
+    let written = store.put(vec![Put::flag(path.clone())]).await;
+    let _or_left = store.remove(&path).await;
+    PushRefusal::of(&written.err()?)
+}
+
 /// A node of a cluster publishes its report for as long as its API exists.
 pub(crate) fn start_publishing(api: &Arc<Api>) {
-    let is_alone = api.registry.content.backend.lease.is_unlimited();
+    let is_alone = api.backend().lease.is_unlimited();
     if !is_alone && !api.registry.config().storage.read_only {
         spawn_worker("node report", keep_publishing(Arc::downgrade(api)));
     }
@@ -104,7 +132,7 @@ async fn keep_publishing(api: Weak<Api>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(api) = api.upgrade() else { return };
-        let backend = &api.registry.content.backend;
+        let backend = api.backend();
         let may_write = !backend.is_read_only() && !backend.store.health().is_degraded();
         let Some(epoch) = backend.lease.epoch().filter(|_| may_write) else {
             continue;
@@ -132,7 +160,7 @@ async fn publish(
     number: u64,
     report: &NodeReport,
 ) -> Result<(), RegistryError> {
-    let backend = &api.registry.content.backend;
+    let backend = api.backend();
     let store = &*backend.store;
     let earlier = store.list_paths(&own::NODE_REPORTS).await?;
     let mut nodes = backend.metadata.cluster_view().await?.nodes;

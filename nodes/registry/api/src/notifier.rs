@@ -1,11 +1,12 @@
 //! The actor of a request, and the events of pulls and blobs. The writer of tags sends those of manifests and tags.
 
+use http::header::USER_AGENT;
 use roadstead_content::{Cause, LinkChange, Origin, StoredManifest, TagUpdate};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_webhooks::{Actor, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 
 use crate::location;
-use crate::request::{ApiRequest, user_agent};
+use crate::request::ApiRequest;
 use crate::state::Api;
 
 /// The media type of blobs in events, as in the CNCF registry.
@@ -14,11 +15,9 @@ const OCTETS: &str = "application/octet-stream";
 impl ApiRequest {
     pub fn origin(&self, cause: Cause) -> Origin {
         Origin {
-            cause,
             actor: Box::new(self.actor()),
             client: self.other_end.address,
-            is_quiet: false,
-            has_own_audit: false,
+            ..Origin::of(cause)
         }
     }
 
@@ -29,7 +28,7 @@ impl ApiRequest {
                 addr: self.remote(),
                 host: self.via.host.clone().unwrap_or_default(),
                 method: self.method.to_string(),
-                user_agent: user_agent(&self.headers),
+                user_agent: self.header(USER_AGENT).unwrap_or_default().to_owned(),
             },
             user: EventActor {
                 name: self.user().unwrap_or_default().to_owned(),

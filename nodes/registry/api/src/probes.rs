@@ -5,23 +5,21 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
+use roadstead_http_server::responses::{degraded, document, uncached};
 use serde_json::json;
 
 use crate::error::{superseded, unhealthy};
 use crate::health::storage_is_present;
 use crate::request::ApiRequest;
-use crate::responses::{empty, json, plain, set, set_shared};
+use crate::responses::{empty, set_shared};
 use crate::route::PathMatch;
 use crate::state::Api;
 
 /// How long a node with superseded `auth` still serves, so that load balancers notice its failing probes first.
 const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
 
-/// Balancers may match the first word.
-const DEGRADED: &str = "degraded: the storage fails; serving last-known content\n";
-
 fn superseded_for(api: &Api) -> Option<Duration> {
-    api.registry.content.backend.auth_status.superseded_for()
+    api.backend().auth_status.superseded_for()
 }
 
 /// Whether the request is refused because this node would admit clients that the cluster does not.
@@ -33,27 +31,20 @@ pub(crate) fn refuses_as_superseded(api: &Api, path: &PathMatch) -> bool {
 /// For load balancers that only know status 200.
 pub(crate) fn root(api: &Api) -> Response<Body> {
     let reports_health = api.registry.config().probes.root == ProbeMode::Health;
-    let mut response = if reports_health && !api.options.health.is_healthy() {
+    uncached(if reports_health && !api.options.health.is_healthy() {
         unhealthy()
     } else if superseded_for(api).is_some() {
         superseded()
     } else {
         empty(StatusCode::OK)
-    };
-    set(&mut response, header::CACHE_CONTROL, "no-cache");
-    response
-}
-
-/// Always succeeds: a restart would not help a process that answers.
-pub(crate) fn live() -> Response<Body> {
-    status_document(&json!({ "status": "live" }), StatusCode::OK)
+    })
 }
 
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
 pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     let mode = api.registry.config().probes.ready;
     let mut failures = api.options.health.obstacles(mode);
-    let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
+    let (name, is_there) = storage_is_present(&*api.backend().store).await;
     if !is_there && !failures.contains(&name) {
         failures.push(name);
     }
@@ -62,33 +53,27 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     } else {
         api.options.readiness.is_draining()
     };
-    if is_stopping || api.registry.content.backend.lease.is_draining() {
+    if is_stopping || api.backend().lease.is_draining() {
         failures.push("draining".to_owned());
     }
     if superseded_for(api).is_some() {
         failures.push("auth".to_owned());
     }
     if failures.is_empty() && mode == ProbeMode::Always && api.options.health.is_degraded() {
-        let mut response = plain(StatusCode::OK, DEGRADED);
-        set(&mut response, header::CACHE_CONTROL, "no-cache");
-        return response;
+        return degraded();
     }
-    if failures.is_empty() {
-        let mut ready = json!({ "status": "ready" });
-        if api.options.health.push_refusal().is_some() {
-            ready["failing"] = json!([crate::health::PUSHES]);
-        }
-        return status_document(&ready, StatusCode::OK);
+    let (mut state, status) = if failures.is_empty() {
+        (json!({ "status": "ready" }), StatusCode::OK)
+    } else {
+        let failing = json!({ "status": "not ready", "failing": failures });
+        (failing, StatusCode::SERVICE_UNAVAILABLE)
+    };
+    if let Some(refusal) = api.backend().problems.push_refusal() {
+        failures.push(crate::health::PUSHES.to_owned());
+        state["failing"] = json!(failures);
+        state["cause"] = json!(refusal.cause);
     }
-    let failing = json!({ "status": "not ready", "failing": failures });
-    status_document(&failing, StatusCode::SERVICE_UNAVAILABLE)
-}
-
-fn status_document(document: &serde_json::Value, status: StatusCode) -> Response<Body> {
-    let mut response = json(document);
-    *response.status_mut() = status;
-    set(&mut response, header::CACHE_CONTROL, "no-cache");
-    response
+    document(status, state)
 }
 
 /// Two bytes of JSON without a newline, as in the CNCF registry.

@@ -1,10 +1,9 @@
 //! The answer to a push beyond a quota: clients show its message, so that has the remedy.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::{RegistryError, SpaceUsage};
+use roadstead_content::{RegistryError, RepositoryImages, SpaceUsage};
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_repository::{Hold, read_tags, tag_names};
 use roadstead_tag_rules::subject_of;
@@ -46,34 +45,32 @@ pub(crate) async fn explained<T>(
         other => return Ok(other?),
     };
     api.registry.metrics.quota_refused(&refusal.prefix);
-    let mut message = refusal.to_string();
-    message.push_str(". Delete images by digest, or ask for a higher quota");
+    let mut sentences = vec![format!(
+        "{refusal}. Delete images by digest, or ask for a higher quota"
+    )];
     let viewer = Viewer::of(api, request);
     let visible = refusal.report.largest_first().into_iter();
     let largest: Vec<_> = visible
         .filter(|(name, _)| viewer.may_read(Some(name)))
         .take(NAMED)
         .collect();
+    let searched = timeout(SEARCH_TIME, Box::pin(untagged(api, &largest))).await;
+    let (untagged, untagged_bytes) = searched.ok().flatten().unwrap_or_else(|| {
+        let hint = "`roadstead usage --untagged` lists images without a tag";
+        (vec![hint.to_owned()], 0)
+    });
     if let Some((name, usage)) = largest.first() {
-        let sizes = largest
-            .iter()
-            .map(|(name, it)| format!("{name} ({})", format_size(it.bytes)));
-        let _infallible = write!(
-            message,
-            ". Largest repositories: {}",
-            sizes.collect::<Vec<_>>().join(", ")
-        );
+        let sizes = largest.iter();
+        let sizes = sizes.map(|(name, it)| format!("{name} ({})", format_size(it.bytes)));
+        let sizes = sizes.collect::<Vec<_>>().join(", ");
+        sentences.push(format!("Largest repositories: {sizes}"));
+        // Tags are offered only if they hold most of the space.
         let oldest = Box::pin(oldest_tags(api, name, usage)).await;
-        if !oldest.is_empty() {
-            let _infallible = write!(message, ". Oldest tags of {name}: {}", oldest.join(", "));
+        if !oldest.is_empty() && untagged_bytes <= usage.bytes / 2 {
+            sentences.push(format!("Oldest tags of {name}: {}", oldest.join(", ")));
         }
     }
-    match timeout(SEARCH_TIME, Box::pin(untagged(api, &largest))).await {
-        Ok(Ok(untagged)) => message.push_str(&untagged),
-        Ok(Err(_)) | Err(_) => {
-            message.push_str(". `roadstead usage --untagged` lists images without a tag");
-        }
-    }
+    let message = [sentences, untagged].concat().join(". ");
     let detail = json!({"prefix": refusal.prefix, "used": refusal.used, "limit": refusal.limit, "needed": refusal.needed});
     Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&message))
 }
@@ -98,9 +95,11 @@ async fn read_oldest_tags(
         return Ok(Vec::new());
     }
     let _or_last_reading = records.refresh().await;
+    let journal = &registry.content.backend.journal;
+    let history = journal.push_times(&name, None).await;
     let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
         let (tag, digest, modified) = it.valid()?;
-        Some((records.push_time((&name, &tag, &digest), modified), tag))
+        Some((records.push_time(&history, (&tag, &digest), modified), tag))
     });
     let mut tags: Vec<_> = tags.collect();
     tags.sort_unstable();
@@ -110,33 +109,40 @@ async fn read_oldest_tags(
     Ok(oldest.take(NAMED).map(|(_, tag)| tag.to_string()).collect())
 }
 
-/// Names the unused images of the first repository that has some: no list of tags leads to them, as to the platforms of
-/// a deleted index.
-async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String, RegistryError> {
+/// Sentences about the space that no tag holds, and its bytes in the first repository.
+async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Option<(Vec<String>, u64)> {
     let _turn = api.untagged_searches.acquire().await;
-    let reader = api.registry.content.image_reader();
-    for (name, usage) in largest {
-        if usage.manifests > SEARCHED_MANIFESTS {
-            return Err(RegistryError::Busy("the repository has too many manifests"));
+    let content = &api.registry.content;
+    let (reader, mut sentences, mut first) = (content.image_reader(), Vec::new(), None);
+    let is_searched = |it: &&(_, &SpaceUsage)| it.1.manifests <= SEARCHED_MANIFESTS;
+    for (name, _) in largest.iter().take_while(is_searched) {
+        let read = reader.read(name).await.ok()?;
+        let bytes = content.quotas.untagged_bytes(&read).await?;
+        first.get_or_insert_with(|| bytes.sum() - bytes.tagged);
+        let holds = [
+            (bytes.in_use, "in use (retention.inuse)"),
+            (bytes.restorable, "restorable (undo)"),
+        ];
+        for (bytes, hold) in holds.into_iter().filter(|it| it.0 > 0) {
+            let size = format_size(bytes);
+            sentences.push(format!("{size} of {name} is untagged, but {hold}"));
         }
-        let read = reader.read(name).await?;
-        let mut images = read.untagged();
-        images.retain(|it| matches!(it.state, Hold::Unused | Hold::Released));
-        if images.is_empty() || read.is_damaged {
-            continue;
+        if let Some(unused) = unused(&read) {
+            sentences.push(format!("Untagged images of {name}: {unused}"));
+            break;
         }
-        let named = images
-            .iter()
-            .take(NAMED_UNTAGGED)
-            .map(|it| it.digest.as_str());
-        let mut text = format!(
-            ". Untagged images of {name}: {}",
-            named.collect::<Vec<_>>().join(", ")
-        );
-        if images.len() > NAMED_UNTAGGED {
-            let _infallible = write!(text, ", and {} more", images.len() - NAMED_UNTAGGED);
-        }
-        return Ok(text);
     }
-    Ok(String::new())
+    Some((sentences, first?))
+}
+
+/// No list of tags leads to these images, as to the platforms of a deleted index.
+fn unused(read: &RepositoryImages) -> Option<String> {
+    let mut images = read.untagged();
+    images.retain(|it| matches!(it.state, Hold::Unused | Hold::Released));
+    let named = images.iter().take(NAMED_UNTAGGED);
+    let mut named: Vec<_> = named.map(|it| it.digest.to_string()).collect();
+    if images.len() > NAMED_UNTAGGED {
+        named.push(format!("and {} more", images.len() - NAMED_UNTAGGED));
+    }
+    (!named.is_empty() && !read.is_damaged).then(|| named.join(", "))
 }

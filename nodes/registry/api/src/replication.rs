@@ -61,9 +61,7 @@ async fn tokens(api: &Api, request: &ApiRequest, replication: &Replication) -> H
         () = stopping => read(Duration::ZERO).await,
     };
     let changed = changed.map_err(|error| {
-        ErrorResponse::new(ErrorCode::Unavailable, Value::Null)
-            .with_message(&error.to_string())
-            .with_status(StatusCode::SERVICE_UNAVAILABLE)
+        ErrorResponse::new(ErrorCode::Unavailable, Value::Null).with_message(&error.to_string())
     })?;
     let mut response = changed.map_or_else(
         || responses::empty(StatusCode::NO_CONTENT),

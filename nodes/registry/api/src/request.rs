@@ -41,8 +41,6 @@ pub struct ApiRequest {
     /// Decoded, and below the configured prefix, except for probes. Empty if it is outside of the prefix, or not text.
     pub(crate) path: String,
     pub query: Query,
-    /// The query, not decoded. `None` without a question mark.
-    pub(crate) query_text: Option<String>,
     pub headers: HeaderMap,
     /// Scheme and host for URLs in responses: `http://host:port`. Empty if the client sent no host, or for relative
     /// URLs.
@@ -129,7 +127,6 @@ impl ApiRequest {
             path,
             clean_path,
             query: Query::parse(parts.uri.query().unwrap_or_default()),
-            query_text: parts.uri.query().map(str::to_owned),
             uri: parts.uri,
             headers: parts.headers,
             base,
@@ -266,15 +263,6 @@ pub(crate) fn etag_matches(request: &ApiRequest, digest: &str) -> bool {
     held.split(',')
         .map(|etag| etag.trim().trim_start_matches("W/").trim_matches('"'))
         .any(|etag| etag == digest || etag == "*")
-}
-
-/// The `User-Agent` for events.
-pub(crate) fn user_agent(headers: &HeaderMap) -> String {
-    let agent = headers.get(header::USER_AGENT);
-    agent
-        .and_then(|agent| agent.to_str().ok())
-        .unwrap_or_default()
-        .to_owned()
 }
 
 #[cfg(test)]

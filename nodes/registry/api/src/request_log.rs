@@ -9,9 +9,9 @@ use std::time::SystemTime;
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Method, Response, Uri, Version, header};
 use http_body::Body as _;
-use roadstead_content::Missing;
 use roadstead_http_server::FileBody;
 use roadstead_http_server::body::count_bytes;
+use roadstead_http_server::responses::{CLIENT_CLOSED, REQUEST_ID};
 use roadstead_telemetry::access::AccessEntry;
 use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
@@ -25,8 +25,6 @@ use crate::request::{ApiRequest, RequestFacts};
 use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::Api;
 
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
 /// The log of one request. It is written when this is dropped.
 pub(crate) struct RequestLog {
     api: Arc<Api>,
@@ -38,22 +36,17 @@ pub(crate) struct RequestLog {
     method: Method,
     uri: Uri,
     version: Version,
-    headers: LoggedHeaders,
+    referer: Option<HeaderValue>,
+    user_agent: Option<HeaderValue>,
     id: Uuid,
     /// With the port, if the client connected directly.
     remote: String,
     is_gateway_check: bool,
     _in_flight: Option<GaugeGuard>,
-    /// Set once there is a response.
-    answer: Option<LoggedResponse>,
+    answer: LoggedResponse,
 }
 
-/// Headers that the log needs at the end.
-struct LoggedHeaders {
-    referer: Option<HeaderValue>,
-    user_agent: Option<HeaderValue>,
-}
-
+#[derive(Default)]
 struct LoggedResponse {
     status: u16,
     content_type: Option<HeaderValue>,
@@ -101,14 +94,16 @@ impl RequestLog {
             method: request.method.clone(),
             uri: request.uri.clone(),
             version: request.version,
-            headers: LoggedHeaders {
-                referer: header(header::REFERER),
-                user_agent: header(header::USER_AGENT),
-            },
+            referer: header(header::REFERER),
+            user_agent: header(header::USER_AGENT),
             id: request.id,
             remote,
             is_gateway_check: request.is_gateway_check(),
-            answer: None,
+            // Without a response, the client closed the connection before.
+            answer: LoggedResponse {
+                status: CLIENT_CLOSED,
+                ..LoggedResponse::default()
+            },
         };
         traces::continue_from(&request_log.span, &request.headers);
         request_log
@@ -128,23 +123,17 @@ impl RequestLog {
         {
             answer.headers_mut().insert(REQUEST_ID, id);
         }
-        self.answer = Some(LoggedResponse {
+        self.answer = LoggedResponse {
             status: answer.status().as_u16(),
             content_type: answer.headers().get(header::CONTENT_TYPE).cloned(),
             error: answer.extensions_mut().remove::<LoggedError>(),
             written: 0,
             in_file: answer.extensions().get::<FileBody>().cloned(),
-        });
+        };
         if answer.body().is_end_stream() {
             return answer;
         }
-        answer.map(|body| {
-            count_bytes(body, self, |request_log, bytes| {
-                if let Some(answer) = &mut request_log.answer {
-                    answer.written += bytes;
-                }
-            })
-        })
+        answer.map(|body| count_bytes(body, self, |log, bytes| log.answer.written += bytes))
     }
 
     fn log(&self, answer: &LoggedResponse) {
@@ -165,8 +154,8 @@ impl RequestLog {
                 code: &error.code,
                 message: &error.message,
                 detail: error.detail.as_deref(),
-                cause: error.missing.map(Missing::cause),
-                explanation: error.explanation(),
+                cause: error.cause,
+                explanation: error.explanation,
             }),
         });
     }
@@ -175,10 +164,6 @@ impl RequestLog {
         let Some(log) = &self.api.options.telemetry.access_log else {
             return;
         };
-        let LoggedHeaders {
-            referer,
-            user_agent,
-        } = &self.headers;
         log.log(&AccessEntry {
             remote: without_port(&self.remote),
             user: self.facts.user.get().map(String::as_str),
@@ -188,8 +173,8 @@ impl RequestLog {
             version: self.version,
             status: answer.status,
             written: answer.written(),
-            referer: referer.as_ref().map_or(&[], HeaderValue::as_bytes),
-            user_agent: user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
+            referer: self.referer.as_ref().map_or(&[], HeaderValue::as_bytes),
+            user_agent: self.user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
             more: "",
         });
     }
@@ -201,14 +186,7 @@ impl Drop for RequestLog {
         if self.is_gateway_check && self.uri.path() == "/readyz" {
             return;
         }
-        // Without a response, the client closed the connection before.
-        let answer = self.answer.take().unwrap_or(LoggedResponse {
-            status: super::error::CLIENT_CLOSED,
-            content_type: None,
-            error: None,
-            written: 0,
-            in_file: None,
-        });
+        let answer = &self.answer;
         if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
         {
             let finished = CompletedRequest {
@@ -219,8 +197,8 @@ impl Drop for RequestLog {
             };
             metrics.http_finished(handler, self.method.as_str(), &finished);
         }
-        self.log(&answer);
-        self.log_access(&answer);
+        self.log(answer);
+        self.log_access(answer);
     }
 }
 
@@ -264,51 +242,30 @@ pub(crate) fn handler(path: &PathMatch) -> Option<Handler> {
 }
 
 fn vars(path: &PathMatch) -> RouteFields<'_> {
+    let mut vars = RouteFields::default();
     let PathMatch::Endpoint(endpoint) = path else {
-        return RouteFields::default();
+        return vars;
     };
-    let (name, mut vars) = match endpoint {
+    let name = match endpoint {
         ApiEndpoint::Root
         | ApiEndpoint::Live
         | ApiEndpoint::Ready
         | ApiEndpoint::Page { .. }
         | ApiEndpoint::Base
         | ApiEndpoint::Replication { .. }
-        | ApiEndpoint::Catalog => {
-            return RouteFields::default();
-        }
-        ApiEndpoint::Tags { name } | ApiEndpoint::Uploads { name } => {
-            (name, RouteFields::default())
-        }
+        | ApiEndpoint::Catalog => return vars,
+        ApiEndpoint::Tags { name } | ApiEndpoint::Uploads { name } => name,
         ApiEndpoint::Manifest { name, reference } => {
-            let reference = Some(reference.as_str());
-            (
-                name,
-                RouteFields {
-                    reference,
-                    ..RouteFields::default()
-                },
-            )
+            vars.reference = Some(reference);
+            name
         }
         ApiEndpoint::Blob { name, digest } | ApiEndpoint::Referrers { name, digest } => {
-            let digest = Some(digest.as_str());
-            (
-                name,
-                RouteFields {
-                    digest,
-                    ..RouteFields::default()
-                },
-            )
+            vars.digest = Some(digest);
+            name
         }
         ApiEndpoint::Upload { name, id } => {
-            let uuid = Some(id.as_str());
-            (
-                name,
-                RouteFields {
-                    uuid,
-                    ..RouteFields::default()
-                },
-            )
+            vars.uuid = Some(id);
+            name
         }
     };
     vars.name = name.as_ref().ok().map(roadstead_oci::Name::as_str);

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use axum::body::{Body, Bytes};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+pub use roadstead_http_server::responses::page_not_found;
 pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
 use roadstead_oci::Digest;
 use serde::Serialize;
@@ -96,15 +97,11 @@ pub(crate) fn outdated_gateway() -> Response<Body> {
     )
 }
 
-pub fn page_not_found() -> Response<Body> {
-    plain(StatusCode::NOT_FOUND, "404 page not found\n")
-}
-
 /// Redirects to another path on this host.
 pub(crate) fn moved(request: &ApiRequest, path: &str) -> Response<Body> {
     let mut response = empty(StatusCode::MOVED_PERMANENTLY);
     let mut location = utf8_percent_encode(path, PATH).to_string();
-    if let Some(query) = &request.query_text {
+    if let Some(query) = request.uri.query() {
         location.push('?');
         location.extend(utf8_percent_encode(query, CONTROLS));
     }

@@ -113,65 +113,57 @@ impl PathMatch {
             text.parse().map_err(|_malformed| text)
         };
         let to_text = |text: &str| text.to_owned();
-        match segments.as_slice() {
-            [""] => Self::Endpoint(ApiEndpoint::Base),
-            ["_catalog"] => Self::Endpoint(ApiEndpoint::Catalog),
-            ["_roadstead", "replication", part] if !part.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Replication {
-                    part: to_text(part),
-                })
-            }
-            [of @ .., "tags", "list"] if !of.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Tags { name: name(of) })
-            }
+        Self::Endpoint(match segments.as_slice() {
+            [""] => ApiEndpoint::Base,
+            ["_catalog"] => ApiEndpoint::Catalog,
+            ["_roadstead", "replication", part] if !part.is_empty() => ApiEndpoint::Replication {
+                part: to_text(part),
+            },
+            [of @ .., "tags", "list"] if !of.is_empty() => ApiEndpoint::Tags { name: name(of) },
             [of @ .., "manifests", reference] if !of.is_empty() && !reference.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Manifest {
+                ApiEndpoint::Manifest {
                     name: name(of),
                     reference: to_text(reference),
-                })
+                }
             }
             [of @ .., "referrers", digest] if !of.is_empty() && !digest.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Referrers {
+                ApiEndpoint::Referrers {
                     name: name(of),
                     digest: to_text(digest),
-                })
+                }
             }
             // Also without the slash at the end: a redirect would turn a POST into a GET.
             [of @ .., "blobs", "uploads"] | [of @ .., "blobs", "uploads", ""] if !of.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Uploads { name: name(of) })
+                ApiEndpoint::Uploads { name: name(of) }
             }
-            [of @ .., "blobs", "uploads", id] if !of.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Upload {
-                    name: name(of),
-                    id: to_text(id),
-                })
-            }
+            [of @ .., "blobs", "uploads", id] if !of.is_empty() => ApiEndpoint::Upload {
+                name: name(of),
+                id: to_text(id),
+            },
             [of @ .., "blobs", digest] if !of.is_empty() && !digest.is_empty() => {
-                Self::Endpoint(ApiEndpoint::Blob {
+                ApiEndpoint::Blob {
                     name: name(of),
                     digest: to_text(digest),
-                })
+                }
             }
-            [.., ""] => Self::without_slash(path),
-            _ => Self::NotFound,
-        }
+            [.., ""] => return Self::without_slash(path),
+            _ => return Self::NotFound,
+        })
     }
 
     fn outside_api(path: &str) -> Self {
-        match path {
-            "/" => Self::Endpoint(ApiEndpoint::Root),
-            "/livez" => Self::Endpoint(ApiEndpoint::Live),
-            "/readyz" => Self::Endpoint(ApiEndpoint::Ready),
-            "/v2" => Self::SlashRedirect("/v2/".to_owned()),
+        Self::Endpoint(match path {
+            "/" => ApiEndpoint::Root,
+            "/livez" => ApiEndpoint::Live,
+            "/readyz" => ApiEndpoint::Ready,
+            "/v2" => return Self::SlashRedirect("/v2/".to_owned()),
             _ => match path.strip_prefix(UI_PATH) {
-                Some(path) if path.is_empty() || path.starts_with('/') => {
-                    Self::Endpoint(ApiEndpoint::Page {
-                        path: path.to_owned(),
-                    })
-                }
-                _ => Self::NotFound,
+                Some(path) if path.is_empty() || path.starts_with('/') => ApiEndpoint::Page {
+                    path: path.to_owned(),
+                },
+                _ => return Self::NotFound,
             },
-        }
+        })
     }
 
     fn without_slash(path: &str) -> Self {

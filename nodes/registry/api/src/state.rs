@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Response};
 use roadstead_admission::Admission;
 use roadstead_auth::Authenticator;
+use roadstead_content::Backend;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_jobs::Dispatcher;
@@ -93,5 +94,9 @@ impl Api {
             oldest_tags: Refreshed::new(QUOTA_REPOSITORIES, QUOTA_READINGS),
             untagged_searches: Semaphore::new(QUOTA_READINGS),
         }
+    }
+
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.registry.content.backend
     }
 }

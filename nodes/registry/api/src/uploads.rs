@@ -24,7 +24,7 @@ pub(crate) async fn open(
     name: &RawName,
     body: Incoming,
 ) -> HandlerResult {
-    let name = valid_name(name)?;
+    let (name, content) = (valid_name(name)?, &api.registry.content);
     if let Some(digest) = request.query.get("mount") {
         let digest = valid_digest(digest)?;
         let from = request
@@ -34,27 +34,18 @@ pub(crate) async fn open(
         let from = from.transpose()?;
         // A client must not learn by a mount what a repository contains that it may not pull from.
         if Viewer::of(api, request).may_read(from.as_ref())
-            && api
-                .registry
-                .content
-                .blobs
-                .mount(name, &digest, from.as_ref())
-                .await?
+            && content.blobs.mount(name, &digest, from.as_ref()).await?
         {
             api.notify_blob(request, EventKind::Mount, name, &digest, from.as_ref())
                 .await;
             return Ok(created(request, name, &digest));
         }
     }
-    let has_space = api.registry.content.quotas.refuse_if_full(name).await;
+    let has_space = content.quotas.refuse_if_full(name).await;
     quota::explained(api, request, has_space).await?;
     if let (None, Some(digest)) = (request.query.get("mount"), request.query.get("digest")) {
         let digest = valid_digest(digest)?;
-        api.registry
-            .content
-            .uploads
-            .push_whole(name, &digest, body)
-            .await?;
+        content.uploads.push_whole(name, &digest, body).await?;
         api.notify_blob(request, EventKind::Push, name, &digest, None)
             .await;
         return Ok(created(request, name, &digest));
@@ -65,7 +56,7 @@ pub(crate) async fn open(
             .parse()
             .map_err(|error| ErrorResponse::new(ErrorCode::DigestInvalid, format!("{error}")))?,
     };
-    let upload = api.registry.content.uploads.open(name, algorithm).await?;
+    let upload = content.uploads.open(name, algorithm).await?;
     Ok(upload_location(api, request, &upload, StatusCode::ACCEPTED))
 }
 
@@ -127,19 +118,12 @@ fn chunk(
     upload: &UploadSession,
     body: Incoming,
 ) -> Result<Chunk, ErrorResponse> {
-    let range = match request
-        .header(header::CONTENT_RANGE)
-        .map(str::parse::<ContentRange>)
-    {
-        None => None,
-        Some(Ok(range)) => Some(range),
-        Some(Err(_malformed)) => {
-            let error = RegistryError::RangeInvalid {
-                offset: upload.state.offset,
-            };
-            return Err(with_upload_offset(api, request, upload, error));
-        }
+    let malformed = |_| {
+        let offset = upload.state.offset;
+        with_upload_offset(api, request, upload, RegistryError::RangeInvalid { offset })
     };
+    let range = request.header(header::CONTENT_RANGE).map(str::parse);
+    let range: Option<ContentRange> = range.transpose().map_err(malformed)?;
     if let (Some(range), Some(length)) = (range, request.content_length())
         && range.length() != length
     {

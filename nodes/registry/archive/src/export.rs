@@ -8,13 +8,13 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{Content, RegistryError, RepositoryFilter, RepositoryNames};
+use roadstead_content::{Content, History, RegistryError, RepositoryFilter, RepositoryNames};
 use roadstead_oci::{Digest, Hasher, Name, References, Tag};
 use roadstead_repository::{read_revisions, read_tags};
 use roadstead_storage_driver::StoreError;
 
 use crate::error::{ArchiveError, found, refusal, refuse};
-use crate::image::{Image, ManifestSource, Part, PartKind, Repository, Root, parts_of};
+use crate::image::{Image, ManifestSource, PartKind, Repository, Root, parts_of};
 use crate::import::names::EntryName;
 use crate::layout::index::NewIndex;
 use crate::layout::writer::LayoutWriter;
@@ -40,7 +40,7 @@ pub struct ExportOptions {
 }
 
 /// The push time of a tag, given the time of its file.
-type PushTimes = dyn Fn((&Name, &Tag, &Digest), Option<SystemTime>) -> Option<SystemTime> + Sync;
+type PushTimes = dyn Fn(&History, (&Tag, &Digest), Option<SystemTime>) -> Option<SystemTime> + Sync;
 
 /// Writes a layout with each selected image that is whole. Blocks its thread while it writes.
 pub async fn export(
@@ -75,7 +75,7 @@ pub async fn export(
         }
     }
     let has_mirrors = !content.backend.config.mirrors.is_empty();
-    let place = if has_mirrors && options.selection.is_default() {
+    let place = if has_mirrors && options.selection.is_default {
         "apart from its mirrors, which --repositories can select, the registry"
     } else {
         "the registry"
@@ -151,9 +151,14 @@ impl StoreSource<'_> {
     /// The oldest tag comes first, so that an import keeps their order for retention.
     async fn repository(&self, name: Name) -> Result<Repository, RegistryError> {
         let (store, selection) = (&*self.content.backend.store, &self.options.selection);
+        let history = self.content.backend.journal.push_times(&name, None).await;
         let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
             let (tag, digest, time) = it.valid()?;
-            Some(((self.push_time)((&name, &tag, &digest), time), tag, digest))
+            Some((
+                (self.push_time)(&history, (&tag, &digest), time),
+                tag,
+                digest,
+            ))
         });
         let mut tags: Vec<_> = tags.collect();
         tags.sort_unstable();
@@ -245,7 +250,7 @@ impl RepositoryFilter for StoreSource<'_> {
     fn has(&self, name: &Name) -> bool {
         let (backend, selection) = (&self.content.backend, &self.options.selection);
         let is_mirror = backend.config.proxy.is_none() && backend.mirrored.contains(name);
-        selection.has_repository(name) && !(is_mirror && selection.is_default())
+        selection.has_repository(name) && !(is_mirror && selection.is_default)
     }
 
     fn may_have(&self, beginning: &str) -> bool {
@@ -302,7 +307,8 @@ impl Export<'_, '_> {
             if part.kind == PartKind::Manifest {
                 let bytes = self.manifest(name, &part.digest).await?;
                 self.write_whole(&part.digest, &bytes)?;
-            } else if !Box::pin(self.blob(name, part)).await? && part.kind == PartKind::Blob {
+            } else if !Box::pin(self.blob(name, &part.digest)).await? && part.kind == PartKind::Blob
+            {
                 return refuse(self.source.lacks(name, &format!("blob {}", part.digest)));
             }
         }
@@ -333,11 +339,7 @@ impl Export<'_, '_> {
     }
 
     /// Returns whether the registry has the blob, with the right bytes.
-    async fn blob(
-        &mut self,
-        name: &Name,
-        Part { digest, .. }: &Part,
-    ) -> Result<bool, ArchiveError> {
+    async fn blob(&mut self, name: &Name, digest: &Digest) -> Result<bool, ArchiveError> {
         let blobs = &self.source.content.blobs;
         let opening = async { blobs.open(name, blobs.find(name, digest).await?).await };
         let Some(opened) = found(Box::pin(opening).await)? else {

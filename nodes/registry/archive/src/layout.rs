@@ -11,7 +11,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::Content;
+use roadstead_content::{Content, RegistryError, StoredManifest};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_util::format_size;
 use serde::Deserialize;
@@ -144,14 +144,22 @@ impl ManifestSource for LayoutSource<'_> {
     }
 }
 
+pub(crate) async fn stored_manifest(
+    content: &Content,
+    name: &Name,
+    digest: &Digest,
+) -> Result<StoredManifest, RegistryError> {
+    let reference = Reference::Digest(digest.clone());
+    Box::pin(content.manifests.find(name, &reference)).await
+}
+
 /// A manifest of this repository, unless it is damaged.
 pub(crate) async fn sound_manifest(
     content: &Content,
     name: &Name,
     digest: &Digest,
 ) -> Result<Option<Bytes>, ArchiveError> {
-    let reference = Reference::Digest(digest.clone());
-    let stored = found(Box::pin(content.manifests.find(name, &reference)).await)?;
+    let stored = found(stored_manifest(content, name, digest).await)?;
     let stored = stored.filter(|it| Digest::of(digest.algorithm(), &it.content) == *digest);
     Ok(stored.map(|it| it.content.bytes))
 }

@@ -11,7 +11,7 @@ use crate::error::{ArchiveError, refuse};
 pub struct Selection {
     patterns: Vec<Pattern>,
     /// The operator has named no repository.
-    is_default: bool,
+    pub(crate) is_default: bool,
 }
 
 #[derive(Debug)]
@@ -33,10 +33,6 @@ impl Selection {
             patterns: patterns.collect::<Result<_, _>>()?,
             is_default,
         })
-    }
-
-    pub(crate) fn is_default(&self) -> bool {
-        self.is_default
     }
 
     /// Whether the patterns name a single repository, without a star.

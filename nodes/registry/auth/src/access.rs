@@ -5,7 +5,8 @@ use roadstead_oci::Name;
 use serde::Serialize;
 
 /// The object of an action.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}:{}", self.kind(), self.name())]
 pub(crate) enum Resource {
     /// One repository.
     Repository(Name),
@@ -89,12 +90,7 @@ impl RequiredAccess {
     pub fn scope(&self) -> String {
         let scopes = self.0.iter().map(|(resource, actions)| {
             let actions: Vec<&str> = actions.iter().map(|action| action.as_str()).collect();
-            format!(
-                "{}:{}:{}",
-                resource.kind(),
-                resource.name(),
-                actions.join(",")
-            )
+            format!("{resource}:{}", actions.join(","))
         });
         scopes.collect::<Vec<_>>().join(" ")
     }

@@ -78,7 +78,7 @@ impl Authenticator {
 
     /// The htpasswd file, if the registry has one.
     pub fn accounts(&self) -> Option<AccountSource> {
-        Some(self.htpasswd()?.verifier.accounts())
+        Some(self.htpasswd()?.verifier.users.file.clone())
     }
 
     /// `None` if the registry has no users with passwords.

@@ -27,14 +27,9 @@ pub(crate) fn bearer(realm: &str, service: &str, scope: &str, reason: ChallengeR
 
 /// The scope in the CNCF registry's format for `silly`: each action by itself.
 pub(crate) fn silly_scope(wanted: &RequiredAccess) -> String {
-    let each = wanted.pairs().map(|(resource, action)| {
-        format!(
-            "{}:{}:{}",
-            resource.kind(),
-            resource.name(),
-            action.as_str()
-        )
-    });
+    let each = wanted
+        .pairs()
+        .map(|(resource, action)| format!("{resource}:{}", action.as_str()));
     each.collect::<Vec<_>>().join(" ")
 }
 

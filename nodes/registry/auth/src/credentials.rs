@@ -11,7 +11,7 @@ use crate::access_token::{
     AccessToken, AccessTokenSecret, AccessTokenStore, TokenState, access_token_id,
 };
 use crate::basic::BasicCredentials;
-use crate::htpasswd::{AccountSource, HtpasswdUsers, LoginRefusal, StoredHash, User, shown_user};
+use crate::htpasswd::{HtpasswdUsers, LoginRefusal, User, shown_user};
 use crate::request::RefusedToken;
 use crate::token::{ClaimsMistake, ExternalIdentity, IdentityRules, TokenRefusal};
 
@@ -30,27 +30,13 @@ pub(crate) enum Principal {
 
 #[derive(Debug)]
 pub(crate) struct CredentialVerifier {
-    users: HtpasswdUsers,
-    tokens: Option<Arc<dyn AccessTokenStore>>,
-    has_oidc: bool,
-    clock: Clock,
+    pub(crate) users: HtpasswdUsers,
+    pub(crate) tokens: Option<Arc<dyn AccessTokenStore>>,
+    pub(crate) has_oidc: bool,
+    pub(crate) clock: Clock,
 }
 
 impl CredentialVerifier {
-    pub(crate) fn new(
-        users: HtpasswdUsers,
-        tokens: Option<Arc<dyn AccessTokenStore>>,
-        has_oidc: bool,
-        clock: Clock,
-    ) -> Self {
-        Self {
-            users,
-            tokens,
-            has_oidc,
-            clock,
-        }
-    }
-
     /// A token identifies itself, so the user name beside it is ignored.
     pub(crate) async fn check(
         &self,
@@ -113,11 +99,6 @@ impl CredentialVerifier {
         }
     }
 
-    /// The current hash of a user's password.
-    pub(crate) async fn stored(&self, user: &str) -> Option<StoredHash> {
-        self.users.stored(user).await
-    }
-
     /// The token with this id, which may have ended. Unknown ones are read from the metadata service, as often as wrong
     /// passwords may be tried.
     pub(crate) async fn access_token(
@@ -131,12 +112,12 @@ impl CredentialVerifier {
         if let Some(known) = tokens.get(id)? {
             return Ok(Some(known));
         }
-        let attempt = self.users.admit(client, &id)?;
+        let give_back = self.users.admit(client, &id)?;
         let refreshed = tokens.refresh().await;
         let found = refreshed.and_then(|()| tokens.get(id));
         // Only an unknown token counts as a wrong password.
         if !matches!(found, Ok(None)) {
-            attempt.give_back();
+            give_back();
         }
         Ok(found?)
     }
@@ -170,10 +151,6 @@ impl CredentialVerifier {
         let accounts = self.users.file.current().await;
         let tokens = self.tokens.as_ref();
         tokens.is_some_and(|tokens| tokens.is_of_owner(token, &accounts)) && accounts.lists(owner)
-    }
-
-    pub(crate) fn accounts(&self) -> AccountSource {
-        self.users.file.clone()
     }
 
     pub(crate) fn record_use(&self, token: &AccessToken) {

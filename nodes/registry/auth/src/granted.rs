@@ -153,12 +153,6 @@ impl Granted {
         }
     }
 
-    /// Whether the catalog shows this repository. For many of them, see [`shown`](Self::shown).
-    #[cfg(test)]
-    pub(crate) fn lists(&self, name: &Name) -> bool {
-        self.shown().has(name)
-    }
-
     /// Whether all actions are allowed in all repositories: a mount without a named source needs that.
     pub(crate) fn may_everything(&self) -> bool {
         matches!(self.permissions, Permissions::Everything)

@@ -13,7 +13,6 @@ mod verifier;
 
 pub use accounts::{AccountSource, UserAccounts};
 pub use edit::{EditError, HtpasswdFile};
-pub use file::{FileMistakes, LineMistake};
 pub use limits::{GuessLimits, VerifyLimits};
 pub use password::{PASSWORD_BYTES, PasswordError};
 

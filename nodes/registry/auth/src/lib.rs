@@ -34,8 +34,8 @@ pub use authenticator::Authenticator;
 pub use error::{AuthBuildError, TokenMistake};
 pub use granted::{Granted, ListedRepositories, Restriction};
 pub use htpasswd::{
-    AccountSource, EditError, FileMistakes, GuessLimits, HtpasswdFile, LineMistake, PASSWORD_BYTES,
-    PasswordError, UserAccounts, VerifyLimits,
+    AccountSource, EditError, GuessLimits, HtpasswdFile, PASSWORD_BYTES, PasswordError,
+    UserAccounts, VerifyLimits,
 };
 pub use identity::{BEARER_TOKEN_LIFETIME, IssuedToken, SESSION_LIFETIME};
 pub use oidc::{FinishedLogin, OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};

@@ -20,7 +20,7 @@ use crate::challenge;
 use crate::credentials::{CredentialVerifier, Principal};
 use crate::error::AuthBuildError;
 use crate::granted::{Granted, LimitedPermissions, Permissions};
-use crate::htpasswd::{HtpasswdUsers, LoginRefusal, User};
+use crate::htpasswd::{HtpasswdUsers, LoginRefusal, StoredHash, User};
 use crate::identity::{self, TokenIssuer, TokenSubject};
 use crate::oidc::{OidcClient, OidcLogin};
 use crate::options::{AuthOptions, TokenKey};
@@ -67,7 +67,8 @@ impl HtpasswdLogin {
             .is_some_and(OidcSettings::names_are_addresses);
         let rules = AccessRules::build(options.access.as_ref(), has_addresses);
         let rules = rules.map_err(AuthBuildError::Rules)?;
-        let users = HtpasswdUsers::open(path, options.verify, options.guesses)?;
+        let check = Arc::new(|password: &str, hash: &StoredHash| hash.fits(password));
+        let users = HtpasswdUsers::open(path, options.verify, options.guesses, check)?;
         let keys = match options.token_keys {
             Some(keys) => keys,
             None => TokenKey::random()
@@ -84,7 +85,12 @@ impl HtpasswdLogin {
         Ok(Self {
             identities: TokenIssuer::new(keys, &realm, Arc::clone(&clock)),
             realm,
-            verifier: CredentialVerifier::new(users, options.access_tokens, oidc.is_some(), clock),
+            verifier: CredentialVerifier {
+                users,
+                tokens: options.access_tokens,
+                has_oidc: oidc.is_some(),
+                clock,
+            },
             oidc,
             rules,
             scopes: TokenScopes::new(),
@@ -214,16 +220,13 @@ impl HtpasswdLogin {
         };
         let as_of = request.as_of(identities.now());
         let external = self.rules.identities();
-        if let Some(token) = str::from_utf8(token)
-            .ok()
-            .filter(|token| external.accept(token))
-        {
-            let verified = self.verifier.identify(&external, token, as_of).await;
-            return verified
-                .map(Some)
-                .map_err(|refused| denied(refused, invalid));
-        }
-        let verified = self.verify(identities, token, request.client, as_of).await;
+        let verified = match str::from_utf8(token) {
+            Ok(token) if external.accept(token) => {
+                let verified = self.verifier.identify(&external, token, as_of).await;
+                verified.map(Some)
+            }
+            _ => self.verify(identities, token, request.client, as_of).await,
+        };
         verified.map_err(|refused| denied(refused, invalid))
     }
 
@@ -243,12 +246,10 @@ impl HtpasswdLogin {
                 return is_valid.then_some(None).ok_or(LoginRefusal::Wrong);
             }
             TokenSubject::User(name) => {
-                let stored = self.verifier.stored(name).await;
+                let stored = self.verifier.users.stored(name).await;
                 // The same work for an unknown user.
-                let is_valid = match &stored {
-                    Some(stored) => is_valid(stored.as_str().as_bytes()),
-                    None => issuer.is_valid(&claimed, None, as_of),
-                };
+                let hash = stored.as_ref().map(|it| it.as_str().as_bytes());
+                let is_valid = issuer.is_valid(&claimed, hash, as_of);
                 let user = |hash| User {
                     name: name.clone(),
                     hash,

@@ -1,15 +1,15 @@
 //! A request as authorization sees it, and the ways to deny it.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use crate::access::RequiredAccess;
 
 /// The part of a request that authorization needs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
 pub struct AuthRequest<'a> {
-    /// The value of its `Authorization` header.
+    /// The value of its `Authorization` header. Never printed.
+    #[debug(skip)]
     pub authorization: Option<&'a [u8]>,
     /// The access that it needs.
     pub wanted: &'a RequiredAccess,
@@ -23,20 +23,6 @@ pub struct AuthRequest<'a> {
     pub host: Option<&'a str>,
     /// The URL of this registry's [`TokenService`](crate::TokenService), if it is known.
     pub token_service: Option<&'a str>,
-}
-
-/// Without credentials.
-impl fmt::Debug for AuthRequest<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthRequest")
-            .field("wanted", self.wanted)
-            .field("received_at", &self.received_at)
-            .field("client", &self.client)
-            .field("scheme", &self.scheme)
-            .field("host", &self.host)
-            .field("token_service", &self.token_service)
-            .finish_non_exhaustive()
-    }
 }
 
 impl AuthRequest<'_> {

@@ -21,49 +21,28 @@ pub use subject::is_same_user;
 
 const EVERY_REPOSITORY: &str = "**";
 
-/// An invalid rule.
+/// An invalid rule. Rules are counted from 1, and names are as they were written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleMistake {
     /// It applies to no user.
     #[error(
         "rule {rule} applies to no user: name users, groups or anonymous (users: [\"*\"] is everyone with a password)"
     )]
-    NoUsers {
-        /// Counted from 1.
-        rule: usize,
-    },
+    NoUsers { rule: usize },
     /// It allows no action.
     #[error("rule {rule} allows nothing: name actions")]
-    Nothing {
-        /// Counted from 1.
-        rule: usize,
-    },
+    Nothing { rule: usize },
     /// There is no such group.
     #[error("rule {rule} names the group {group:?}, which does not exist")]
-    NoGroup {
-        /// Counted from 1.
-        rule: usize,
-        /// As it was written.
-        group: String,
-    },
+    NoGroup { rule: usize, group: String },
     /// No repository name can match.
     #[error(
         "rule {rule}: no repository name matches {glob:?}: names have lower-case letters, digits and . _ - /, with * and ** for any"
     )]
-    Glob {
-        /// Counted from 1.
-        rule: usize,
-        /// As it was written.
-        glob: String,
-    },
+    Glob { rule: usize, glob: String },
     /// An item of `access.identities` cannot be used.
     #[error("access.identities, item {rule}: {reason}")]
-    Identity {
-        /// Counted from 1.
-        rule: usize,
-        /// The cause.
-        reason: String,
-    },
+    Identity { rule: usize, reason: String },
     /// The patterns take too much memory.
     #[error("the rules have too many or too long patterns for repositories: {0}")]
     TooLarge(String),
@@ -183,7 +162,7 @@ impl RuleBook {
         action: AccessAction,
     ) -> bool {
         match resource {
-            Resource::Repository(name) => self.allows_on(user, name, action),
+            Resource::Repository(name) => self.rules_on(name).any(|rule| rule.allows(user, action)),
             // The list itself is filtered: see `shown`.
             Resource::Catalog => self.rules.iter().any(|rule| rule.shows(user)),
         }
@@ -274,10 +253,6 @@ impl RuleBook {
                     .any(|rule| self.rules[*rule].allows(user, action))
             })
             .map(|(pattern, _)| pattern.as_str())
-    }
-
-    fn allows_on(&self, user: Subject<'_>, name: &Name, action: AccessAction) -> bool {
-        self.rules_on(name).any(|rule| rule.allows(user, action))
     }
 
     fn rules_on<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a CompiledRule> {

@@ -81,7 +81,7 @@ impl Sessions<'_> {
         let principal = verified.ok().flatten()?;
         // The user may have come back with the same password hash.
         if let Principal::User(user) = &principal {
-            let accounts = self.htpasswd.verifier.accounts().current().await;
+            let accounts = self.htpasswd.verifier.users.file.current().await;
             let expires = Duration::from_secs(SessionStamp::of(session)?.expires);
             // The session knows only the second in which it began.
             let began_by =

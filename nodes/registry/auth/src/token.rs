@@ -30,7 +30,7 @@ use crate::error::{AuthBuildError, TokenMistake};
 use crate::granted::{Granted, Permissions, TokenAccess};
 use crate::request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::watched::{WatchedFile, WatchedFileError};
-use algorithm::{ALGORITHMS, SignatureAlgorithm};
+use algorithm::SignatureAlgorithm;
 use certificates::Bundle;
 use claims::Claims;
 pub(crate) use claims::ClaimsMistake;
@@ -49,6 +49,7 @@ pub(crate) struct TokenVerifier {
     auto_redirect: Option<String>,
     service: String,
     issuer: String,
+    /// Empty: all are accepted.
     algorithms: Vec<SignatureAlgorithm>,
     bundle: Option<WatchedFile<Bundle>>,
     jwks: Option<KeySetSource>,
@@ -166,7 +167,7 @@ impl TokenVerifier {
         let compact = Compact::parse(token)?;
         let header = Header::parse(compact.header)?;
         let algorithm = header.algorithm.ok_or(TokenRefusal::Algorithm)?;
-        if !self.algorithms.contains(&algorithm) {
+        if !self.algorithms.is_empty() && !self.algorithms.contains(&algorithm) {
             return Err(TokenRefusal::Algorithm);
         }
         let keys = self.keys(&header, as_of).await?;
@@ -269,11 +270,8 @@ fn check(settings: &TokenSettings) -> Result<(), AuthBuildError> {
     Ok(())
 }
 
-/// The algorithms with these names; without names, all.
+/// The algorithms with these names.
 fn algorithms(names: &[String]) -> Result<Vec<SignatureAlgorithm>, TokenMistake> {
-    if names.is_empty() {
-        return Ok(ALGORITHMS.to_vec());
-    }
     let parsed = names.iter().map(|name| {
         let algorithm = name.parse();
         algorithm.map_err(|_unknown| TokenMistake::Algorithm(name.clone()))

@@ -1,6 +1,5 @@
 //! The token service of this registry, for clients that need a token to pull without a login.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use roadstead_config::AccessAction;
@@ -22,25 +21,15 @@ pub struct TokenService<'a> {
     pub(crate) identities: &'a TokenIssuer,
 }
 
-/// The credentials in a request for a token.
-#[derive(Clone, Copy)]
+/// The credentials in a request for a token. Never printed.
+#[derive(Clone, Copy, derive_more::Debug)]
 pub enum TokenCredentials<'a> {
     /// The value of the `Authorization` header, if there is one.
+    #[debug("TokenCredentials")]
     Header(Option<&'a [u8]>),
     /// The fields of a form.
-    Form {
-        /// The user name.
-        user: &'a str,
-        /// Never printed.
-        password: &'a str,
-    },
-}
-
-/// Without credentials.
-impl fmt::Debug for TokenCredentials<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenCredentials")
-    }
+    #[debug("TokenCredentials")]
+    Form { user: &'a str, password: &'a str },
 }
 
 impl TokenService<'_> {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::change::{Dropped, Listeners};
 use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
-use crate::generation::{GenerationSource, RedisGeneration};
+use crate::generation::RedisGeneration;
 use crate::memory::{MemoryTier, ReadGeneration, Stats};
 use crate::options::{CacheOptions, TrustedWhile};
 use crate::redis::{RedisEntry, RedisTier};
@@ -37,43 +37,24 @@ struct CacheTiers {
 
 impl Cache {
     /// Waits a moment for Redis, if it is configured, and goes on without it.
-    pub async fn build(options: CacheOptions, metrics: Option<Metrics>) -> Self {
-        let generation = Arc::new(RedisGeneration::new(options.generation));
-        let redis = match options.redis {
-            Some(redis) => {
-                let redis = RedisTier::build(redis, Arc::clone(&generation), metrics.clone());
-                Some(Arc::new(redis.await))
-            }
-            None => None,
-        };
-        let memory = MemoryTier::new(options.descriptors, options.manifest_bytes);
-        Self(Arc::new(CacheTiers {
-            memory: Arc::new(memory),
-            has_descriptors: options.descriptors.is_some() || redis.is_some(),
-            redis,
-            generation,
-            trusted_while: options.trusted_while,
-            trusted_while_also: OnceLock::new(),
-            metrics,
-            leases: options.leases.map(Leases::new),
-            listeners: Listeners::default(),
-        }))
+    pub async fn build(mut options: CacheOptions, metrics: Option<Metrics>) -> Self {
+        let redis = options.redis.take();
+        let mut tiers = CacheTiers::in_memory(options, metrics.clone());
+        if let Some(redis) = redis {
+            let redis = RedisTier::build(redis, Arc::clone(&tiers.generation), metrics).await;
+            tiers.redis = Some(Arc::new(redis));
+            tiers.has_descriptors = true;
+        }
+        Self(Arc::new(tiers))
     }
 
     /// A cache of manifests' bytes alone, with this limit.
     pub fn of_manifests(bytes: usize) -> Self {
-        let generation = RedisGeneration::new(GenerationSource::Random);
-        Self(Arc::new(CacheTiers {
-            memory: Arc::new(MemoryTier::new(None, bytes)),
-            redis: None,
-            generation: Arc::new(generation),
-            trusted_while: TrustedWhile::default(),
-            trusted_while_also: OnceLock::new(),
-            has_descriptors: false,
-            metrics: None,
-            leases: None,
-            listeners: Listeners::default(),
-        }))
+        let options = CacheOptions {
+            manifest_bytes: bytes,
+            ..CacheOptions::default()
+        };
+        Self(Arc::new(CacheTiers::in_memory(options, None)))
     }
 
     /// Tells a listener of each tag and link that is dropped, whether it was cached or not, and before the change is
@@ -114,12 +95,7 @@ impl Cache {
         read_generation: ReadGeneration,
         key: &CacheKey,
     ) -> Option<CachedDescriptor> {
-        let CacheTiers {
-            memory,
-            redis,
-            metrics,
-            ..
-        } = &*self.0;
+        let (memory, metrics) = (&self.0.memory, &self.0.metrics);
         if !self.0.has_descriptors || !self.0.is_trusted() {
             return None;
         }
@@ -128,7 +104,7 @@ impl Cache {
         if let Some(metrics) = metrics {
             metrics.observe_cache_operation(CacheBackend::Memory, "Stat", began.elapsed());
         }
-        let (found, result) = match redis {
+        let (found, result) = match &self.0.redis {
             _ if known.is_some() => (known, CacheEvent::Hit),
             Some(redis) if key.kind == ContentKind::Blob => match redis.find(key).await {
                 // Unless it was removed since the read generation.
@@ -226,7 +202,7 @@ impl Cache {
     /// Whether an entry in Redis of the current generation proves that content exists.
     pub fn redis_proves_existence(&self) -> bool {
         let redis = self.0.redis.as_ref();
-        redis.is_some_and(|redis| redis.proves_existence())
+        redis.is_some_and(|redis| redis.link.proves_existence())
     }
 
     /// Whether the entries in Redis are void until `set_generation` is called.
@@ -239,7 +215,7 @@ impl Cache {
         self.0.generation.voided()
     }
 
-    /// Sets a generation ([`GenerationSource::Caller`]) that no process used before `voided_generations` returned
+    /// Sets a generation ([`crate::GenerationSource::Caller`]) that no process used before `voided_generations` returned
     /// `voided`. Ignored if another generation was voided since.
     pub fn set_generation(&self, generation: u64, voided: u64) {
         self.0.generation.set(generation, voided);
@@ -252,7 +228,7 @@ impl Cache {
 
     /// `None` without Redis.
     pub fn redis_is_up(&self) -> Option<bool> {
-        self.0.redis.as_ref().map(|redis| redis.is_up())
+        self.0.redis.as_ref().map(|redis| redis.link.is_up())
     }
 
     /// Identifies the Redis server: the first mark that any process proposed to it. `None` without Redis, or if it does
@@ -267,6 +243,20 @@ impl Cache {
 }
 
 impl CacheTiers {
+    fn in_memory(options: CacheOptions, metrics: Option<Metrics>) -> Self {
+        Self {
+            memory: Arc::new(MemoryTier::new(options.descriptors, options.manifest_bytes)),
+            has_descriptors: options.descriptors.is_some(),
+            redis: None,
+            generation: Arc::new(RedisGeneration::new(options.generation)),
+            trusted_while: options.trusted_while,
+            trusted_while_also: OnceLock::new(),
+            metrics,
+            leases: options.leases.map(Leases::new),
+            listeners: Listeners::default(),
+        }
+    }
+
     fn end_removal(&self, key: &CacheKey) {
         self.listeners.notify(Dropped::Link(key));
         self.memory.end_removal(key);

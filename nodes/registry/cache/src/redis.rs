@@ -34,12 +34,11 @@ const LOCKS: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct RedisTier {
-    link: Arc<RedisLink>,
+    pub(crate) link: Arc<RedisLink>,
     generation: Arc<RedisGeneration>,
     timeouts: RedisTimeLimits,
     locks: Box<[Mutex<()>]>,
     insertions: Arc<Semaphore>,
-    metrics: Option<Metrics>,
     _reconnecting: AbortOnDropHandle<()>,
 }
 
@@ -64,7 +63,7 @@ impl RedisTier {
     ) -> Self {
         let timeouts = options.timeouts;
         let is_cluster = matches!(options.settings.servers, RedisServers::Cluster(_));
-        let link = Arc::new(RedisLink::new(timeouts, metrics.clone(), is_cluster));
+        let link = Arc::new(RedisLink::new(metrics, is_cluster));
         let reconnecting =
             reconnect::start(options, Arc::clone(&link), Arc::clone(&generation)).await;
         Self {
@@ -73,17 +72,8 @@ impl RedisTier {
             timeouts,
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             insertions: Arc::new(Semaphore::new(INSERTIONS)),
-            metrics,
             _reconnecting: reconnecting,
         }
-    }
-
-    pub(crate) fn is_up(&self) -> bool {
-        self.link.is_up()
-    }
-
-    pub(crate) fn proves_existence(&self) -> bool {
-        self.link.proves_existence()
     }
 
     pub(crate) async fn find(&self, key: &CacheKey) -> RedisEntry {
@@ -99,7 +89,8 @@ impl RedisTier {
         match found {
             None => RedisEntry::Missing,
             Some((descriptor, Some(generation)))
-                if self.proves_existence() && self.generation.current() == Some(generation) =>
+                if self.link.proves_existence()
+                    && self.generation.current() == Some(generation) =>
             {
                 RedisEntry::Exists(descriptor)
             }
@@ -116,7 +107,7 @@ impl RedisTier {
         key: &CacheKey,
         descriptor: &CachedDescriptor,
     ) {
-        if !self.is_up() {
+        if !self.link.is_up() {
             return;
         }
         let Ok(permit) = Arc::clone(&self.insertions).try_acquire_owned() else {
@@ -126,33 +117,21 @@ impl RedisTier {
         let (key, descriptor) = (key.clone(), descriptor.clone());
         tokio::spawn(async move {
             let _permit = permit;
-            redis
-                .write(&memory, read_generation, &key, &descriptor)
-                .await;
+            let _lock = redis.lock(&key).await;
+            // A later removal waits for the lock: before it clears the entry, this write has been confirmed or the
+            // generation voided.
+            if !memory.is_current(read_generation, &key) {
+                return;
+            }
+            let began = Instant::now();
+            let commands = keys::insert(&key, &descriptor, redis.generation.current());
+            let written = redis.link.run(&commands, redis.timeouts.write).await;
+            redis.notify_operation("SetDescriptor", began);
+            if matches!(written, Err(RedisFault::Unknown)) {
+                // Redis may carry it out after the next removal.
+                redis.generation.void();
+            }
         });
-    }
-
-    async fn write(
-        &self,
-        memory: &MemoryTier,
-        read_generation: ReadGeneration,
-        key: &CacheKey,
-        descriptor: &CachedDescriptor,
-    ) {
-        let _lock = self.lock(key).await;
-        // A later removal waits for the lock: before it clears the entry, this write has been confirmed or the
-        // generation voided.
-        if !memory.is_current(read_generation, key) {
-            return;
-        }
-        let began = Instant::now();
-        let commands = keys::insert(key, descriptor, self.generation.current());
-        let written = self.link.run(&commands, self.timeouts.write).await;
-        self.notify_operation("SetDescriptor", began);
-        if matches!(written, Err(RedisFault::Unknown)) {
-            // Redis may carry it out after the next removal.
-            self.generation.void();
-        }
     }
 
     /// Removes an entry. After a failure the generation is void. Returns whether it succeeded.
@@ -180,7 +159,7 @@ impl RedisTier {
     }
 
     fn notify_operation(&self, operation: &'static str, began: Instant) {
-        if let Some(metrics) = &self.metrics {
+        if let Some(metrics) = &self.link.metrics {
             metrics.observe_cache_operation(CacheBackend::Redis, operation, began.elapsed());
         }
     }

@@ -17,7 +17,7 @@ use roadstead_redirects::Redirects;
 use roadstead_repository::MirrorScope;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, Optional as _, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_util::BUFFERS;
 use roadstead_verify::DamageRecords;
@@ -27,9 +27,11 @@ use tokio_util::task::TaskTracker;
 use crate::changes::ChangeListeners;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
+use crate::journal::Journal;
 use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
+use crate::problems::{Problems, PushRefusal};
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
@@ -43,6 +45,7 @@ pub struct Backend {
     pub cache: Cache,
     /// Bytes of blobs on this node. It proves no existence.
     pub disk: DiskCache,
+    pub journal: Arc<Journal>,
     pub listeners: Arc<ChangeListeners>,
     /// `None` without endpoints for webhooks, and in commands.
     pub notifier: Option<Notifier>,
@@ -67,6 +70,7 @@ pub struct Backend {
     pub slots: Arc<Slots>,
     /// Makes the URLs to which clients are sent for blobs.
     pub redirects: Redirects,
+    pub problems: Arc<Problems>,
     /// Set by operators at the debug address.
     refuses_writes: Arc<AtomicBool>,
 }
@@ -111,7 +115,7 @@ impl Backend {
         if !config.storage.read_only && !is_node {
             // Nodes of a cluster begin other epochs when they join.
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
-            begun.map_err(Unavailable::because)?;
+            begun.unless_full().map_err(Unavailable::because)?;
         }
         let reads = match config.storage.driver {
             DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
@@ -119,7 +123,9 @@ impl Backend {
             }
             _ => SharedReads::direct(Arc::clone(&store)),
         };
+        let refuses_writes = Arc::default();
         Ok(Self {
+            journal: Journal::new(Arc::clone(&store)).for_writing(&config, &refuses_writes),
             collection: CollectionTracker::new(
                 Arc::clone(&store),
                 Arc::clone(&metadata),
@@ -143,7 +149,8 @@ impl Backend {
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
             redirects: Redirects::default(),
-            refuses_writes: Arc::default(),
+            problems: Arc::default(),
+            refuses_writes,
         })
     }
 
@@ -161,6 +168,22 @@ impl Backend {
         !matches!(self.store.name(), "filesystem" | "inmemory")
     }
 
+    /// Reports the error of a write as a problem, if the storage has refused it.
+    pub fn write_failed(&self, error: &RegistryError) {
+        let refusal = match error {
+            RegistryError::Store(error) => PushRefusal::of(error),
+            // A single registry keeps its upload sessions in a file.
+            RegistryError::Metadata(error) if self.lease.is_unlimited() => Some(PushRefusal {
+                cause: "disk error",
+                detail: error.to_string(),
+            }),
+            _ => None,
+        };
+        if refusal.is_some() {
+            *self.problems.of_write.lock() = refusal;
+        }
+    }
+
     /// Whether all writes are refused.
     pub fn is_read_only(&self) -> bool {
         self.config.storage.read_only || self.refuses_writes.load(Ordering::Relaxed)
@@ -175,6 +198,7 @@ impl Backend {
     pub async fn quiesce(&self) {
         self.background.close();
         self.background.wait().await;
+        self.journal.close().await;
     }
 
     /// Describes content that the cache knows, if its link and its bytes still exist as far as the store can tell for

@@ -285,7 +285,9 @@ impl Blobs {
         let removed = self
             .backend
             .remove_cached(&key, &directory, announced.as_ref());
-        let removed = removed.await;
+        let removed = removed
+            .await
+            .inspect_err(|it| self.backend.write_failed(it));
         end_announced_removal(announced, removed).await
     }
 }

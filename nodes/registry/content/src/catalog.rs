@@ -151,6 +151,11 @@ pub trait RepositoryFilter: Send + Sync {
     fn may_have(&self, _beginning: &str) -> bool {
         true
     }
+
+    /// Whether a directory that cannot be listed counts as a repository. Otherwise it fails the page.
+    fn has_unreadable(&self) -> bool {
+        false
+    }
 }
 
 impl<F: Fn(&Name) -> bool + Send + Sync> RepositoryFilter for F {
@@ -238,7 +243,19 @@ impl CatalogWalk<'_> {
         }
         // Lets other requests run, and ends the walk when its client has left, even if the store never makes it wait.
         tokio::task::yield_now().await;
-        let lists = self.store.list_each(&directories, FEW).await?;
+        let lists = match self.store.list_each(&directories, FEW).await {
+            Err(error) if self.shown.has_unreadable() && !error.is_outage() => {
+                let name = names.remove(0);
+                if !names.is_empty() {
+                    return Box::pin(self.read((name, directories.remove(0)), 0)).await;
+                }
+                tracing::warn!(%error, "could not list the repositories below {name}");
+                let found = name.parse().ok().filter(|_| name.as_str() > self.last);
+                self.steps.extend(found.map(|it| (name, Step::Found(it))));
+                return Ok(1);
+            }
+            lists => lists?,
+        };
         for (name, entries) in names.into_iter().zip(lists) {
             self.steps.remove(&name);
             let (prefix, end) = (format!("{name}/"), entries.get(FEW - 1));

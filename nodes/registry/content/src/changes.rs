@@ -7,12 +7,15 @@ use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_repository::RemovedTag;
 use roadstead_webhooks::Actor;
+use serde::{Deserialize, Serialize};
 
 /// Why tags change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Cause {
     Push,
     Import,
@@ -29,6 +32,33 @@ pub enum Cause {
     PeerDeletion,
     Retention,
     Eviction,
+    /// A link differs from the journal. No writer has this cause.
+    Outside,
+}
+
+impl Cause {
+    /// The tag gets an image back, without a new push.
+    pub fn is_restoration(self) -> bool {
+        matches!(self, Self::Restore | Self::Repair)
+    }
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Push => "pushed",
+            Self::Import => "imported",
+            Self::TagReferrers => "written by tag-referrers",
+            Self::Restore => "restored",
+            Self::Mirror => "fetched by the mirror",
+            Self::Replica => "replicated",
+            Self::Repair => "repaired",
+            Self::Deletion => "deleted",
+            Self::WebDeletion => "deleted in the web UI",
+            Self::PeerDeletion => "deletion replicated",
+            Self::Retention => "removed by retention",
+            Self::Eviction => "evicted",
+            Self::Outside => "changed outside Roadstead",
+        }
+    }
 }
 
 /// The cause and the actor of a change.
@@ -42,6 +72,8 @@ pub struct Origin {
     pub is_quiet: bool,
     /// The caller writes the audit line.
     pub has_own_audit: bool,
+    /// The time of the original push, if the tag is restored, repaired or replicated.
+    pub pushed: Option<Timestamp>,
 }
 
 impl Origin {
@@ -53,6 +85,7 @@ impl Origin {
             client: None,
             is_quiet: false,
             has_own_audit: false,
+            pushed: None,
         }
     }
 
@@ -100,6 +133,8 @@ pub struct LinkChange {
     pub is_confirmed: bool,
     /// Retention's reason for a removal.
     pub reason: Option<String>,
+    /// The repository had all layers of the deleted manifest.
+    pub is_complete: bool,
 }
 
 impl LinkChange {
@@ -110,6 +145,7 @@ impl LinkChange {
             new,
             is_confirmed: true,
             reason: None,
+            is_complete: false,
         }
     }
 

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use roadstead_cache::Cache;
 use roadstead_metadata_client::{
@@ -35,12 +36,17 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// For more objects than this, clearing the whole cache costs less.
 const CLEARED_ONE_BY_ONE: usize = 1000;
 
+/// Finds the condemned objects that pushes need between two of their requests.
+type PushVetoes<'a> = &'a (dyn Fn(Arc<CollectionView>) -> BoxFuture<'a, Vec<GcObject>> + Sync);
+
 /// The collection, as this node knows it.
 #[derive(Debug, Default)]
 pub struct CollectionView {
     pub stamp: CollectionStamp,
     /// Objects that are condemned or being removed.
-    condemned: HashSet<GcObject>,
+    pub condemned: HashSet<GcObject>,
+    /// The wait of the run.
+    pub wait: Duration,
     /// Epochs of the nodes that have yet to acknowledge the condemned objects.
     awaited: BTreeSet<u64>,
     /// The epoch of the node that leads.
@@ -56,6 +62,7 @@ impl CollectionView {
             condemned: condemned.into_iter().flatten().cloned().collect(),
             awaited: run.map(CollectionRun::awaited).cloned().unwrap_or_default(),
             holder: collection.holder(),
+            wait: run.map(CollectionRun::wait).unwrap_or_default(),
         }
     }
 
@@ -93,13 +100,16 @@ struct CollectionTrackerState {
 
 impl CollectionTracker {
     /// Follows the collections and the deletions of all nodes, for ever.
-    pub async fn follow(&self, lease: Lease, metrics: CollectionMetrics) {
+    pub async fn follow(&self, lease: Lease, metrics: CollectionMetrics, pushes: PushVetoes<'_>) {
         let deletions = async {
             if !lease.is_unlimited() {
                 self.invalidation().follow(lease.clone()).await;
             }
         };
-        tokio::join!(self.follow_collections(lease.clone(), metrics), deletions);
+        tokio::join!(
+            self.follow_collections(lease.clone(), metrics, pushes),
+            deletions
+        );
     }
 
     /// Loads what an earlier process condemned, where this one is alone on its store. Call it before serving.
@@ -249,11 +259,16 @@ impl CollectionTracker {
     }
 
     /// Keeps the state up to date and acknowledges condemned objects.
-    async fn follow_collections(&self, lease: Lease, metrics: CollectionMetrics) {
+    async fn follow_collections(
+        &self,
+        lease: Lease,
+        metrics: CollectionMetrics,
+        pushes: PushVetoes<'_>,
+    ) {
         let mut acknowledged = None;
         loop {
             let turn = async {
-                let vetoes = self.acknowledge(&lease, &mut acknowledged).await?;
+                let vetoes = self.acknowledge(&lease, &mut acknowledged, pushes).await?;
                 metrics.vetoed(vetoes);
                 let known = Some(self.view().stamp);
                 let changed = self.0.metadata.collection(known, POLL_TIMEOUT).await?;
@@ -275,6 +290,7 @@ impl CollectionTracker {
         &self,
         lease: &Lease,
         acknowledged: &mut Option<(u64, u64)>,
+        pushes: PushVetoes<'_>,
     ) -> Result<usize, Unavailable> {
         let view = self.view();
         let version = view.stamp.version;
@@ -287,6 +303,7 @@ impl CollectionTracker {
         // An update clears the cache after it has published the view.
         drop(self.0.updating.lock().await);
         let mut vetoes = self.0.in_flight.objects(|object| view.is_condemned(object));
+        vetoes.extend(pushes(Arc::clone(&view)).await);
         let vetoed = vetoes.len();
         let last = vetoes.split_off(vetoes.len().saturating_sub(MAX_GC_OBJECTS));
         self.rescue(version, &vetoes).await?;

@@ -38,7 +38,7 @@ pub struct Content {
 impl Content {
     pub fn image_reader(&self) -> ImageReader {
         let backend = &self.backend;
-        let mut new = ImageReader::new(&backend.store, &self.manifests.reader, &backend.mirrored);
+        let mut new = ImageReader::new(&backend.store, &self.manifests.reader, &backend.config);
         new.index = Some(Arc::clone(&self.referrers.0));
         new
     }

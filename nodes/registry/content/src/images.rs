@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
+use roadstead_config::Config;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{
-    CollectError, DigestId, Hold, HoldRecords, Inventory, ManifestGraph, ManifestKey, MarkRules,
-    MirrorScope, PresentManifests, RepositoryView, holds, walk,
+    CollectError, DigestId, Hold, HoldPeriods, HoldRecords, Inventory, ManifestGraph, ManifestKey,
+    MarkRules, MirrorScope, PresentManifests, RepositoryView, holds, walk,
 };
 use roadstead_storage_driver::Driver;
 use tokio::sync::OnceCell;
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
+use crate::mirror_scope::{hold_periods, mirror_scope};
 use crate::referrers::SubjectIndex;
 
 /// Manifests that are read at a time.
@@ -37,6 +39,7 @@ pub struct ImageReader {
     /// The holds in the whole store, or else the hold to print in place of `Released`.
     all_holds: OnceCell<Result<StoreHolds, Hold>>,
     mirrors: MirrorScope,
+    periods: HoldPeriods,
     records: OnceCell<HoldRecords>,
 }
 
@@ -61,20 +64,21 @@ pub struct UntaggedImage {
 }
 
 impl ImageReader {
-    pub fn new(store: &Arc<dyn Driver>, manifests: &ManifestReader, mirrors: &MirrorScope) -> Self {
+    pub fn new(store: &Arc<dyn Driver>, manifests: &ManifestReader, config: &Config) -> Self {
         Self {
             store: Arc::clone(store),
             manifests: manifests.clone(),
             present: PresentManifests::default(),
             index: None,
             all_holds: OnceCell::new(),
-            mirrors: mirrors.clone(),
+            mirrors: mirror_scope(config),
+            periods: hold_periods(config),
             records: OnceCell::new(),
         }
     }
 
     pub async fn records(&self) -> Result<&HoldRecords, RegistryError> {
-        let read = || HoldRecords::read(&*self.store);
+        let read = || HoldRecords::read(&*self.store, self.periods);
         Ok(self.records.get_or_try_init(read).await?)
     }
 

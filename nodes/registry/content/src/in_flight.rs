@@ -1,12 +1,16 @@
 //! The requests in flight at this node, with the objects that they reference.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use roadstead_metadata_client::GcObject;
+use roadstead_metadata_client::{GcObject, Timestamp};
 use roadstead_oci::Name;
 use tokio::sync::Notify;
+
+/// A megabyte, and ten minutes of a hundred layers a second.
+const REMEMBERED_LAYERS: usize = 1 << 16;
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -16,12 +20,15 @@ pub struct InFlightRequests(Arc<InFlightState>);
 struct InFlightState {
     requests: Mutex<RequestTable>,
     write_ended: Notify,
+    hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct RequestTable {
     next_id: u64,
     by_id: HashMap<u64, RequestObjects>,
+    /// Hashes of the links that pushes have uploaded, mounted or looked up, the oldest first.
+    layers: VecDeque<(u64, Timestamp)>,
 }
 
 #[derive(Debug)]
@@ -34,6 +41,16 @@ impl InFlightRequests {
     /// Registers a request until the returned guard is dropped. A write may write links to its objects.
     pub(crate) fn register(&self, objects: Arc<[GcObject]>, is_write: bool) -> InFlightGuard {
         let mut requests = self.lock();
+        if let (true, [link @ GcObject::Layer { .. }, _data]) = (is_write, &*objects) {
+            if requests.layers.len() == REMEMBERED_LAYERS {
+                requests.layers.pop_front();
+            }
+            let (hash, now) = (
+                self.0.hasher.hash_one(link),
+                roadstead_util::system_clock()(),
+            );
+            requests.layers.push_back((hash, now.into()));
+        }
         let id = requests.next_id;
         requests.next_id += 1;
         let request = RequestObjects { objects, is_write };
@@ -42,6 +59,13 @@ impl InFlightRequests {
             requests: self.clone(),
             id,
         }
+    }
+
+    /// Tells when a push last uploaded, mounted or looked up a layer at this node.
+    pub fn layer_times(&self) -> impl Fn(&GcObject) -> Option<Timestamp> {
+        let layers = self.lock().layers.clone();
+        let times: HashMap<_, _> = layers.into_iter().collect();
+        move |link| times.get(&self.0.hasher.hash_one(link)).copied()
     }
 
     /// The objects of all requests that pass the filter.

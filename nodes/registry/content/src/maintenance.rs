@@ -7,10 +7,10 @@ use roadstead_metadata_client::{Command, Outcome, Timestamp};
 use roadstead_oci::Name;
 use roadstead_storage_driver::layout;
 use roadstead_telemetry::metrics::Metrics;
-use roadstead_util::Supervisor;
 
 use crate::backend::Backend;
 use crate::error::RegistryError;
+use crate::reference_uploads::{self, unfinished_bytes};
 use crate::referrers::records;
 use crate::uploads::unresolved::renounce;
 
@@ -40,7 +40,7 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    pub(crate) fn new(backend: Backend) -> Self {
+    pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
 
@@ -82,6 +82,8 @@ impl Maintenance {
     /// Ends uploads without progress for `idle_for`, and removes their bytes. Returns their number.
     pub async fn purge_uploads(&self, idle_for: Duration) -> Result<usize, RegistryError> {
         let idle_since = self.backend.metadata.now().await?.minus(idle_for);
+        // First, since it needs no free space. Its failure does not keep the other uploads.
+        let of_reference = Box::pin(self.purge_reference_uploads(idle_since.into())).await;
         let ended = match self
             .backend
             .metadata
@@ -100,7 +102,31 @@ impl Maintenance {
         };
         self.reclaim(self.backend.metadata.now().await?.minus(ORPHANED_AFTER))
             .await?;
-        Ok(ended)
+        Ok(ended + of_reference?)
+    }
+
+    async fn purge_reference_uploads(&self, before: SystemTime) -> Result<usize, RegistryError> {
+        let store = &*self.backend.store;
+        let mut idle = reference_uploads::all(store).await?;
+        idle.retain(|upload| upload.written.is_some_and(|it| it < before));
+        let mut result = store.abort_reference_uploads(before).await;
+        for upload in &idle {
+            result = result.and(store.remove_if_exists(&upload.directory).await);
+        }
+        Ok(result.map(|()| idle.len())?)
+    }
+
+    /// A purge that an operator asks for. Returns the freed bytes.
+    pub async fn end_idle_uploads(&self, idle_for: Duration) -> Result<u64, RegistryError> {
+        let store = &*self.backend.store;
+        let before = unfinished_bytes(store).await.unwrap_or_default();
+        self.purge_uploads(idle_for).await?;
+        // A bucket tells when a transfer began, not whether it goes on.
+        if !self.backend.is_on_bucket() {
+            let now = self.backend.metadata.now().await?;
+            self.reclaim(now.minus(idle_for)).await?;
+        }
+        Ok(before.saturating_sub(unfinished_bytes(store).await?))
     }
 
     /// The first directory with a repository name that this registry does not serve: the CNCF registry allows more
@@ -117,15 +143,17 @@ impl Maintenance {
         })
     }
 
-    /// Keeps the metric of open uploads current.
-    pub fn count_uploads(&self, metrics: Metrics, workers: &Supervisor) {
-        let state = (self.backend.clone(), metrics);
-        workers.every("uploads", COUNT_EVERY, state, async |(backend, metrics)| {
-            // Without an answer, the metric keeps its value.
-            if let Ok(open) = backend.metadata.open_sessions().await {
+    /// Keeps the metrics of free space and open uploads current. Without an answer, a metric keeps its value.
+    pub async fn keep_measuring(self, metrics: Metrics) {
+        loop {
+            if let Some(it) = self.backend.store.disk_space().await {
+                metrics.set_disk_space((it.free_bytes, it.size_bytes), (it.free_inodes, it.inodes));
+            }
+            tokio::time::sleep(COUNT_EVERY).await;
+            if let Ok(open) = self.backend.metadata.open_sessions().await {
                 metrics.upload_sessions(open);
             }
-        });
+        }
     }
 
     /// Purges after `first`, and then at the configured interval.
@@ -138,7 +166,7 @@ impl Maintenance {
                 continue;
             }
             // Nodes that run a garbage collection do this as well.
-            if let Err(error) = self.backend.collection.end_epochs().await {
+            if let Err(error) = self.backend.collection.end_epochs_without_waiting().await {
                 tracing::debug!(%error, "expired leases could not be fenced in the storage");
             }
             if let Err(error) = self.purge(purging).await {

@@ -5,6 +5,7 @@ mod children;
 mod delete;
 mod delete_repository;
 pub(crate) mod push;
+pub(crate) mod restore;
 mod undeletable;
 
 use std::borrow::Cow;

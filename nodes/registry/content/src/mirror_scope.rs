@@ -1,8 +1,8 @@
-//! Which repositories are mirrors: their content is fetched, not pushed.
+//! The settings that readers of repositories need: which ones are mirrors, and how long records keep images.
 
 use roadstead_config::Config;
 use roadstead_oci::Name;
-use roadstead_repository::MirrorScope;
+use roadstead_repository::{HoldPeriods, MirrorScope};
 
 /// The repositories that cache another registry, by the configuration.
 pub fn mirror_scope(config: &Config) -> MirrorScope {
@@ -15,5 +15,18 @@ pub fn mirror_scope(config: &Config) -> MirrorScope {
         MirrorScope::None
     } else {
         MirrorScope::Below(prefixes)
+    }
+}
+
+/// A doubtful section may mean longer periods than it says, and a command's file may lack the server's section.
+pub fn hold_periods(config: &Config) -> HoldPeriods {
+    let is_certain =
+        config.suspects.retention().is_none() && config.suspects.collection().is_none();
+    let settings = config.retention.as_ref().filter(|_| is_certain);
+    let history = config.history.undo.filter(|_| is_certain);
+    HoldPeriods {
+        in_use: settings.map(|it| it.in_use),
+        undo: settings.map(|it| it.undo).or(history),
+        history,
     }
 }

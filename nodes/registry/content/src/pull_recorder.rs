@@ -18,6 +18,8 @@ use roadstead_util::{Clock, FailureStreak, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::mirror_scope::hold_periods;
+
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
 const SAVE_INTERVAL: Duration = Duration::from_mins(5);
 
@@ -44,6 +46,8 @@ pub struct PullRecorder {
     clock: Clock,
     rules: Option<RetentionRules>,
     in_use: Duration,
+    /// `in_use`, unless the settings are doubtful: a save moves the ends of earlier pulls to it.
+    period: Option<Duration>,
     ignored: Vec<String>,
     is_in_cluster: bool,
     unsaved: Mutex<HashMap<ManifestKey, RecentPull>>,
@@ -56,7 +60,7 @@ pub struct PullRecorder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct RecentPull {
     at: Instant,
-    /// By digest, in a registry with retention.
+    /// By digest.
     pins: bool,
 }
 
@@ -68,6 +72,7 @@ impl PullRecorder {
             clock,
             rules: None,
             in_use: Duration::ZERO,
+            period: None,
             ignored: Vec::new(),
             is_in_cluster: false,
             unsaved: Mutex::default(),
@@ -81,6 +86,7 @@ impl PullRecorder {
         Self {
             rules: settings.map(|it| RetentionRules::new(&it.rules)),
             in_use: settings.map_or(Duration::ZERO, |it| it.in_use),
+            period: settings.map_or(Some(Duration::ZERO), |_| hold_periods(config).in_use),
             ignored: settings.map_or_else(Vec::new, |it| it.ignore_pulls.clone()),
             is_in_cluster: config
                 .cluster
@@ -106,7 +112,7 @@ impl PullRecorder {
         {
             return;
         }
-        let pins = matches!(reference, Reference::Digest(_)) && !self.in_use.is_zero();
+        let pins = matches!(reference, Reference::Digest(_));
         self.record_key(ManifestKey::of(name, digest), pins);
     }
 
@@ -133,7 +139,10 @@ impl PullRecorder {
         let taken = Instant::now();
         let store = &*self.store;
         let (now, mut times) = match self.format {
-            PullFormat::Manifests => (store_time(store).await?, PullTimes::load(store).await?),
+            PullFormat::Manifests => (
+                store_time(store).await?,
+                PullTimes::load(store, self.period).await?,
+            ),
             PullFormat::Mirror => ((self.clock)(), PullTimes::clone(&self.saved())),
         };
         let now = Timestamp::from(now);
@@ -151,11 +160,23 @@ impl PullRecorder {
             ..ManifestUse::default()
         };
         times.add(pulls.chain(marked.iter().map(|key| (*key, mark))));
-        times.save(store, now).await?;
+        match times.save(store, now).await {
+            // Eviction goes by the times in memory, and the next save has them all.
+            Err(error) if error.is_full() && matches!(self.format, PullFormat::Mirror) => {}
+            saved => saved?,
+        }
         *self.saved.lock() = (Arc::new(times), Some(taken));
         self.unsaved
             .lock()
             .retain(|key, pull| recent.get(key) != Some(pull));
+        Ok(())
+    }
+
+    /// Stores the ends for this server's period: release 1.0.0 and processes without a `retention` section go by them.
+    pub async fn apply_period(&self) -> Result<(), CollectError> {
+        if PullTimes::has_other_period(&*self.store, self.in_use).await? {
+            self.save(&[]).await?;
+        }
         Ok(())
     }
 
@@ -219,6 +240,13 @@ impl PullRecorder {
         tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
     }
 
+    /// Whether a pull by digest that is not saved yet keeps the manifest in use.
+    pub fn has_unsaved_use(&self, name: &Name, digest: &Digest) -> bool {
+        let unsaved = self.unsaved.lock();
+        let pull = unsaved.get(&ManifestKey::of(name, digest));
+        pull.is_some_and(|it| it.pins && it.at.elapsed() < self.in_use)
+    }
+
     fn has_unsaved(&self) -> bool {
         !self.unsaved.lock().is_empty()
     }
@@ -249,7 +277,7 @@ impl PullRecorder {
             return false;
         };
         let pulled_after = rules.shortest_pull_period().map(|it| now.minus(it / 2));
-        let pinned_after = Some(now.plus(self.in_use / 2));
+        let pinned_after = (!self.in_use.is_zero()).then(|| now.plus(self.in_use / 2));
         let matters = |(key, pull): (&ManifestKey, &RecentPull)| {
             let known = saved.find(*key);
             known.pulled < pulled_after || (pull.pins && known.pinned_until < pinned_after)
@@ -264,7 +292,7 @@ impl PullRecorder {
             return;
         }
         self.saved.lock().1 = Some(Instant::now());
-        match PullTimes::load(&*self.store).await {
+        match PullTimes::load(&*self.store, self.period).await {
             Ok(times) => self.saved.lock().0 = Arc::new(times),
             Err(error) => tracing::warn!(%error, "could not read when images were last pulled"),
         }

@@ -118,6 +118,8 @@ impl Tags {
             return Ok(false);
         }
         let change = LinkChange::new(Reference::Tag(tag.clone()), old.clone(), None);
+        let lost = old.clone().map(|it| (Some(tag.clone()), it));
+        Box::pin(self.keep_undoable(name, Vec::from_iter(lost))).await?;
         let mut update = TagUpdate::new(name, origin);
         update.announced = old;
         let edit = TagEdit::new(move |editor| {

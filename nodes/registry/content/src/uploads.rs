@@ -360,7 +360,9 @@ impl Uploads {
         let copy = disk.copy_chunk(&hint, offset, algorithm);
         let beside = (chunk.observer.as_deref(), copy);
         let stored = receive(store, &hint, hasher, &mut chunk.body, expected, beside);
-        let (staged, received) = stored.await?;
+        let (staged, received) = stored
+            .await
+            .inspect_err(|it| self.backend.write_failed(it))?;
         let segment = Segment {
             staging_key: staged.staging_key,
             length: staged.length,

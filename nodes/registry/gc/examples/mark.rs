@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_gc::{MarkExtent, MarkPolicy, mark};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_repository::{Inventory, MirrorScope};
+use roadstead_repository::{HoldPeriods, Inventory, MirrorScope};
 use roadstead_storage_driver::{FilesystemDriver, StorePath, layout};
 use tokio::time::Instant;
 
@@ -87,6 +87,7 @@ fn policy() -> MarkPolicy<'static> {
         only: None,
         limit: usize::MAX,
         mirrors: &MirrorScope::None,
+        periods: HoldPeriods::default(),
         may_be_empty: false,
     }
 }

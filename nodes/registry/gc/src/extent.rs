@@ -12,6 +12,8 @@ pub enum MarkExtent<'a> {
     All,
     /// Those with one of these [keys](object_key).
     Within(&'a BTreeSet<u64>),
+    /// To condemn: also what the removal of the others would leave unneeded. With keys, only among those.
+    Trees(Option<&'a BTreeSet<u64>>),
     /// Whole trees, with their keys: all that runs would remove one after the other, unless it was written later.
     Survey {
         until: Timestamp,

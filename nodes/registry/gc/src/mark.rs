@@ -18,7 +18,7 @@ pub async fn mark(
 ) -> Result<MarkResult, CollectError> {
     let depth = match extent {
         MarkExtent::All | MarkExtent::Within(_) => Depth::TopOnly,
-        MarkExtent::Survey { .. } => Depth::WholeTrees,
+        MarkExtent::Trees(_) | MarkExtent::Survey { .. } => Depth::WholeTrees,
     };
     inventory.read = 0;
     let plan = RemovalPlan::new(store, inventory, policy, depth, extent).await?;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt as _;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
-    CollectError, CollectEvent, CollectOptions, Depth, Inventory, MirrorScope,
+    CollectError, CollectEvent, CollectOptions, Depth, HoldPeriods, Inventory, MirrorScope,
 };
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
@@ -34,6 +34,7 @@ pub async fn collect(
     store: &dyn Driver,
     options: CollectOptions,
     mirrors: &MirrorScope,
+    periods: HoldPeriods,
     print: CollectOutput<'_>,
 ) -> Result<CollectSummary, CollectError> {
     let mut inventory = Inventory::default();
@@ -44,6 +45,7 @@ pub async fn collect(
         only: None,
         limit: usize::MAX,
         mirrors,
+        periods,
         may_be_empty: false,
     };
     let (depth, extent) = (Depth::WholeTrees, MarkExtent::All);
@@ -108,6 +110,7 @@ impl OfflineCollection<'_> {
             needed: summary.marked,
             blobs: summary.blobs,
             manifests: summary.manifests,
+            bytes: None,
         });
         self.remove_manifests().await?;
         for layers in plan.layers.chunks(REMOVED_TOGETHER) {

@@ -5,6 +5,9 @@
 mod collector;
 mod coordinator;
 mod eviction;
+mod immediate;
+mod open_pushes;
+mod preview;
 mod removal;
 mod report;
 mod requests;
@@ -14,6 +17,8 @@ mod unlinked;
 
 pub use collector::Collector;
 pub use coordinator::Coordinator;
+pub use immediate::end_abandoned_uploads;
+pub use preview::carry_out;
 
 #[cfg(test)]
 mod tests;

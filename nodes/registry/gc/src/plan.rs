@@ -13,10 +13,10 @@ use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldRecords, Inventory,
-    MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
+    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldPeriods, HoldRecords,
+    Inventory, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
 };
-use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::{Driver, layout};
 
 use crate::extent::{MarkExtent, object_key};
 use incomplete::FoundParts;
@@ -39,6 +39,7 @@ pub struct MarkPolicy<'a> {
     pub limit: usize,
     /// Repositories that cache another registry.
     pub mirrors: &'a MirrorScope,
+    pub periods: HoldPeriods,
     /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
     /// no such disks, and none of its directories outlives its content.
     pub may_be_empty: bool,
@@ -46,7 +47,7 @@ pub struct MarkPolicy<'a> {
 
 #[derive(Debug, Default)]
 pub struct MarkResult {
-    /// Manifests, then links, then blobs. All of them may be removed at once, except those of a survey.
+    /// Manifests, then links, then blobs. All of them may be removed at once, except those of whole trees.
     pub unneeded: Vec<UnneededObject>,
     /// The result of a [survey](MarkExtent::Survey).
     pub keys: BTreeSet<u64>,
@@ -61,6 +62,12 @@ pub struct MarkResult {
     pub damaged: Vec<DamagedEntry>,
 }
 
+impl MarkResult {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.unneeded.iter().map(|it| it.bytes).sum()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnneededObject {
     pub object: GcObject,
@@ -68,6 +75,12 @@ pub struct UnneededObject {
     /// Freed by its removal.
     pub bytes: u64,
     pub reason: GarbageReason,
+}
+
+impl UnneededObject {
+    pub(crate) fn key(&self) -> u64 {
+        object_key(&self.object, self.modified)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
@@ -187,7 +200,12 @@ async fn read_views(
     let mut views = inventory.read_repositories(store, paths, mirrors).await?;
     // After the tags: retention lists a tag before it removes it.
     if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
-        let records = HoldRecords::read(store).await?;
+        let records = HoldRecords::read(store, policy.periods).await?;
+        // In a bucket, a deleted repository may have no directory left.
+        let listed: BTreeSet<_> = views.iter().flat_map(|it| &it.name).collect();
+        let gone = records.undoable.keys().filter(|it| !listed.contains(it));
+        let gone = gone.map(layout::repository).collect();
+        views.extend(inventory.read_repositories(store, gone, mirrors).await?);
         for view in &mut views {
             records.add_to(view, &mut inventory.digests);
             // Where untagged manifests stay anyway, an unreadable tag keeps no layers, and needs no warning.
@@ -208,11 +226,12 @@ async fn read_views(
     Ok(views)
 }
 
-/// A client may be pushing a manifest whose link is this new, with its content still to come.
+/// A client may be pushing a manifest whose link is this new, with its content still to come. The mark of a stopped
+/// registry has no time.
 fn may_be_a_push(entry: &DamagedEntry, rules: &MarkRules) -> bool {
     let is_new = |linked: SystemTime| {
         let age = rules.now.duration_since(linked);
-        age.map_or(rules.depth == Depth::TopOnly, |age| age < PUSH_TIME)
+        age.map_or(rules.now != SystemTime::UNIX_EPOCH, |age| age < PUSH_TIME)
     };
     matches!(entry.refusal, CollectRefusal::MissingManifest(_)) && entry.linked.is_some_and(is_new)
 }
@@ -233,7 +252,7 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Whether clients may be pushing.
     fn is_online(&self) -> bool {
-        self.rules.depth == Depth::TopOnly
+        self.rules.depth == Depth::TopOnly || matches!(self.extent, MarkExtent::Trees(_))
     }
 
     /// Plans a removal, if the object is selected. Returns whether it was planned: the target of a link that stays is
@@ -256,7 +275,7 @@ impl Planner<'_> {
             let Some(object) = self.plan.object(&candidate) else {
                 return false;
             };
-            if let MarkExtent::Within(keys) = self.extent
+            if let MarkExtent::Within(keys) | MarkExtent::Trees(Some(keys)) = self.extent
                 && !keys.contains(&object_key(&object, candidate.modified))
             {
                 return false;
@@ -300,6 +319,9 @@ impl Planner<'_> {
                     modified: revision.modified,
                     bytes: 0,
                 });
+                // A manifest outside the scope or the limit keeps its layers.
+                self.plan.kept[repository][at] =
+                    !is_removed && matches!(self.extent, MarkExtent::Trees(_));
                 // Content under another digest goes after its link: requests for that digest do not name the link.
                 if !is_removed || (self.is_online() && revision.content != revision.name) {
                     self.needed.add(revision.content);

@@ -1,19 +1,18 @@
 //! Carries out commands in the server.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::{
-    AdminCommand, AdminError, AdminReply, Envelope, Handler, OnReply, Output, PostedCommand,
-    Replies, StopReason, send_by_mailbox,
+    AdminCommand, AdminError, AdminReply, CollectTiming, Envelope, Handler, OnReply, Output,
+    PostedCommand, Replies, StopReason, send_by_mailbox,
 };
 use roadstead_archive::Importer;
 use roadstead_content::Backend;
-use roadstead_gc::{Collector, Coordinator};
+use roadstead_gc::{Collector, carry_out};
 use roadstead_metadata_client::{Command, Outcome, encode_access_tokens};
 use roadstead_mirror::MirrorAdmin;
 use roadstead_retention::Retention;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
 
@@ -29,8 +28,6 @@ pub struct Dispatcher {
     pub retention: Retention,
     pub(crate) repairer: Repairer,
     pub(crate) importer: Importer,
-    /// Held during a dry run of the collection: each reads the whole store.
-    pub(crate) preview: Arc<Mutex<()>>,
     pub(crate) drain: CancellationToken,
 }
 
@@ -78,14 +75,12 @@ impl Dispatcher {
         let reply = |reply| drop(output.send(reply));
         match command {
             AdminCommand::Unknown => return Err(StopReason::Other(UNKNOWN.to_owned())),
-            AdminCommand::Collect(options) if options.dry_run => {
-                let _only_preview = self.preview.lock().await;
-                let coordinator = Coordinator::new(collector.clone());
-                Box::pin(coordinator.preview(options.delete_untagged, output)).await?;
-            }
             AdminCommand::Collect(options) => {
-                let untagged = options.delete_untagged;
-                collector.collect(untagged, posted, output).await?;
+                let timing = CollectTiming::default();
+                carry_out(collector, options, timing, posted, output).await?;
+            }
+            AdminCommand::CollectWith(options, timing) => {
+                carry_out(collector, options, timing, posted, output).await?;
             }
             AdminCommand::CancelCollection => collector.cancel(posted.map(|it| it.id)).await?,
             _ if self.backend().config.storage.read_only => {
@@ -133,7 +128,9 @@ impl Dispatcher {
         let backend = self.backend();
         let sending = Box::pin(async {
             if !backend.collection.is_leader(&backend.lease).await {
-                tracing::info!("retention: passing the run on to the leading node");
+                if let AdminCommand::Retention(_) = envelope.command {
+                    tracing::info!("retention: passing the run on to the leading node");
+                }
                 match send_by_mailbox(&*backend.store, &envelope, on_reply).await {
                     // A leader of release 1.0.0 takes no command during a requested collection.
                     Err(AdminError::Conflict | AdminError::Occupied) => {}
@@ -141,8 +138,16 @@ impl Dispatcher {
                 }
             }
             let (output, mut replies) = mpsc::unbounded_channel();
-            Box::pin(self.execute(envelope.command, None, &output)).await?;
-            Ok(std::iter::from_fn(|| replies.try_recv().ok()).try_for_each(on_reply)?)
+            let running = async move { self.execute(envelope.command, None, &output).await };
+            let reading = async {
+                while let Some(reply) = replies.recv().await {
+                    on_reply(reply)?;
+                }
+                Ok(())
+            };
+            let (ended, read) = tokio::join!(Box::pin(running), reading);
+            ended?;
+            read
         });
         let ended = self.drain.run_until_cancelled(sending).await;
         ended.unwrap_or(Err(AdminError::Disconnected))

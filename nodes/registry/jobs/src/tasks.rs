@@ -10,7 +10,7 @@ use roadstead_gc::{Collector, Coordinator};
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
-use roadstead_retention::{Retention, RetentionJob};
+use roadstead_retention::{Retention, RetentionJob, UndoListJob};
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
@@ -50,7 +50,6 @@ impl Jobs {
                 content: Arc::clone(content),
                 mirrors: mirrors.clone(),
             },
-            preview: Arc::default(),
             drain: drain.clone(),
         };
         Self {
@@ -105,6 +104,7 @@ impl Jobs {
         }
 
         let scheduler = Scheduler {
+            problems: Arc::clone(&backend.problems),
             lease: backend.lease.clone(),
             collection: backend.collection.clone(),
             drain: dispatcher.drain.clone(),
@@ -127,13 +127,11 @@ impl Jobs {
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));
         let retention = dispatcher.retention.clone();
         if let Some(replication) = self.replication {
-            let retention = retention.clone();
-            let job = ReplicationJob {
-                replication,
-                retention,
-            };
+            let job = ReplicationJob(replication);
             tasks.spawn_graceful("replication", scheduler.clone().run(job));
         }
+        let job = UndoListJob(retention.clone());
+        tasks.spawn_graceful("undo lists", scheduler.clone().run(job));
         let retaining = scheduler.run(RetentionJob::new(retention.clone()));
         tasks.spawn_graceful("retention", async move {
             retaining.await;

@@ -20,10 +20,6 @@ pub struct LastKnown {
     workers: Supervisor,
 }
 
-/// The moment before a request reads or writes the store.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct LinkStamp(ReadStamp);
-
 /// An answer from the known links.
 #[derive(Debug)]
 pub struct Stale<T> {
@@ -83,14 +79,14 @@ impl LastKnown {
         self.state.as_ref().is_some_and(|it| it.health.is_failing())
     }
 
-    pub fn stamp(&self) -> LinkStamp {
-        LinkStamp(self.state.as_ref().map(|it| it.stamp()).unwrap_or_default())
+    pub fn stamp(&self) -> ReadStamp {
+        self.state.as_ref().map(|it| it.stamp()).unwrap_or_default()
     }
 
     /// Records the answer to a pull.
     pub fn found_manifest(
         &self,
-        stamp: LinkStamp,
+        stamp: ReadStamp,
         name: &Name,
         reference: &Reference,
         found: &StoredManifest,
@@ -122,32 +118,28 @@ impl LastKnown {
     }
 
     /// Records a push. Without a disk cache it does not count as a use: builds push more images than are pulled.
-    pub fn pushed_manifest(&self, stamp: LinkStamp, name: &Name, digest: &Digest, tags: &[Tag]) {
+    pub fn pushed_manifest(&self, stamp: ReadStamp, name: &Name, digest: &Digest, tags: &[Tag]) {
         let Some(state) = &self.state else { return };
         let manifest = Finding {
             name,
             link: &Link::Manifest(digest.clone()),
             target: None,
-            used: if state.disk.is_enabled() {
-                stamp.0.at()
-            } else {
-                0
-            },
+            used: if state.disk.is_enabled() { stamp.at } else { 0 },
         };
-        state.confirm(stamp.0, manifest);
+        state.confirm(stamp, manifest);
         for tag in tags {
             let found = Finding {
                 link: &Link::Tag(tag.clone()),
                 target: Some(digest),
                 ..manifest
             };
-            state.table.confirm_push(stamp.0, found);
+            state.table.confirm_push(stamp, found);
         }
         state.pinned.announce(name);
     }
 
     /// Records the answer to a request for a blob.
-    pub fn found_blob(&self, stamp: LinkStamp, name: &Name, digest: &Digest, found: &FoundBlob) {
+    pub fn found_blob(&self, stamp: ReadStamp, name: &Name, digest: &Digest, found: &FoundBlob) {
         if let Some(state) = &self.state
             && state.disk.is_enabled()
             && found.is_stored()
@@ -159,7 +151,7 @@ impl LastKnown {
     }
 
     /// Records whether the upstream of a mirror serves the repository without a login.
-    pub fn found_public(&self, stamp: LinkStamp, name: &Name, is_public: bool) {
+    pub fn found_public(&self, stamp: ReadStamp, name: &Name, is_public: bool) {
         let Some(state) = &self.state else { return };
         if !is_public {
             if state.table.get(name, &Link::Public).is_some() {
@@ -171,16 +163,16 @@ impl LastKnown {
     }
 
     /// Call it when the store lacks a manifest.
-    pub fn missed_manifest(&self, stamp: LinkStamp, name: &Name, reference: &Reference) {
+    pub fn missed_manifest(&self, stamp: ReadStamp, name: &Name, reference: &Reference) {
         if let Some(state) = &self.state {
-            state.table.deny(stamp.0, name, &link_of(reference));
+            state.table.deny(stamp, name, &link_of(reference));
         }
     }
 
     /// Call it when the store lacks a blob.
-    pub fn missed_blob(&self, stamp: LinkStamp, name: &Name, digest: &Digest) {
+    pub fn missed_blob(&self, stamp: ReadStamp, name: &Name, digest: &Digest) {
         if let Some(state) = &self.state {
-            state.table.deny(stamp.0, name, &Link::Blob(digest.clone()));
+            state.table.deny(stamp, name, &Link::Blob(digest.clone()));
         }
     }
 
@@ -262,7 +254,7 @@ async fn work(state: Arc<LastKnownState>) {
 /// Records a link that a client has used.
 fn remember(
     state: &LastKnownState,
-    stamp: LinkStamp,
+    stamp: ReadStamp,
     name: &Name,
     link: &Link,
     target: Option<&Digest>,
@@ -271,9 +263,9 @@ fn remember(
         name,
         link,
         target,
-        used: stamp.0.at(),
+        used: stamp.at,
     };
-    if state.confirm(stamp.0, found) {
+    if state.confirm(stamp, found) {
         state.metrics.set_notes(state.table.count());
     }
 }

@@ -21,6 +21,7 @@ mod state;
 mod table;
 mod work_set;
 
-pub use last_known::{LastKnown, LinkStamp, Stale};
+pub use last_known::{LastKnown, Stale};
 pub use saver::{StartListing, StartListings};
 pub use saving::discard_saved_links;
+pub use table::ReadStamp;

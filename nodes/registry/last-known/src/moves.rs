@@ -42,6 +42,7 @@ impl LastKnownState {
             let Some(reached) = answer.position else {
                 return Err(Unavailable::because("it relays no tags"));
             };
+            let reached = (reached.term, reached.leader, reached.number);
             if self.apply_moves(asked, reached, &answer) {
                 return Ok(());
             }
@@ -49,18 +50,13 @@ impl LastKnownState {
         }
     }
 
-    /// Returns whether the entries reflect all up to `reached`.
+    /// Returns whether the entries reflect all up to the position that the answer has reached.
     fn apply_moves(
         &self,
         asked: Option<(u64, u64, u64)>,
-        reached: RelayPosition,
+        (term, leader, number): (u64, u64, u64),
         answer: &PollTagsResponse,
     ) -> bool {
-        let RelayPosition {
-            term,
-            leader,
-            number,
-        } = reached;
         let mut position = self.follower.position.lock();
         let same_leader = position.tags.filter(|it| (it.0, it.1) == (term, leader));
         // Another read has ended meanwhile, or entries were restored.

@@ -116,12 +116,9 @@ impl LastKnownState {
         let mut wanted = HashMap::<Digest, u64>::new();
         for survey in surveys.values() {
             wanted.extend(survey.blobs.clone());
-            wanted.extend(
-                survey
-                    .manifests
-                    .iter()
-                    .map(|(digest, (size, _))| (digest.clone(), *size)),
-            );
+            for (digest, (size, _)) in &survey.manifests {
+                wanted.insert(digest.clone(), *size);
+            }
         }
         // The pins of the previous process must outlast an outage during the first survey.
         if surveyed.is_ok() || !self.health.is_failing() {
@@ -150,16 +147,10 @@ impl LastKnownState {
 
     /// Returns whether time has run out before all downloads began.
     async fn fill(&self, wanted: &HashMap<Digest, u64>) -> Result<bool, RegistryError> {
-        let missing = || -> Vec<(Digest, u64)> {
-            let missing = wanted
-                .iter()
-                .filter(|(digest, _)| !self.disk.contains(digest));
-            missing
-                .map(|(digest, size)| (digest.clone(), *size))
-                .collect()
-        };
+        let missing = || wanted.iter().filter(|it| !self.disk.contains(it.0));
         let report = |missing: usize| self.metrics.set_pinned(wanted.len() - missing, missing);
-        let (before, until) = (missing(), Instant::now() + FILL_TIME);
+        let before: Vec<_> = missing().map(|(it, size)| (it.clone(), *size)).collect();
+        let until = Instant::now() + FILL_TIME;
         let was_missing = before.len();
         report(was_missing);
         let download = |(digest, size): (Digest, u64)| async move {
@@ -168,20 +159,17 @@ impl LastKnownState {
         };
         let downloads = stream::iter(before).map(download).buffer_unordered(AT_ONCE);
         let results: Vec<_> = downloads.filter_map(ready).collect().await;
-        let left = missing().len();
+        let left = missing().count();
         report(left);
         // The disk cache reports its own failures, and the next survey tries again.
-        let failure = results.iter().find_map(|result| match result {
-            Err(FillError::Store(error)) if !matches!(**error, StoreError::NotFound(_)) => {
-                Some(error)
+        for result in &results {
+            if let Err(FillError::Store(error)) = result
+                && !matches!(**error, StoreError::NotFound(_))
+            {
+                let what = "downloading a layer".to_owned();
+                return Err(StoreError::other(what, error.to_string()).into());
             }
-            _ => None,
-        });
-        match failure {
-            Some(error) => {
-                Err(StoreError::other("downloading a layer".to_owned(), error.to_string()).into())
-            }
-            None => Ok(results.len() < was_missing && left < was_missing),
         }
+        Ok(results.len() < was_missing && left < was_missing)
     }
 }

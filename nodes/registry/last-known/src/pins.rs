@@ -7,15 +7,15 @@ use tokio::sync::Notify;
 use crate::work_set::WorkSet;
 
 /// The setting `pinned`, and the work for it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PinnedRepositories {
     pub(crate) patterns: Option<Globs>,
     /// The beginnings of the patterns, up to the first star.
     prefixes: Vec<String>,
-    pub(crate) changed: WorkSet<Name>,
+    pub(crate) changed: WorkSet,
     pub(crate) all_changed: Notify,
     /// Repositories that were pushed to here, of which other nodes have yet to hear.
-    pub(crate) pushed: WorkSet<Name>,
+    pub(crate) pushed: WorkSet,
 }
 
 impl PinnedRepositories {
@@ -24,9 +24,7 @@ impl PinnedRepositories {
         Self {
             patterns: (!patterns.is_empty()).then(|| Globs::new(GlobKind::Repository, patterns)),
             prefixes: patterns.iter().map(literal).collect(),
-            changed: WorkSet::default(),
-            all_changed: Notify::new(),
-            pushed: WorkSet::default(),
+            ..Self::default()
         }
     }
 
@@ -40,10 +38,6 @@ impl PinnedRepositories {
         if self.contains(name) {
             self.changed.add(name.clone());
         }
-    }
-
-    pub(crate) fn survey_all(&self) {
-        self.all_changed.notify_one();
     }
 
     /// The same at all nodes.

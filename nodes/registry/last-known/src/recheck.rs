@@ -87,17 +87,14 @@ impl LastKnownState {
         names: &[Name],
         is_selected: impl Fn(&Link, &KnownLink) -> bool,
     ) -> Vec<(Name, Link)> {
-        let of_repository = |name: &Name| -> Vec<(Name, Link)> {
+        let mut selected = Vec::new();
+        for name in names {
             self.table.read(name, |entries| {
-                let selected = entries
-                    .iter()
-                    .filter(|(link, entry)| is_selected(link, entry));
-                selected
-                    .map(|(link, _)| (name.clone(), link.clone()))
-                    .collect()
-            })
-        };
-        names.iter().flat_map(of_repository).collect()
+                let links = entries.iter().filter(|(link, it)| is_selected(link, it));
+                selected.extend(links.map(|(link, _)| (name.clone(), link.clone())));
+            });
+        }
+        selected
     }
 
     /// Reads the references of new manifests, where that needs no request.
@@ -128,17 +125,12 @@ impl LastKnownState {
         let since = now.saturating_sub(self.limits.unused).max(1);
         let (mut kept, mut used) = (HashMap::<Name, Vec<Link>>::new(), Vec::new());
         for name in names {
+            let roots = |since| self.table.read(name, |it| graph::roots(it, since));
             if self.pinned.contains(name) {
-                let roots = self.table.read(name, |entries| graph::roots(entries, 0));
-                kept.insert(
-                    name.clone(),
-                    roots.into_iter().map(|(_, link)| link).collect(),
-                );
+                let links = roots(0).into_iter().map(|(_, link)| link);
+                kept.insert(name.clone(), links.collect());
             } else {
-                let roots = self
-                    .table
-                    .read(name, |entries| graph::roots(entries, since));
-                used.extend(roots.into_iter().map(|(at, link)| (at, name, link)));
+                used.extend(roots(since).into_iter().map(|(at, link)| (at, name, link)));
             }
         }
         used.retain(

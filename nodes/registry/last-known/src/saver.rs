@@ -29,9 +29,8 @@ pub struct StartListings {
     pub mirror_logins: StartListing,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TableSaver {
-    pub(crate) listings: StartListings,
     /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
     pub(crate) saved: Arc<Mutex<Option<u64>>>,
     pub(crate) is_serving: AtomicBool,
@@ -39,17 +38,4 @@ pub(crate) struct TableSaver {
     pub(crate) is_cut: AtomicBool,
     /// The store has not answered the last request of a stopping node.
     pub(crate) stops_in_outage: AtomicBool,
-}
-
-impl TableSaver {
-    pub(crate) fn new(listings: StartListings) -> Self {
-        Self {
-            listings,
-            saved: Arc::default(),
-            is_serving: AtomicBool::new(false),
-            failures: FailureStreak::default(),
-            is_cut: AtomicBool::new(false),
-            stops_in_outage: AtomicBool::new(false),
-        }
-    }
 }

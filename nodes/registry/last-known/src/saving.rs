@@ -106,13 +106,13 @@ impl LastKnownState {
             return;
         }
         if let Some(names) = &header.token_files {
-            (self.saver.listings.tokens.restore)(names);
+            (self.listings.tokens.restore)(names);
         }
         if let Some(names) = &header.short_names {
-            (self.saver.listings.short_names.restore)(names);
+            (self.listings.short_names.restore)(names);
         }
         if let Some(names) = &header.mirror_logins {
-            (self.saver.listings.mirror_logins.restore)(names);
+            (self.listings.mirror_logins.restore)(names);
         }
         tracing::info!(
             notes = self.table.count(),
@@ -146,7 +146,7 @@ impl LastKnownState {
     }
 
     fn has_token_names(&self) -> bool {
-        (self.saver.listings.tokens.names)().is_some()
+        (self.listings.tokens.names)().is_some()
     }
 
     async fn until_token_names(&self) {
@@ -243,9 +243,9 @@ impl LastKnownState {
             was_failing: self.health.is_failing()
                 || self.saver.stops_in_outage.load(Ordering::SeqCst),
             position,
-            token_files: (self.saver.listings.tokens.names)(),
-            short_names: (self.saver.listings.short_names.names)(),
-            mirror_logins: (self.saver.listings.mirror_logins.names)(),
+            token_files: (self.listings.tokens.names)(),
+            short_names: (self.listings.short_names.names)(),
+            mirror_logins: (self.listings.mirror_logins.names)(),
         };
         let limit = usize::try_from(self.file_limit()).unwrap_or(usize::MAX);
         let (mut writer, mut names) = (TableEncoder::new(header, limit), self.table.names());

@@ -70,6 +70,7 @@ pub(crate) struct LastKnownState {
     pub(crate) pinned: PinnedRepositories,
     pub(crate) follower: ClusterFollower,
     pub(crate) saver: TableSaver,
+    pub(crate) listings: StartListings,
     /// The store's last answer before this process, or else its start.
     worked_before: AtomicU64,
     /// Begins a pass of rechecks.
@@ -100,7 +101,8 @@ impl LastKnownState {
             table: LinkTable::new(limits.entries),
             pinned: PinnedRepositories::new(patterns),
             follower: ClusterFollower::default(),
-            saver: TableSaver::new(listings),
+            saver: TableSaver::default(),
+            listings,
             worked_before: AtomicU64::new(unix_seconds(clock())),
             recheck: Notify::new(),
             is_all_due: AtomicBool::new(false),
@@ -192,7 +194,7 @@ impl LastKnownState {
     pub(crate) fn recheck_all(&self) {
         self.is_all_due.store(true, Ordering::SeqCst);
         self.recheck.notify_one();
-        self.pinned.survey_all();
+        self.pinned.all_changed.notify_one();
     }
 }
 

@@ -35,11 +35,11 @@ pub(crate) struct KnownLink {
     pub(crate) children: Option<Arc<[Link]>>,
 }
 
-/// The moment before the store is read. The default proves nothing.
+/// The moment before the store is read or written. The default proves nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ReadStamp {
+pub struct ReadStamp {
     changes: u64,
-    at: u64,
+    pub(crate) at: u64,
 }
 
 /// A link that the store has.
@@ -71,13 +71,7 @@ pub(crate) struct LinkTable {
     /// Counts all changes but those of times.
     pub(crate) revision: watch::Sender<u64>,
     /// Repositories with links to look up.
-    pub(crate) unsure: WorkSet<Name>,
-}
-
-impl ReadStamp {
-    pub(crate) fn at(self) -> u64 {
-        self.at
-    }
+    pub(crate) unsure: WorkSet,
 }
 
 impl Shard {

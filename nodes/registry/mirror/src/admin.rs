@@ -179,18 +179,15 @@ impl MirrorAdmin {
         &self,
         image: &ImageName,
     ) -> Result<(MirroredRepository, ImageName), OperatorError> {
-        match self.mirrors.route_full_name(&image.repository) {
-            RepositoryRoute::Mirrored(repository) => {
-                let name = ImageName {
-                    repository: repository.name.clone(),
-                    reference: image.reference.clone(),
-                };
-                Ok((repository, name))
-            }
-            RepositoryRoute::Own | RepositoryRoute::UnknownNamespace => {
-                Err(OperatorError::NotMirrored)
-            }
-        }
+        let route = self.mirrors.route_full_name(&image.repository);
+        let RepositoryRoute::Mirrored(repository) = route else {
+            return Err(OperatorError::NotMirrored);
+        };
+        let name = ImageName {
+            repository: repository.name.clone(),
+            reference: image.reference.clone(),
+        };
+        Ok((repository, name))
     }
 
     /// As [`mirrored`](Self::mirrored), if the mirror may fetch from the repository.

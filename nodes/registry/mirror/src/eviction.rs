@@ -44,9 +44,11 @@ pub use shared_space::read_mirror_space;
 /// Records pulls from mirrors, and evicts their content. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Evictor {
-    pub(crate) content: Arc<Content>,
+    pub content: Arc<Content>,
     pub(crate) caches: Arc<MirrorCaches>,
     pub(crate) pulls: Arc<PullRecorder>,
+    /// Evicted data that a full store could not list. After a restart, a collection removes it.
+    pub unlisted: Arc<parking_lot::Mutex<Vec<Digest>>>,
 }
 
 impl Evictor {
@@ -61,6 +63,7 @@ impl Evictor {
         Self {
             content: Arc::clone(content),
             caches,
+            unlisted: Arc::default(),
             pulls: Arc::new(PullRecorder::new(store, PullFormat::Mirror, clock)),
         }
     }

@@ -16,11 +16,9 @@ mod lists;
 mod manifests;
 mod public_repositories;
 mod routing;
-mod store_gate;
 mod tags;
 mod transfer;
 mod unstored;
-mod upstream;
 mod upstream_blob;
 mod upstream_health;
 
@@ -34,7 +32,9 @@ use roadstead_content::{Content, MemoryBudget, Missing};
 use roadstead_oci::{Digest, GlobKind, Globs, Name};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
-use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
+#[cfg(not(test))]
+use roadstead_upstream::UpstreamRegistry;
+use roadstead_upstream::{InvalidUpstream, PullError};
 use roadstead_util::Clock;
 use tokio::sync::Semaphore;
 
@@ -52,7 +52,9 @@ use public_repositories::PublicRepositories;
 pub use public_repositories::RequestedContent;
 pub use routing::RepositoryRoute;
 use tags::{CheckedTags, TagChecks};
-use upstream::Upstream;
+// Unit tests mirror a registry in memory, which has the same methods.
+#[cfg(test)]
+use tests::fake_upstream::FakeUpstream as UpstreamRegistry;
 use upstream_health::UpstreamHealth;
 
 /// Manifests of one upstream registry that are fetched at a time. Each may be as large as the limit for manifests.
@@ -67,7 +69,7 @@ const WAIT_WITHOUT_CACHED: Duration = Duration::from_secs(25);
 /// The registries to mirror.
 #[derive(Debug, Clone, Default)]
 pub struct Upstreams {
-    registries: Vec<(MirrorSettings, Arc<dyn Upstream>, Metrics)>,
+    registries: Vec<(MirrorSettings, Arc<UpstreamRegistry>, Metrics)>,
 }
 
 impl Upstreams {
@@ -75,7 +77,7 @@ impl Upstreams {
     pub fn of(config: &Config, metrics: &Metrics) -> Result<Self, InvalidUpstream> {
         let settings = config.proxy.iter().chain(&config.mirrors);
         let registries = settings.map(|settings| {
-            let upstream: Arc<dyn Upstream> = Arc::new(UpstreamRegistry::new(settings)?);
+            let upstream = Arc::new(UpstreamRegistry::new(settings)?);
             Ok((settings.clone(), upstream, metrics.clone()))
         });
         let registries = registries.collect::<Result<_, InvalidUpstream>>()?;
@@ -147,7 +149,7 @@ struct SharedByMirrors {
 #[debug("Mirror({:?})", settings.remote_url)]
 struct Mirror {
     settings: MirrorSettings,
-    upstream: Arc<dyn Upstream>,
+    upstream: Arc<UpstreamRegistry>,
     /// Repositories of the upstream registry that may be fetched. `None`: all.
     allowed: Option<Globs>,
     shared: Arc<SharedByMirrors>,
@@ -172,7 +174,7 @@ struct Mirror {
 impl Mirror {
     fn new(
         settings: MirrorSettings,
-        upstream: Arc<dyn Upstream>,
+        upstream: Arc<UpstreamRegistry>,
         metrics: Metrics,
         shared: Arc<SharedByMirrors>,
     ) -> Self {

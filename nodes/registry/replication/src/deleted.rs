@@ -3,11 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use roadstead_content::Backend;
+use roadstead_content::{Backend, Batch, Journal, PendingAction, changes_in};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::StoreError;
 
-use crate::pending::{Action, PAGE, PendingChange, PendingChanges, PendingFile};
 use crate::record::Key;
 use crate::records::Records;
 use crate::version::Target;
@@ -16,14 +15,14 @@ use crate::version::Target;
 #[derive(Debug, Clone)]
 pub(crate) struct Deletions {
     pub(crate) records: Records,
-    pub(crate) pending: Arc<PendingChanges>,
+    pub(crate) journal: Arc<Journal>,
 }
 
 impl Deletions {
     pub(crate) fn for_command(backend: &Backend) -> Self {
         Self {
             records: Records::new(Arc::clone(&backend.store)),
-            pending: PendingChanges::new(backend),
+            journal: Arc::clone(&backend.journal),
         }
     }
 
@@ -33,12 +32,12 @@ impl Deletions {
         name: &Name,
         references: &[Reference],
     ) -> Result<Vec<bool>, StoreError> {
-        let files = self.pending.waiting().await?;
+        let files = self.journal.batches(None).await?;
         self.records.refresh().await?;
         let is_deleted = |reference: &Reference| {
             let key = Key::from(reference.clone());
             let record = self.records.get(name, &key).fulfilled(None);
-            files.len() >= PAGE
+            files.len() >= Journal::PAGE
                 || has_deletion(&files, name, &key)
                 || matches!(record.state.target, Target::Deleted | Target::Removed)
         };
@@ -56,10 +55,11 @@ impl Deletions {
         released.retain(is_deleted);
         if !released.is_empty() {
             // A client may just have pushed one of them again.
-            let files = self.pending.waiting().await?;
+            let files = self.journal.batches(None).await?;
             self.records.refresh().await?;
-            released
-                .retain(|it| files.len() < PAGE && is_deleted(it) && !is_pushed(&files, name, it));
+            released.retain(|it| {
+                files.len() < Journal::PAGE && is_deleted(it) && !is_pushed(&files, name, it)
+            });
         }
         Ok(released)
     }
@@ -82,7 +82,7 @@ pub async fn followed_deletions(
     }
     let deletions = Deletions {
         records: records.clone(),
-        pending: PendingChanges::new(backend),
+        journal: Arc::clone(&backend.journal),
     };
     let names = deletions.records.table().names();
     for name in names {
@@ -97,21 +97,13 @@ pub async fn followed_deletions(
     Ok(all)
 }
 
-fn changes_in(files: &[PendingFile]) -> impl Iterator<Item = &PendingChange> {
-    let readable = files.iter().flat_map(|file| &file.1);
-    readable.flat_map(|it| it.iter())
+fn is_pushed(files: &[Batch], name: &Name, manifest: &Digest) -> bool {
+    let mut edits = changes_in(files).filter(|it| it.repository == *name && !it.keys.is_empty());
+    edits.any(|it| matches!(&it.action, PendingAction::Pushed { digest, .. } if digest == manifest))
 }
 
-fn is_pushed(files: &[PendingFile], name: &Name, manifest: &Digest) -> bool {
-    changes_in(files).any(|change| {
-        matches!(change, PendingChange::Change { repository, action: Action::Pushed { digest, .. }, .. }
-            if repository == name && digest == manifest)
-    })
-}
-
-fn has_deletion(files: &[PendingFile], name: &Name, key: &Key) -> bool {
-    changes_in(files).any(|change| {
-        matches!(change, PendingChange::Change { repository, keys, action: Action::Deleted | Action::Removed, .. }
-            if repository == name && keys.contains(key))
-    })
+fn has_deletion(files: &[Batch], name: &Name, key: &Key) -> bool {
+    let key = key.to_string();
+    let mut edits = changes_in(files).filter(|it| it.repository == *name && it.keys.contains(&key));
+    edits.any(|it| matches!(it.action, PendingAction::Deleted | PendingAction::Removed))
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::StoreError;
 use roadstead_util::millis;
@@ -58,6 +59,8 @@ pub(crate) struct FeedChange {
     pub(crate) subject: Option<Digest>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) listed: Option<Listed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pushed: Option<Timestamp>,
 }
 
 impl FeedChange {
@@ -129,7 +132,7 @@ impl Replication {
         }
         let waited = millis(began.elapsed());
         // In this order, each acknowledged push is pending or in the records.
-        let oldest = self.pending.oldest().await?;
+        let oldest = self.journal.oldest_batch().await?;
         self.records.refresh().await?;
         let behind = oldest.map_or(0, |it| now().0.saturating_sub(it.0));
         let table = self.records.table();
@@ -147,6 +150,7 @@ impl Replication {
                     state: record.state,
                     subject: record.subject,
                     listed: record.listed,
+                    pushed: record.pushed,
                 });
             }
         }

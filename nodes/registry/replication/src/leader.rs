@@ -72,7 +72,7 @@ fn log_first(failures: &FailureStreak, work: &str, result: &Result<(), RegistryE
 async fn follow_pending(writer: Arc<ReplicationWriter>) {
     let is_single = writer.backend().lease.is_unlimited();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
-    let (mut saved, failures) = (writer.site.pending.watch(), FailureStreak::default());
+    let (mut saved, failures) = (writer.site.journal.watch(), FailureStreak::default());
     loop {
         let result = Box::pin(writer.record_pending()).await;
         log_first(&failures, "record pushes and deletions", &result);

@@ -226,6 +226,7 @@ impl FeedPosition {
             let record = Record {
                 subject: change.subject,
                 listed: change.listed,
+                pushed: change.pushed,
                 ..Record::new(change.state)
             };
             if !matches!((&change.reference, record.digest()), (Key::Manifest(key), Some(it)) if key != it)

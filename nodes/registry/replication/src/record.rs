@@ -103,6 +103,9 @@ pub(crate) struct Record {
     pub(crate) peer: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) listed: Option<Listed>,
+    /// The push time in the journal of the first site, where the state has the later time of a restoration or a copied file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pushed: Option<Timestamp>,
     /// When the state was taken or the link was removed, by the store's clock. A younger link is from a push.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) written: Option<Timestamp>,
@@ -144,6 +147,7 @@ impl Record {
             subject: None,
             peer: None,
             listed: None,
+            pushed: None,
             written: None,
             intention: None,
             losers: Vec::new(),
@@ -163,6 +167,11 @@ impl Record {
 
     pub(crate) fn digest(&self) -> Option<&Digest> {
         self.state.digest()
+    }
+
+    pub(crate) fn push_time(&self) -> Timestamp {
+        let changed = Timestamp(self.state.time);
+        self.pushed.map_or(changed, |it| it.min(changed))
     }
 
     /// The record after a change at this site.

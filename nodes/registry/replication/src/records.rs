@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures::{StreamExt as _, stream};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use roadstead_config::ReplicationSettings;
-use roadstead_content::{Backend, RegistryError};
+use roadstead_content::{Backend, History, RegistryError};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::REPLICATION_LOG;
@@ -35,10 +35,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Some stores report the time of a file in whole seconds.
 const TIME_STEP: Duration = Duration::from_secs(1);
 
-/// When a replicated tag was pushed to its first site.
+/// When a tag was pushed; a replicated one to its first site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OriginalPush {
     At(SystemTime),
+    /// The tag was restored or repaired since.
+    Restored(SystemTime),
     /// A listed peer tells no times: after the listing that lacked the tag, if there was one, and before its copy.
     Between(Option<SystemTime>, SystemTime),
 }
@@ -114,8 +116,36 @@ impl Records {
         self.0.written.subscribe()
     }
 
-    /// `None` unless replication has written the tag. `file` is the time of its link.
+    /// The push time of a tag whose link has the time `file`. `None` if that time is all that is known.
     pub fn original_push(
+        &self,
+        history: &History,
+        (tag, digest): (&Tag, &Digest),
+        file: SystemTime,
+    ) -> Option<OriginalPush> {
+        let image = (&history.name, tag, digest);
+        let Some(entry) = history.entry_of(tag, digest, file) else {
+            return self.replicated_push(image, file);
+        };
+        // The file orders the pushes of one millisecond.
+        let written = if entry.at == Timestamp::from(file) {
+            file
+        } else {
+            entry.at.into()
+        };
+        let pushed = entry.pushed.map_or(written, SystemTime::from);
+        let recorded = if entry.cause.is_restoration() {
+            OriginalPush::Restored(pushed)
+        } else {
+            OriginalPush::At(pushed)
+        };
+        // A repeated push at a peer changes only the record.
+        self.replicated_push(image, written.min(file))
+            .or(Some(recorded))
+    }
+
+    /// `None` unless replication has written the tag.
+    fn replicated_push(
         &self,
         (name, tag, digest): (&Name, &Tag, &Digest),
         file: SystemTime,
@@ -129,7 +159,7 @@ impl Records {
             .or_else(|| listed.map(|_| time.plus(WRITE_TIME)))?;
         let is_copy =
             record.digest() == Some(digest) && file <= SystemTime::from(written) + TIME_STEP;
-        let time = time.min(written).into();
+        let time = record.push_time().min(written).into();
         is_copy.then(|| match listed {
             None => OriginalPush::At(time),
             Some(listed) => OriginalPush::Between(listed.after.map(SystemTime::from), time),
@@ -139,12 +169,13 @@ impl Records {
     /// The time by which a tag is shown and sorted, given that of its link. `None` if it may be of any age.
     pub fn push_time(
         &self,
-        tag: (&Name, &Tag, &Digest),
+        history: &History,
+        tag: (&Tag, &Digest),
         file: Option<SystemTime>,
     ) -> Option<SystemTime> {
-        match self.original_push(tag, file?) {
+        match self.original_push(history, tag, file?) {
             None => file,
-            Some(OriginalPush::At(time)) => Some(time),
+            Some(OriginalPush::At(time) | OriginalPush::Restored(time)) => Some(time),
             Some(OriginalPush::Between(earliest, latest)) => earliest.map(|_| latest),
         }
     }

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use roadstead_config::ReplicationSettings;
-use roadstead_content::Content;
+use roadstead_content::{Content, Journal};
 use roadstead_tokens::AccessTokenCache;
 
 use crate::copy::Copier;
 use crate::deleted::Deletions;
 use crate::peer::Peer;
-use crate::pending::PendingChanges;
 use crate::read_through::ReadThrough;
 use crate::records::Records;
 use crate::status::StatusBoard;
@@ -23,12 +22,12 @@ pub struct Replication {
     pub tokens: AccessTokenCache,
     pub(crate) content: Arc<Content>,
     pub(crate) peers: Vec<Arc<Peer>>,
-    pub(crate) pending: Arc<PendingChanges>,
+    pub(crate) journal: Arc<Journal>,
     pub(crate) status: Arc<StatusBoard>,
 }
 
 impl Replication {
-    /// `None` without the section `replication`. Call it before serving: pushes and deletions are reported from here on.
+    /// `None` without the section `replication`.
     pub fn new(
         content: &Arc<Content>,
         records: Records,
@@ -42,11 +41,10 @@ impl Replication {
                 tracing::warn!(peer = %peer.name, "replication: {warning}");
             }
         }
-        let (pending, copier) = (PendingChanges::new(backend), Copier::new(content));
-        backend.listeners.add(&pending);
+        let (journal, copier) = (Arc::clone(&backend.journal), Copier::new(content));
         let deletions = Deletions {
             records: records.clone(),
-            pending: Arc::clone(&pending),
+            journal: Arc::clone(&journal),
         };
         Some(Arc::new(Self {
             read_through: ReadThrough::new(peers.clone(), copier.clone(), deletions),
@@ -57,7 +55,7 @@ impl Replication {
             copier,
             records,
             peers,
-            pending,
+            journal,
         }))
     }
 }

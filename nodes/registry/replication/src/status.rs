@@ -111,7 +111,7 @@ pub struct FailedImage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {
     pub repository: Name,
-    #[serde(with = "tag_text")]
+    #[serde(with = "roadstead_content::as_text")]
     pub tag: Tag,
     /// The image that the tag has at this site.
     pub kept: Digest,
@@ -289,21 +289,6 @@ impl StatusBoard {
         RECORD.save(&*self.store, &status).await?;
         *self.written.lock() = status;
         Ok(())
-    }
-}
-
-/// A tag in JSON, for `#[serde(with = "tag_text")]`.
-pub(crate) mod tag_text {
-    use roadstead_oci::Tag;
-    use serde::{Deserialize as _, Deserializer, Serializer, de};
-
-    pub(crate) fn serialize<S: Serializer>(tag: &Tag, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(tag.as_str())
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Tag, D::Error> {
-        let text = String::deserialize(from)?;
-        text.parse().map_err(de::Error::custom)
     }
 }
 

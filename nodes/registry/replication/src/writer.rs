@@ -17,7 +17,7 @@ use roadstead_config::RetentionSettings;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Tag};
-use roadstead_repository::{RemovedTag, record_removed_tags, store_time};
+use roadstead_repository::{ListKind, RemovedTag, store_time};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio_util::sync::CancellationToken;
 
@@ -236,8 +236,13 @@ impl Step<'_> {
         state: &State,
         time: Timestamp,
     ) -> Timestamp {
-        let retention = self.writer.backend().config.retention.as_ref();
-        let until = time.plus(retention.map_or(RetentionSettings::DEFAULT_UNDO, |it| it.undo));
+        let config = &self.writer.backend().config;
+        let undo = config
+            .retention
+            .as_ref()
+            .map(|it| it.undo)
+            .or(config.history.undo);
+        let until = time.plus(undo.unwrap_or(RetentionSettings::DEFAULT_UNDO));
         let (tag, released) = match key {
             Key::Tag(tag) => (Some(tag.clone()), Vec::new()),
             Key::Manifest(digest) => (RemovedTag::name_of_untagged(digest), vec![digest.clone()]),
@@ -270,7 +275,9 @@ impl Step<'_> {
     /// Writes the undo list, and then the records.
     async fn save(&mut self) -> Result<(), RegistryError> {
         let (writer, undo) = (self.writer, std::mem::take(&mut self.undo));
-        record_removed_tags(&*writer.backend().store, &undo).await?;
+        ListKind::Retention
+            .record(&*writer.backend().store, &undo)
+            .await?;
         // Manifests come before tags, so that a peer learns of referrers before it writes their image's tag.
         let mut changes = std::mem::take(&mut self.changes).into_iter();
         loop {

@@ -37,6 +37,9 @@ pub enum CollectEvent {
         needed: usize,
         blobs: usize,
         manifests: usize,
+        /// The size of the blobs, from a running registry.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        bytes: Option<u64>,
     },
     #[display("waiting {seconds} s; content that clients request in this time stays")]
     Waiting { seconds: u64 },
@@ -44,6 +47,18 @@ pub enum CollectEvent {
     Removing { unneeded: usize, spared: usize },
     #[display("{removed} removed, {bytes} bytes freed")]
     Removed { removed: usize, bytes: u64 },
+    #[display(
+        "{objects} objects with {bytes} bytes spared: clients uploaded or requested them in the last {seconds} s, and their pushes may be in progress"
+    )]
+    Spared {
+        objects: usize,
+        bytes: u64,
+        seconds: u64,
+    },
+    #[display("{_0} bytes of abandoned uploads freed")]
+    UploadsEnded(u64),
+    #[display("the request is saved; the registry collects in the background")]
+    Requested,
 }
 
 fn eligible(digest: &Digest, reason: Option<&String>) -> String {

@@ -88,6 +88,8 @@ pub fn holds(views: &[RepositoryView], inventory: &Inventory, rules: &MarkRules)
 fn own_holds(view: &RepositoryView, inventory: &Inventory, rules: &MarkRules) -> Vec<Hold> {
     let mut named = images_in_use(view, inventory);
     named.extend(&view.roots.held);
+    let undoable = view.roots.undoable.iter();
+    named.extend(undoable.map(|(id, left)| (Hold::Restorable(*left), *id)));
     // The strongest last, where it replaces the others.
     named.sort_unstable();
     named.extend(view.roots.tagged.iter().map(|id| (Hold::Tagged, *id)));

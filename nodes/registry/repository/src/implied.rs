@@ -40,7 +40,7 @@ impl Inventory {
     /// Looks one level deeper. Returns whether it has found more.
     fn find_implied(&self, view: &mut RepositoryView) -> bool {
         let (linked, implied) = (view.linked(), &mut view.implied);
-        let before = implied.all.len();
+        let before = implied.all.len() + view.roots.undoable.len();
         let lacks = |id: &DigestId| !linked.contains(id);
         implied.tagged = view.roots.tagged.iter().copied().filter(lacks).collect();
         let pushed = view.revisions.iter().filter(|it| !it.is_fetched);
@@ -48,7 +48,15 @@ impl Inventory {
         let children = parents.flat_map(|id| self.refs(id).manifests());
         implied.all.extend(children.copied().filter(lacks));
         implied.all.extend(&implied.tagged);
-        implied.all.len() > before
+        // A deleted index has no link that could pass on its hold.
+        let undoable = &mut view.roots.undoable;
+        for (id, left) in undoable.clone().into_iter().filter(|it| lacks(&it.0)) {
+            implied.all.insert(id);
+            for child in self.refs(id).manifests() {
+                undoable.entry(*child).or_insert(left);
+            }
+        }
+        implied.all.len() + undoable.len() > before
     }
 
     /// The children of implied manifests stay, and so do their referrers in any repository.
@@ -59,6 +67,10 @@ impl Inventory {
     ) -> Result<Vec<DamagedEntry>, CollectError> {
         for id in &view.implied.all {
             let has_tag = view.implied.tagged.contains(id);
+            if let Some(left) = view.roots.undoable.get(id).filter(|_| !has_tag) {
+                view.roots.subjects.push((Hold::Restorable(*left), *id));
+                continue;
+            }
             let hold = if has_tag { Hold::Tagged } else { Hold::Damage };
             let children = self.refs(*id).manifests().iter();
             view.roots.held.extend(children.map(|child| (hold, *child)));

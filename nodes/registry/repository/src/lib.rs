@@ -44,7 +44,9 @@ pub use pull_times::{ManifestKey, ManifestUse, PullFormat, PullTimes};
 pub use records::HoldRecords;
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
-pub use removed_tags::{RemovedTag, RemovedTagList, record_removed_tags, removed_tags, store_time};
+pub use removed_tags::{
+    HoldPeriods, ListKind, RemovedTag, RemovedTagList, removed_tags, store_time,
+};
 pub use revisions::{last_change, list_revisions, read_revisions, revision_times, revisions_like};
 pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;

@@ -16,18 +16,20 @@ use crate::walk::{self, side_by_side};
 pub struct PresentManifests(OnceCell<Option<Vec<u64>>>);
 
 impl PresentManifests {
-    /// True for each digest if a directory is damaged: a part of the registry proves no absence.
+    /// True for each digest if a directory cannot be read: a part of the registry proves no absence.
     pub async fn contains(&self, store: &dyn Driver, digest: &Digest) -> Result<bool, StoreError> {
         let keys = self.0.get_or_try_init(|| async {
             match Box::pin(sorted_keys(store)).await {
                 Ok(keys) => Ok(Some(keys)),
-                Err(CollectError::Refused { path, refusal }) => {
-                    tracing::warn!(
-                        "{path}: {refusal}; all signatures stay, since their images may be there"
-                    );
+                Err(CollectError::Store(error)) if error.is_outage() => Err(error),
+                Err(error) => {
+                    let cause = match error {
+                        CollectError::Refused { path, refusal } => format!("{path}: {refusal}"),
+                        CollectError::Store(error) => error.to_string(),
+                    };
+                    tracing::warn!("{cause}; all signatures stay, since their images may be there");
                     Ok(None)
                 }
-                Err(CollectError::Store(error)) => Err(error),
             }
         });
         let known = keys.await?.as_ref().zip(key(digest.hex()));

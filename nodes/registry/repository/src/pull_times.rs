@@ -32,10 +32,11 @@ const ATTEMPTS: usize = 16;
 pub enum PullFormat {
     /// For retention and the collection, by the clock of the store. Each save merges and replaces all files.
     /// ```text
-    /// /roadstead/retention/pulls/<id>
+    /// /roadstead/retention/pulls/<id>-<inuse, in milliseconds>
     ///   "roadstead pull times 1\n" <since> <written>
     ///   then for each manifest: <key> <pulled> <pinned until> <marked until>, or 0 for no time
     /// ```
+    /// Release 1.0.0 reads the ends. Less the period in the name, they are the times of the pull and of the mark.
     #[default]
     Manifests,
     /// For eviction, by the clock of the node. Each node has a file; only the evicting one reads the others.
@@ -104,6 +105,8 @@ impl ManifestUse {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PullTimes {
     format: PullFormat,
+    /// The period that the ends in `uses` are for, if it is known.
+    in_use: Option<Duration>,
     since: Timestamp,
     written: Timestamp,
     /// Ordered by key.
@@ -126,9 +129,21 @@ impl PullTimes {
         }
     }
 
-    /// Reads all files in [`PullFormat::Manifests`].
-    pub async fn load(store: &dyn Driver) -> Result<Self, CollectError> {
-        let mut times = Self::default();
+    /// Whether a file has ends for another period than this one.
+    pub async fn has_other_period(
+        store: &dyn Driver,
+        in_use: Duration,
+    ) -> Result<bool, StoreError> {
+        let files = files_in(store, &own::PULL_TIMES).await?;
+        Ok(files.iter().any(|it| period_of(it) != Some(in_use)))
+    }
+
+    /// Reads all files in [`PullFormat::Manifests`], with the ends for this period, or else as they are stored.
+    pub async fn load(store: &dyn Driver, in_use: Option<Duration>) -> Result<Self, CollectError> {
+        let mut times = Self {
+            in_use,
+            ..Self::default()
+        };
         times.merge(store).await?;
         Ok(times)
     }
@@ -179,7 +194,7 @@ impl PullTimes {
     /// An unreadable file stops retention and the collection, but not eviction: evicted content is fetched again.
     fn add_file(&mut self, path: StorePath, content: &[u8]) -> Result<(), CollectError> {
         if self.format == PullFormat::Manifests {
-            let added = self.add_manifests(content);
+            let added = self.add_manifests(content, period_of(&path));
             added.ok_or_else(|| CollectRefusal::DamagedPullTimes.at(&path))?;
             self.files.push(path);
             return Ok(());
@@ -197,7 +212,8 @@ impl PullTimes {
         let (path, limit) = match self.format {
             PullFormat::Manifests => {
                 let id = uuid::Uuid::new_v4().simple().to_string();
-                (own::PULL_TIMES.join(&id)?, Self::LIMIT)
+                let name = self.in_use.map(|it| format!("{id}-{}", it.as_millis()));
+                (own::PULL_TIMES.join(&name.unwrap_or(id))?, Self::LIMIT)
             }
             PullFormat::Mirror => (
                 own::MIRROR_USES.join(&NodeFiles::timed_name(now))?,
@@ -290,7 +306,7 @@ impl PullTimes {
     }
 
     /// `None` for another format, or a cut file.
-    fn add_manifests(&mut self, bytes: &[u8]) -> Option<()> {
+    fn add_manifests(&mut self, bytes: &[u8], stored: Option<Duration>) -> Option<()> {
         let ([since, written, entries @ ..], []) = bytes.strip_prefix(HEADER)?.as_chunks::<8>()
         else {
             return None;
@@ -301,12 +317,18 @@ impl PullTimes {
         let time =
             |field: &[u8; 8]| Some(Timestamp(u64::from_be_bytes(*field))).filter(|it| it.0 > 0);
         self.since = self.since.max(time(since)?);
-        self.written = self.written.max(time(written)?);
+        let (written, present) = (time(written)?, self.in_use);
+        self.written = self.written.max(written);
+        // Without the file's period, the latest possible time of the event counts.
+        let moved = |end: Timestamp, latest: Timestamp| {
+            let event = stored.map_or_else(|| end.min(latest), |it| end.minus(it));
+            present.map_or(end, |it| event.plus(it))
+        };
         self.add(entries.iter().map(|[key, pulled, pinned, marked]| {
             let used = ManifestUse {
                 pulled: time(pulled),
-                pinned_until: time(pinned),
-                marked_until: time(marked),
+                pinned_until: time(pinned).map(|it| moved(it, time(pulled).unwrap_or(written))),
+                marked_until: time(marked).map(|it| moved(it, written)),
             };
             (ManifestKey(u64::from_be_bytes(*key)), used)
         }));
@@ -323,6 +345,11 @@ impl PullTimes {
         self.forget_beyond(MIRROR_LIMIT);
         Some(())
     }
+}
+
+fn period_of(file: &StorePath) -> Option<Duration> {
+    let (_id, millis) = file.as_str().rsplit_once('-')?;
+    millis.parse().ok().map(Duration::from_millis)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use roadstead_storage_driver::Driver;
 use crate::digest_ids::DigestIds;
 use crate::pull_times::{ManifestKey, PullTimes};
 use crate::refusal::CollectError;
-use crate::removed_tags::{RemovedTag, removed_tags, store_time};
+use crate::removed_tags::{HoldPeriods, ListKind, RemovedTag, removed_tags, store_time};
 use crate::store_copy::StoreCopy;
 use crate::view::{Hold, RepositoryView};
 
@@ -18,21 +18,29 @@ use crate::view::{Hold, RepositoryView};
 #[derive(Debug, Default)]
 pub struct HoldRecords {
     pub removed: HashMap<Name, Vec<RemovedTag>>,
+    /// The overwrites and deletions of clients, within `history.undo`.
+    pub undoable: HashMap<Name, Vec<RemovedTag>>,
     pub pulls: PullTimes,
     copy: StoreCopy,
     now: Timestamp,
 }
 
 impl HoldRecords {
-    pub async fn read(store: &dyn Driver) -> Result<Self, CollectError> {
-        let (mut records, lists) = (Self::default(), removed_tags(store).await?);
-        for tag in lists.into_iter().flat_map(|list| list.tags) {
-            let listed = records.removed.entry(tag.repository.clone());
-            listed.or_default().push(tag);
-        }
-        records.pulls = PullTimes::load(store).await?;
-        if !records.removed.is_empty() || records.pulls.manifests() > 0 {
+    pub async fn read(store: &dyn Driver, periods: HoldPeriods) -> Result<Self, CollectError> {
+        let (mut records, lists) = (Self::default(), removed_tags(store, periods).await?);
+        records.pulls = PullTimes::load(store, periods.in_use).await?;
+        if !lists.is_empty() || records.pulls.manifests() > 0 {
             records.now = store_time(store).await?.into();
+        }
+        for list in lists {
+            for tag in list.tags {
+                let listed = match list.kind {
+                    ListKind::Retention => &mut records.removed,
+                    ListKind::Undo if records.now < tag.until => &mut records.undoable,
+                    ListKind::Undo | ListKind::Forgotten => continue,
+                };
+                listed.entry(tag.repository.clone()).or_default().push(tag);
+            }
         }
         if records.removed.keys().any(|it| records.may_release(it)) {
             records.copy = StoreCopy::find(store).await?;
@@ -56,6 +64,10 @@ impl HoldRecords {
             left(used.pinned_until.max(used.marked_until)?).map(Hold::InUse)
         };
         let roots = &mut view.roots;
+        for tag in self.undoable.get(name).into_iter().flatten() {
+            let longest = roots.undoable.entry(digests.id(&tag.digest)).or_default();
+            *longest = left(tag.until).unwrap_or_default().max(*longest);
+        }
         for tag in self.removed.get(name).into_iter().flatten() {
             // One platform that runs keeps its index, and so the signatures of the index.
             let used = tag.released.iter().filter_map(in_use).max();

@@ -1,8 +1,7 @@
-//! Tags that retention removed. Their images stay until the tags can no longer be restored, and may go afterwards, also
-//! where a collection keeps other untagged manifests.
+//! Undo lists: removed tags, whose images stay until they can no longer be restored.
 //!
 //! ```text
-//! /roadstead/retention/removed/<id>
+//! /roadstead/retention/removed/[undo-|forget-]<time>-<id>
 //!   roadstead removed tags 1
 //!   <repository> <tag> <digest> <pushed> <removed> <until> <released>
 //! ```
@@ -10,14 +9,17 @@
 //!
 //! A tag is listed before it is removed, and a mark reads the lists after the tags: so it finds the image in one of them.
 
-use std::time::SystemTime;
+use std::collections::HashMap;
+use std::time::{Duration, SystemTime};
 
+use futures::TryStreamExt as _;
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
 use crate::refusal::{CollectError, CollectRefusal};
+use crate::walk::side_by_side;
 
 const HEADER: &str = "roadstead removed tags 1\n";
 
@@ -25,7 +27,27 @@ const HEADER: &str = "roadstead removed tags 1\n";
 const LIST_SIZE: usize = 1 << 20;
 const LIST_LIMIT: usize = 64 << 20;
 
-/// A tag that retention removed, or is about to remove.
+/// The present settings. `None` if the configuration does not tell a period: then the stored ends hold.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct HoldPeriods {
+    pub in_use: Option<Duration>,
+    pub undo: Option<Duration>,
+    /// `history.undo`
+    pub history: Option<Duration>,
+}
+
+/// The name of a list tells its kind, so that earlier releases read all lists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListKind {
+    /// Removals of retention and replication. Afterwards their images may go, also where other untagged ones stay.
+    Retention,
+    /// Overwrites and deletions of clients. They keep the bytes of deleted manifests, too.
+    Undo,
+    /// Images whose undo has ended, unless they were pushed later. `pushed` is that moment by the clock of the journal.
+    Forgotten,
+}
+
+/// A tag that was removed or moved, or is about to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemovedTag {
     pub repository: Name,
@@ -40,6 +62,19 @@ pub struct RemovedTag {
 }
 
 impl RemovedTag {
+    /// An entry that keeps and releases nothing yet.
+    pub fn new(name: &Name, tag: Option<Tag>, digest: &Digest, now: Timestamp) -> Option<Self> {
+        Some(Self {
+            repository: name.clone(),
+            tag: tag.or_else(|| Self::name_of_untagged(digest))?,
+            digest: digest.clone(),
+            pushed: now,
+            removed: now,
+            until: now,
+            released: Vec::new(),
+        })
+    }
+
     /// The name under which a manifest without a tag is listed, and restored.
     pub fn name_of_untagged(digest: &Digest) -> Option<Tag> {
         format!("untagged-{}", digest.hex().get(..12)?).parse().ok()
@@ -86,10 +121,11 @@ impl RemovedTag {
     }
 }
 
-/// A file with removed tags. It never gains a tag.
+/// A file with removed tags. Only those of clients gain tags, when they are merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemovedTagList {
     path: StorePath,
+    pub kind: ListKind,
     pub tags: Vec<RemovedTag>,
 }
 
@@ -100,7 +136,11 @@ impl RemovedTagList {
     }
 
     /// `None` if another node has removed it.
-    pub async fn read(store: &dyn Driver, path: StorePath) -> Result<Option<Self>, CollectError> {
+    pub async fn read(
+        store: &dyn Driver,
+        path: StorePath,
+        periods: HoldPeriods,
+    ) -> Result<Option<Self>, CollectError> {
         let damaged = || CollectRefusal::DamagedList.at(&path);
         let content = match store.get_optional(&path, LIST_LIMIT).await {
             Err(StoreError::TooLarge { .. }) => return Err(damaged()),
@@ -112,8 +152,17 @@ impl RemovedTagList {
         let lines = std::str::from_utf8(&content).ok();
         let lines = lines.and_then(|text| text.strip_prefix(HEADER));
         let tags = lines.ok_or_else(damaged)?.lines().map(RemovedTag::decode);
-        let tags = tags.collect::<Option<_>>().ok_or_else(damaged)?;
-        Ok(Some(Self { path, tags }))
+        let mut tags: Vec<RemovedTag> = tags.collect::<Option<_>>().ok_or_else(damaged)?;
+        let kind = ListKind::of(&path);
+        let period = if kind == ListKind::Undo {
+            periods.history
+        } else {
+            periods.undo
+        };
+        for tag in &mut tags {
+            tag.until = period.map_or(tag.until, |it| tag.removed.plus(it));
+        }
+        Ok(Some(Self { path, kind, tags }))
     }
 
     /// Replaces the file by these tags; without any, removes it.
@@ -127,33 +176,78 @@ impl RemovedTagList {
     }
 }
 
-/// Lists tags durably, before they are removed.
-pub async fn record_removed_tags(
-    store: &dyn Driver,
-    tags: &[RemovedTag],
-) -> Result<(), StoreError> {
-    let (mut tags, mut puts) = (tags.iter().peekable(), Vec::new());
-    while tags.peek().is_some() {
-        let mut list = HEADER.to_owned();
-        while let Some(tag) = tags.next_if(|_| list.len() <= LIST_SIZE) {
-            list.push_str(&tag.encode());
+impl ListKind {
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Retention => "",
+            Self::Undo => "undo-",
+            Self::Forgotten => "forget-",
         }
-        let (path, content) = (new_file_in(&own::REMOVED_TAGS)?, list.into());
-        puts.push(Put { path, content });
     }
-    if puts.is_empty() {
-        return Ok(());
+
+    pub fn of(path: &StorePath) -> Self {
+        let mut kinds = [Self::Undo, Self::Forgotten].into_iter();
+        let kind = kinds.find(|it| path.name().starts_with(it.prefix()));
+        kind.unwrap_or(Self::Retention)
     }
-    store.put(puts).await
+
+    /// Lists tags durably, before they are removed.
+    pub async fn record(self, store: &dyn Driver, tags: &[RemovedTag]) -> Result<(), StoreError> {
+        let (mut tags, mut puts) = (tags.iter().peekable(), Vec::new());
+        while let Some(time) = tags.peek().map(|it| it.removed.0) {
+            let name = format!(
+                "{}{time:016}-{}",
+                self.prefix(),
+                uuid::Uuid::new_v4().simple()
+            );
+            let mut list = HEADER.to_owned();
+            while let Some(tag) = tags.next_if(|_| list.len() <= LIST_SIZE) {
+                list.push_str(&tag.encode());
+            }
+            let (path, content) = (own::REMOVED_TAGS.join(&name)?, list.into());
+            puts.push(Put { path, content });
+        }
+        if puts.is_empty() {
+            return Ok(());
+        }
+        store.put(puts).await
+    }
 }
 
-/// All tags that retention removed, as far as they are still listed.
-pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, CollectError> {
-    let mut lists = Vec::new();
-    for path in RemovedTagList::paths(store).await? {
-        lists.extend(RemovedTagList::read(store, path).await?);
+/// All lists in the order of their names, with the ends that hold now.
+pub async fn removed_tags(
+    store: &dyn Driver,
+    periods: HoldPeriods,
+) -> Result<Vec<RemovedTagList>, CollectError> {
+    let (mut lists, mut before) = (Vec::new(), Vec::new());
+    loop {
+        let paths = RemovedTagList::paths(store).await?;
+        if paths == before {
+            break;
+        }
+        let reads = paths.clone().into_iter();
+        let reads = side_by_side(reads.map(|it| RemovedTagList::read(store, it, periods)));
+        let read: Vec<_> = reads.try_collect().await?;
+        (lists, before) = (read.into_iter().flatten().collect(), paths);
+        // A list that is gone may have been merged into another one after that was read.
+        if lists.len() == before.len() {
+            break;
+        }
     }
+    end_forgotten(&mut lists);
     Ok(lists)
+}
+
+fn end_forgotten(lists: &mut [RemovedTagList]) {
+    let key = |it: &RemovedTag| (it.repository.clone(), it.digest.clone());
+    let ended = lists.iter().filter(|it| it.kind == ListKind::Forgotten);
+    let ended = ended.flat_map(|it| &it.tags);
+    let ended: HashMap<_, _> = ended.map(|it| (key(it), it.removed)).collect();
+    for tag in lists.iter_mut().flat_map(|it| &mut it.tags) {
+        if ended.get(&key(tag)) >= Some(&tag.pushed.min(tag.removed)) {
+            tag.until = Timestamp(0);
+        }
+    }
 }
 
 /// A name that no path can hold is an error: its file may keep images.

@@ -45,17 +45,14 @@ impl StoreCopy {
         Ok(present.unwrap_or(record).last)
     }
 
-    /// Records the end of a copy, before clients can push. With `begin`, it begins to watch a store that has no witness.
-    pub async fn record(store: &dyn Driver, begin: bool) -> Result<(), StoreError> {
+    /// Records the end of a copy, before clients can push. It begins to watch a store that has no witness.
+    pub async fn record(store: &dyn Driver) -> Result<(), StoreError> {
         if let Some(record) = CopyRecord::load(store).await?
             && let Some(present) = record.present(store).await?
         {
             if present != record {
                 present.save(store).await?;
             }
-            return Ok(());
-        }
-        if !begin {
             return Ok(());
         }
         let witness = new_file_in(&own::COPY_WITNESSES)?;

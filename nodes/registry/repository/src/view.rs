@@ -65,6 +65,8 @@ pub struct Revision {
 pub struct Roots {
     pub tagged: Vec<DigestId>,
     pub(crate) held: Vec<(Hold, DigestId)>,
+    /// Overwritten or deleted by clients, with the time that is left to undo that. They may have no link.
+    pub undoable: HashMap<DigestId, Duration>,
     /// Manifests without a link here that keep their referrers.
     pub subjects: Vec<(Hold, DigestId)>,
     /// Subjects, each with a manifest that refers to it only by the name of a tag.
@@ -80,7 +82,7 @@ pub struct Roots {
 pub struct ImpliedManifests {
     /// Those that tags name.
     pub tagged: HashSet<DigestId>,
-    /// Also those that indexes name, at any depth.
+    /// Also those that indexes and undo lists name, at any depth.
     pub all: HashSet<DigestId>,
 }
 

@@ -21,6 +21,14 @@ const CONCURRENT_LISTINGS: usize = 16;
 
 /// The directories of all repositories, sorted.
 pub async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectError> {
+    parents_of(store, &["_manifests", LAYERS]).await
+}
+
+/// The directories of the repositories that have one of these directories, sorted.
+pub async fn parents_of(
+    store: &dyn Driver,
+    wanted: &[&str],
+) -> Result<Vec<StorePath>, CollectError> {
     let (mut found, mut pending) = (Vec::new(), vec![layout::repositories()]);
     while !pending.is_empty() {
         let listings = std::mem::take(&mut pending).into_iter();
@@ -30,8 +38,7 @@ pub async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectE
         });
         let mut listings = stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS);
         while let Some((directory, children)) = listings.try_next().await? {
-            let has = |wanted: &str| children.iter().any(|(name, _)| name == wanted);
-            if has("_manifests") || has("_layers") {
+            if children.iter().any(|it| wanted.contains(&it.0.as_str())) {
                 found.push(directory);
             }
             let nested = children

@@ -9,7 +9,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use serde_json::json;
 
-use crate::state::identity;
+use crate::state::{identity, immutable_identity};
 
 /// Hex digits for a setting.
 const DIGITS: usize = 16;
@@ -17,10 +17,7 @@ const DIGITS: usize = 16;
 pub fn retention_fingerprint(config: &Config) -> RetentionFingerprint {
     let own = config.retention.as_ref();
     let ignored = own.map(|it| it.ignore_pulls.iter().collect::<BTreeSet<_>>());
-    let immutable = config.immutable.iter();
-    let immutable: Vec<_> = immutable
-        .map(|it| (&it.repositories, &it.tags, it.deletable))
-        .collect();
+    let immutable: Vec<_> = config.immutable.iter().map(immutable_identity).collect();
     let mirrors = config.mirrors.iter().filter_map(|it| it.prefix.as_ref());
     let mirrors: BTreeSet<&str> = mirrors.map(Name::as_str).collect();
     let millis = |period: Option<Duration>| json!(period.map(|it| Timestamp(0).plus(it)));

@@ -89,7 +89,12 @@ impl Leftovers {
     /// Where an image is that this repository lacks.
     async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
         let (store, records) = (&*self.reader.store, self.reader.records().await?);
-        if self.reader.present.contains(store, image).await? {
+        let is_undoable = records
+            .undoable
+            .values()
+            .flatten()
+            .any(|it| it.digest == *image);
+        if self.reader.present.contains(store, image).await? || is_undoable {
             return Ok(Presence::Present);
         }
         let stored = store.stat_optional(&layout::blob_data(image)).await?;
@@ -241,11 +246,8 @@ impl Leftovers {
         has_images: bool,
         image: &UntaggedImage,
     ) -> Result<Option<String>, RegistryError> {
-        // A repository without tagged images is used by digest, or holds signatures for another registry.
         if image.subjects.is_empty() {
-            let goes = has_images
-                && self.settings.rules.removes_untagged(name)
-                && !self.is_early(image.pushed);
+            let goes = self.settings.rules.removes_untagged(name) && !self.is_early(image.pushed);
             return Ok(goes.then(|| "untagged, and a rule has removeuntagged".to_owned()));
         }
         let mut reason = None;
@@ -253,6 +255,7 @@ impl Leftovers {
             let stays = match self.locate(name, subject).await? {
                 Presence::Present => true,
                 Presence::Gone => false,
+                // A repository without tagged images may hold signatures for another registry.
                 Presence::Unknown => !has_images || self.is_early(image.pushed),
             };
             if stays {

@@ -6,6 +6,7 @@
 //! ```
 //! `roadstead_tag_rules` decides; `DESIGN.md` explains why no image is lost.
 
+mod count;
 mod fingerprint;
 mod in_use;
 mod leftovers;
@@ -34,13 +35,15 @@ use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use tokio::sync::Mutex;
 
+pub use count::{Removals, TagCount};
 pub use fingerprint::retention_fingerprint;
 pub use leftovers::UntaggedDecision;
 pub use node_settings::retention_differences;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub use restored::keeping_push_time;
-pub use run::{RetentionOutput, TagCount};
+pub use run::RetentionOutput;
 pub use schedule::{RetentionJob, ScheduledRun};
+pub use undo_lists::UndoListJob;
 
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;

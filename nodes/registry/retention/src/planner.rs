@@ -7,9 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_config::{Config, RetentionRule};
+use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::{
-    ImageReader, ManifestReader, RegistryError, RepositoryFilter, RepositoryNames, mirror_scope,
+    History, ImageReader, Journal, ManifestReader, RegistryError, RepositoryFilter,
+    RepositoryNames, mirror_scope,
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
@@ -43,18 +44,24 @@ pub struct RetentionPlanner {
     is_shown: Arc<dyn Fn(&Name) -> bool + Send + Sync>,
     leftovers: Arc<LeftoverSettings>,
     pub(crate) records: Records,
+    journal: Arc<Journal>,
 }
 
 /// The repositories that a rule names. Mirrors have rules of their own.
 struct RuledRepositories {
     rules: RetentionRules,
-    written: Vec<RetentionRule>,
+    settings: RetentionSettings,
+    config: Config,
     mirrors: MirrorScope,
 }
 
 impl RepositoryFilter for RetentionPlanner {
     fn has(&self, name: &Name) -> bool {
         self.has_rules_for(name) && (self.is_shown)(name)
+    }
+
+    fn has_unreadable(&self) -> bool {
+        true
     }
 }
 
@@ -63,6 +70,10 @@ impl RepositoryFilter for RetentionPlanner {
 pub struct RepositoryDecisions {
     pub name: Name,
     pub images: Vec<(TaggedImage, Decision)>,
+    /// See [`RepositoryWalk::lists_kept`].
+    pub untagged: Vec<UntaggedDecision>,
+    /// The repository cannot be read, and has no decisions.
+    pub failure: Option<RegistryError>,
     pub(crate) unreliable: UnreliableTimes,
     /// Records of restorations that concern none of its tags any more.
     pub(crate) obsolete_records: Vec<StorePath>,
@@ -72,6 +83,11 @@ pub struct RepositoryDecisions {
 pub(crate) type TagToRemove<'a> = (&'a TaggedImage, &'a RemoveReason);
 
 impl RepositoryDecisions {
+    /// The untagged images that go.
+    pub(crate) fn released(&self) -> impl Iterator<Item = &UntaggedDecision> {
+        self.untagged.iter().filter(|it| it.removal.is_some())
+    }
+
     pub(crate) fn removed(&self) -> impl Iterator<Item = TagToRemove<'_>> {
         self.images
             .iter()
@@ -89,7 +105,9 @@ pub struct RepositoryWalk {
     names: RepositoryNames,
     /// Not for removals: no fence notices that a tag which was to stay has gone since the decision.
     pub(super) reads_ahead: bool,
-    ahead: VecDeque<Result<RepositoryDecisions, RegistryError>>,
+    /// Also lists the untagged images that stay, which needs more reads.
+    pub lists_kept: bool,
+    ahead: VecDeque<RepositoryDecisions>,
     pulls: KnownPulls,
     leftovers: Leftovers,
     pub(crate) unreliable: UnreliableRecord,
@@ -107,9 +125,10 @@ struct KnownPulls {
 }
 
 impl KnownPulls {
-    async fn read(store: &dyn Driver) -> Result<Self, RegistryError> {
+    async fn read(planner: &RetentionPlanner) -> Result<Self, RegistryError> {
+        let store = &*planner.store;
         let now = store_time(store).await?;
-        let times = PullTimes::load(store).await?;
+        let times = PullTimes::load(store, Some(planner.scope.settings.in_use)).await?;
         let pulls_since = times.recorded_since(Timestamp::from(now)).into();
         Ok(Self {
             time: DecisionTime { now, pulls_since },
@@ -137,13 +156,15 @@ impl RetentionPlanner {
         let settings = settings.filter(|_| config.suspects.retention().is_none())?;
         let scope = RuledRepositories {
             rules: RetentionRules::new(&settings.rules),
-            written: settings.rules.clone(),
+            settings: settings.clone(),
+            config: config.clone(),
             mirrors: mirror_scope(config),
         };
         let scope = Arc::new(scope);
         let reader = ManifestReader::uncached(Arc::clone(&store));
         Some(Self {
             records: Records::new(Arc::clone(&store)),
+            journal: Arc::new(Journal::new(Arc::clone(&store))),
             store,
             reader,
             scope,
@@ -175,7 +196,7 @@ impl RetentionPlanner {
     ) -> Result<HashMap<Digest, Vec<Tag>>, RegistryError> {
         let (walk, mut due) = (self.walk().await?, HashMap::<_, Vec<_>>::new());
         if untagged {
-            let images = walk.untagged_to_remove(&name).await?.into_iter();
+            let images = walk.leftovers.untagged(&name, false).await?.into_iter();
             return Ok(images.map(|it| (it.image.digest, Vec::new())).collect());
         }
         for (image, _) in walk.decide(name).await?.removed() {
@@ -193,33 +214,41 @@ impl RetentionPlanner {
     /// Begins after the repository of this name.
     pub async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, RegistryError> {
         self.records.refresh().await?;
-        let pulls = KnownPulls::read(&*self.store).await?;
-        let images = ImageReader::new(&self.store, &self.reader, &self.scope.mirrors);
+        let pulls = KnownPulls::read(self).await?;
+        let images = ImageReader::new(&self.store, &self.reader, &self.scope.config);
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
             reads_ahead: true,
+            lists_kept: false,
             ahead: VecDeque::new(),
             leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
             pulls,
             unreliable: UnreliableRecord::load(&*self.store).await?,
             copy: StoreCopy::find(&*self.store).await?,
-            unmatched: UnmatchedPatterns::new(&self.scope.written),
+            unmatched: UnmatchedPatterns::new(&self.scope.settings.rules),
         })
     }
 }
 
-/// Gives replicated tags the times of their first pushes. A signature keeps that of its file: its image may be on its way.
-fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
+/// Gives tags their recorded push times. A signature keeps that of its file: its image may be on its way.
+fn date_recorded(records: &Records, history: &History, images: &mut [TaggedImage]) {
     for image in images {
-        if let (Some(file), PushTime::OfFile, None) = (image.pushed, image.time, image.subject())
-            && let Some(pushed) = records.original_push((name, &image.tag, &image.digest), file)
+        if let (Some(file), None) = (image.pushed, image.subject())
+            && let Some(pushed) = records.original_push(history, (&image.tag, &image.digest), file)
         {
-            let (OriginalPush::At(latest) | OriginalPush::Between(_, latest)) = pushed;
-            (image.pushed, image.replicated) = (Some(latest), Some(file));
-            if let OriginalPush::Between(earliest, _) = pushed {
-                (image.time, image.pushed_after) =
-                    (PushTime::Before(latest), earliest.min(Some(latest)));
+            match (pushed, image.time) {
+                (OriginalPush::Restored(time), _) => image.time = PushTime::Restored(time),
+                (OriginalPush::At(time), PushTime::OfFile) => {
+                    (image.pushed, image.file) = (Some(time), Some(file));
+                }
+                (OriginalPush::Between(earliest, latest), PushTime::OfFile) => {
+                    (image.pushed, image.file) = (Some(latest), Some(file));
+                    image.time = PushTime::Before(latest);
+                    image.pushed_after = earliest.min(Some(latest));
+                }
+                // A restoration that the journal does not have yet.
+                _ => {}
             }
         }
     }
@@ -235,12 +264,12 @@ impl RepositoryWalk {
                 self.names.next(store, wanted).await?.map(|it| vec![it])
             };
             if self.pulls.read.elapsed() > PULLS_VALID {
-                self.pulls = KnownPulls::read(store).await?;
+                self.pulls = KnownPulls::read(wanted).await?;
             }
-            let decisions = names.into_iter().flatten().map(|it| self.decide(it));
+            let decisions = names.into_iter().flatten().map(|it| self.decide_all(it));
             self.ahead = join_all(decisions).await.into();
         }
-        let Some(decided) = self.ahead.pop_front().transpose()? else {
+        let Some(decided) = self.ahead.pop_front() else {
             return Ok(None);
         };
         self.unmatched.add(&decided.name, &decided.images);
@@ -260,8 +289,11 @@ impl RepositoryWalk {
         let mut images: Vec<TaggedImage> = tags.collect();
         images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
         let now = self.pulls.time.now + self.pulls.read.elapsed();
-        let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
-        date_replicated(&self.planner.records, &name, &mut images);
+        let time = (now.into(), scope.settings.in_use);
+        let obsolete_records = apply_restorations(&**store, &name, &mut images, time).await?;
+        let mut history = self.planner.journal.read(&name, None).await?;
+        history.copy = self.copy;
+        date_recorded(&self.planner.records, &history, &mut images);
         let mut unreliable = UnreliableTimes::default();
         if scope.rules.has_newest(&name) {
             let tags = (&name, images.as_mut_slice());
@@ -295,22 +327,28 @@ impl RepositoryWalk {
         Ok(RepositoryDecisions {
             name,
             images,
+            untagged: Vec::new(),
+            failure: None,
             unreliable,
             obsolete_records,
         })
     }
 
-    /// All images of a repository to which no tag leads.
-    pub async fn untagged(&self, name: &Name) -> Result<Vec<UntaggedDecision>, RegistryError> {
-        self.leftovers.untagged(name, true).await
-    }
-
-    /// Those of them that go. To be called before tags of the repository are removed.
-    pub async fn untagged_to_remove(
-        &self,
-        name: &Name,
-    ) -> Result<Vec<UntaggedDecision>, RegistryError> {
-        self.leftovers.untagged(name, false).await
+    /// With the untagged images.
+    async fn decide_all(&self, name: Name) -> RepositoryDecisions {
+        let decided = Box::pin(async {
+            let mut decided = self.decide(name.clone()).await?;
+            decided.untagged = self.leftovers.untagged(&name, self.lists_kept).await?;
+            Ok(decided)
+        });
+        decided.await.unwrap_or_else(|error| RepositoryDecisions {
+            name: name.clone(),
+            images: Vec::new(),
+            untagged: Vec::new(),
+            failure: Some(error),
+            unreliable: UnreliableTimes::default(),
+            obsolete_records: Vec::new(),
+        })
     }
 
     /// A use of a manifest counts for each index above it. Only the manifests of tags that look unused are read.

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
-use roadstead_repository::{RemovedTag, StoreCopy, removed_tags};
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_repository::{RemovedTag, StoreCopy};
+use roadstead_storage_driver::layout;
 use tokio::time::timeout;
 
 use crate::{AT_ONCE, Retention};
@@ -19,21 +19,25 @@ use crate::{AT_ONCE, Retention};
 const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Retention {
-    /// Notices whether the store was copied without its file times. To be called before requests are served.
+    /// Notices whether the store was copied without its file times, or a period was changed. To be called before requests are served.
     pub async fn record_copy(&self) {
-        let check = StoreCopy::record(self.store(), self.settings().is_some());
+        let check = async {
+            StoreCopy::record(self.store()).await?;
+            Box::pin(self.content.pulls.apply_period()).await?;
+            Box::pin(self.end_unset_undo()).await
+        };
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "the storage does not answer".to_owned(),
         };
-        tracing::warn!(%error, "retention: could not check whether the storage was copied");
+        tracing::warn!(%error, "retention: could not check whether the storage was copied, or a period was changed");
     }
 
     /// Takes the manifests that were pushed again out of those that the garbage collection may remove.
     pub(crate) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
         let store = self.store();
-        let lists = removed_tags(store).await?;
+        let lists = self.undo_lists().await?;
         if lists.is_empty() {
             return Ok(());
         }
@@ -42,7 +46,7 @@ impl Retention {
             let checks = list.tags.iter().map(|tag| self.still_released(tag, copy));
             let checks: Vec<_> = checks.collect();
             let checks = stream::iter(checks).buffered(AT_ONCE);
-            let released: Vec<Vec<Digest>> = checks.try_collect().await?;
+            let released: Vec<Vec<Digest>> = checks.collect().await;
             let mut has_changed = false;
             for (tag, released) in list.tags.iter_mut().zip(released) {
                 has_changed |= tag.released != released;
@@ -55,19 +59,17 @@ impl Retention {
         Ok(())
     }
 
-    async fn still_released(
-        &self,
-        tag: &RemovedTag,
-        copy: StoreCopy,
-    ) -> Result<Vec<Digest>, StoreError> {
+    async fn still_released(&self, tag: &RemovedTag, copy: StoreCopy) -> Vec<Digest> {
         let mut released = Vec::new();
         for digest in &tag.released {
             let link = layout::revision_link(&tag.repository, digest);
-            let written = self.store().modified(&link).await?.map(Timestamp::from);
+            // An unreadable link changes nothing: the collection compares its time, too.
+            let written = self.store().modified(&link).await;
+            let written = written.ok().flatten().map(Timestamp::from);
             if written.is_none_or(|it| it <= tag.removed || copy.contains(it)) {
                 released.push(digest.clone());
             }
         }
-        Ok(released)
+        released
     }
 }

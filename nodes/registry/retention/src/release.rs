@@ -6,7 +6,7 @@ use roadstead_admin::{RetentionReply, TagSelection};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
-use roadstead_repository::{RemovedTag, record_removed_tags, store_time};
+use roadstead_repository::{ListKind, RemovedTag, store_time};
 
 use crate::Retention;
 use crate::leftovers::UntaggedDecision;
@@ -40,7 +40,7 @@ impl Retention {
             released: it.manifests.clone(),
         });
         let entries: Vec<RemovedTag> = entries.collect();
-        record_removed_tags(store, &entries).await?;
+        ListKind::Retention.record(store, &entries).await?;
         for (it, tag, reason) in to_remove {
             let digest = &it.image.digest;
             tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");

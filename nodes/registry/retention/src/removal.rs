@@ -121,7 +121,7 @@ impl Retention {
             return Ok(None);
         };
         let pushed = self.store().modified(&link).await?;
-        let is_newer = match (pushed, image.replicated.or(image.pushed)) {
+        let is_newer = match (pushed, image.file.or(image.pushed)) {
             (Some(now), Some(before)) => now > before + TIME_STEP,
             // Gone, or of unknown age.
             _ => true,

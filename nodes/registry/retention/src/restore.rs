@@ -1,18 +1,22 @@
 //! Restores removed tags: their images are pushed again, from the store.
 
+mod losses;
+mod undo;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_admin::{RetentionCommand, RetentionReply, TagSelection};
-use roadstead_content::{Cause, Origin, RegistryError};
+use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
+use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_repository::{RemovedTag, removed_tags, store_time};
+use roadstead_repository::{ListKind, RemovedTag, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 
 use crate::Retention;
 use crate::restored::{Restoration, TAGS_IN_RECORD};
 use crate::run::RetentionOutput;
+use losses::Loss;
 
 /// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
 const STAY: Duration = Duration::from_hours(720);
@@ -29,13 +33,21 @@ impl Retention {
             RetentionCommand::List => self.list_restorable(print).await,
             RetentionCommand::Restore(selected) => self.restore(selected, print).await,
             RetentionCommand::Mark(images) => self.mark(images, print).await,
+            RetentionCommand::Undo(name, selection, dry_run) => {
+                let origin = Origin::of(Cause::Restore);
+                Box::pin(self.undo((name, selection), origin, *dry_run, print)).await
+            }
+            RetentionCommand::Forget(name, digest) => {
+                Box::pin(self.forget(name, digest, print)).await
+            }
         }
     }
 
     /// The tags that can be restored, each as it was removed last.
     pub async fn restorable(&self) -> Result<Vec<RemovedTag>, RegistryError> {
         let store = self.store();
-        let lists = removed_tags(store).await?;
+        let mut lists = self.undo_lists().await?;
+        lists.retain(|it| it.kind == ListKind::Retention);
         let now = Timestamp::from(store_time(store).await?);
         let mut last: BTreeMap<(Name, Tag), RemovedTag> = BTreeMap::new();
         for tag in lists.into_iter().flat_map(|list| list.tags) {
@@ -78,19 +90,22 @@ impl Retention {
     ) -> Result<(), RegistryError> {
         let mut removed = self.restorable().await?;
         removed.retain(|tag| selected.iter().any(|it| it.has(&tag.repository, &tag.tag)));
-        let mut restored = 0;
+        let mut count = 0;
         for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
-            for together in repository.chunks(TAGS_IN_RECORD) {
-                restored += self.restore_recorded(together, print).await?;
-            }
+            let (manifests, name) = (&self.content.manifests, &repository[0].repository);
+            let mut restorer = ImageRestorer::new(manifests, name, Origin::of(Cause::Restore));
+            restorer.origin.has_own_audit = true;
+            let images: Vec<Loss> = repository.iter().map(Loss::listed).collect();
+            let print = &|reply| print(self.report_tag(reply));
+            count += self.restore_images(&restorer, &images, print).await?;
         }
-        let failed = removed.len() - restored;
-        if restored + failed == 0 {
+        let failed = removed.len() - count;
+        if count + failed == 0 {
             return Err(RegistryError::Unsupported(
                 "no removed tag matches, or it exists again; `roadstead retention restore` lists those that can be restored",
             ));
         }
-        print(RetentionReply::RestoreEnded(restored, failed));
+        print(RetentionReply::RestoreEnded(count, failed));
         if failed > 0 {
             return Err(RegistryError::Unsupported(
                 "some tags could not be restored",
@@ -99,41 +114,63 @@ impl Retention {
         Ok(())
     }
 
-    /// Restores tags of one repository, and returns their number.
-    async fn restore_recorded(
+    /// `retention restore` has its own audit line, metric and replies.
+    fn report_tag(&self, reply: RetentionReply) -> RetentionReply {
+        let RetentionReply::Image(image) = reply else {
+            return reply;
+        };
+        let (repository, name, digest) = (image.repository, image.tag.as_deref(), image.digest);
+        let tag = name.and_then(|it| it.parse().ok());
+        if let Some(error) = image.error {
+            tracing::warn!(%error, %repository, tag = name, "retention: could not restore a tag");
+            return RetentionReply::NotRestored(TagSelection { repository, tag }, error);
+        }
+        tracing::info!(audit = "restore", %repository, tag = name, %digest, "retention: restored a tag");
+        self.metrics.restored();
+        RetentionReply::Restored(TagSelection { repository, tag }, digest)
+    }
+
+    /// Returns the number of restored images. Their tags are recorded first, or the next run would remove them again.
+    async fn restore_images(
         &self,
-        removed: &[RemovedTag],
+        restorer: &ImageRestorer<'_>,
+        images: &[Loss],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let (store, repository) = (self.store(), &removed[0].repository);
+        let (store, name, mut restorer) = (self.store(), restorer.name, restorer.clone());
         let stay = self.settings().map(|it| it.in_use);
         let stay = stay.filter(|it| !it.is_zero()).unwrap_or(STAY);
-        let mut record = Restoration::new(removed, store_time(store).await?.into(), stay);
-        let file = record.new_file(repository)?;
-        file.save(store, &record).await?;
-        let mut restored = 0;
-        for (at, RemovedTag { tag, digest, .. }) in removed.iter().enumerate() {
-            let named = TagSelection::of(repository, tag);
-            if let Err(error) = self
-                .content
-                .manifests
-                .tag_again(repository, digest, tag, &Origin::of(Cause::Restore))
-                .await
-            {
-                tracing::warn!(%error, %repository, %tag, "retention: could not restore a tag");
-                print(RetentionReply::NotRestored(named, error.to_string()));
-                continue;
+        let mut count = 0;
+        for images in images.chunks(TAGS_IN_RECORD) {
+            let mut record = Restoration::new(store_time(store).await?.into(), stay);
+            let add = |it: &Loss| Some(record.add(it.tag.as_ref()?, it.digest.clone(), it.pushed));
+            let places: Vec<_> = images.iter().map(add).collect();
+            let file = record.new_file(name)?;
+            if !restorer.dry_run {
+                file.save(store, &record).await?;
             }
-            restored += 1;
-            self.metrics.restored();
-            print(RetentionReply::Restored(named, digest.clone()));
-            // Without this time, the tag has no rank either.
-            let written = store.stat(&layout::tag_current(repository, tag)).await;
-            if let Some(written) = written.ok().and_then(|it| it.modified) {
-                record.set_written(at, written);
+            for (image, place) in images.iter().zip(places) {
+                let tag = image.tag.as_ref();
+                restorer.origin.pushed = image.pushed;
+                let result = Box::pin(restorer.restore(&image.digest, tag)).await;
+                // Without this time, the tag has no rank either.
+                if let (Ok(()), Some((tag, at))) = (&result, tag.zip(place))
+                    && let Ok(Some(written)) = store.modified(&layout::tag_current(name, tag)).await
+                {
+                    record.set_written(at, written);
+                }
+                count += usize::from(result.is_ok());
+                print(RetentionReply::Image(RestoredImage {
+                    repository: name.clone(),
+                    tag: tag.map(Tag::to_string),
+                    digest: image.digest.clone(),
+                    error: result.err().map(|it| it.to_string()),
+                }));
+            }
+            if !restorer.dry_run {
+                file.save(store, &record).await?;
             }
         }
-        file.save(store, &record).await?;
-        Ok(restored)
+        Ok(count)
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_repository::{RemovedTag, store_time};
+use roadstead_repository::store_time;
 use roadstead_storage_driver::layout::{self, own};
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError, StorePath};
 use roadstead_tag_rules::{PushTime, TaggedImage};
@@ -48,18 +48,23 @@ fn directory(repository: &Name) -> Result<StorePath, StoreError> {
 }
 
 impl Restoration {
-    pub(crate) fn new(removed: &[RemovedTag], began: Timestamp, stay: Duration) -> Self {
-        let tags = removed.iter().map(|it| RestoredTag {
-            tag: it.tag.to_string(),
-            digest: it.digest.clone(),
-            pushed: it.pushed,
-            written: None,
-        });
+    pub(crate) fn new(began: Timestamp, stay: Duration) -> Self {
         Self {
             began,
             until: began.plus(stay),
-            tags: tags.collect(),
+            tags: Vec::new(),
         }
+    }
+
+    /// Returns its position.
+    pub(crate) fn add(&mut self, tag: &Tag, digest: Digest, pushed: Option<Timestamp>) -> usize {
+        self.tags.push(RestoredTag {
+            tag: tag.to_string(),
+            digest,
+            pushed: pushed.unwrap_or(self.began),
+            written: None,
+        });
+        self.tags.len() - 1
     }
 
     /// Names sort by their time.
@@ -110,13 +115,8 @@ pub async fn keeping_push_time<T>(
     let link = layout::tag_current(repository, tag);
     let began = Timestamp::from(store_time(store).await?);
     let pushed = store.stat(&link).await?.modified;
-    let mut record = Restoration::new(&[], began, Duration::ZERO);
-    record.tags.push(RestoredTag {
-        tag: tag.to_string(),
-        digest,
-        pushed: pushed.map_or(began, Timestamp::from),
-        written: None,
-    });
+    let mut record = Restoration::new(began, Duration::ZERO);
+    record.add(tag, digest, pushed.map(Timestamp::from));
     let file = record.new_file(repository)?;
     file.save(store, &record).await?;
     let rewritten = rewrite.await?;
@@ -132,18 +132,22 @@ pub(crate) async fn apply_restorations(
     store: &dyn Driver,
     repository: &Name,
     images: &mut [TaggedImage],
-    now: Timestamp,
+    (now, in_use): (Timestamp, Duration),
 ) -> Result<Vec<StorePath>, RegistryError> {
     let mut obsolete = Vec::new();
     for path in store.list_paths(&directory(repository)?).await? {
         let Some(content) = store.get_optional(&path, LIMIT).await? else {
             continue;
         };
-        let record: Restoration = serde_json::from_slice(&content).map_err(|_damaged| {
+        let mut record: Restoration = serde_json::from_slice(&content).map_err(|_damaged| {
             Unavailable::because(format!(
                 "the record of restored tags {path} cannot be read; remove it, and mark the restored tags of {repository}"
             ))
         })?;
+        // The present period counts. A repaired tag has none, and `inuse: 0` names none.
+        if record.until > record.began && !in_use.is_zero() {
+            record.until = record.began.plus(in_use);
+        }
         if !record.apply(images, now) {
             obsolete.push(path);
         }

@@ -3,9 +3,11 @@
 use roadstead_admin::{RetentionFingerprint, RetentionReply};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
+use roadstead_oci::Name;
 use roadstead_repository::{StoreCopy, store_time};
 
 use crate::Retention;
+use crate::count::TagCount;
 use crate::planner::{RepositoryDecisions, RetentionPlanner};
 use crate::state::{RetentionState, identity};
 use crate::unreliable_times::UnreliableRecord;
@@ -13,28 +15,13 @@ use crate::waiting::WaitReason;
 
 pub(crate) const NO_RULES: &str = "the configuration has no retention.rules";
 
-/// Warnings about repositories that a count collects.
-const WARNINGS: usize = 20;
-
 pub type RetentionOutput<'a> = &'a (dyn Fn(RetentionReply) + Send + Sync);
-
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct TagCount {
-    pub all: usize,
-    pub to_remove: usize,
-    /// Those of `to_remove` that need no confirmation of their repository.
-    unattended: usize,
-    /// Sentences about the first repositories that wait for one.
-    pub warnings: Vec<String>,
-    /// Sentences about patterns.
-    pub unmatched: Vec<String>,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RunMode {
     /// Removes nothing.
     DryRun,
-    /// Skips the repositories that wait, and ends early above the limit: the tags were counted a moment ago, and a clock
+    /// Skips the repositories that wait or exceed the limit: the tags were counted a moment ago, and a clock
     /// may have jumped since.
     Scheduled { limit: usize },
     /// An operator confirms all decisions.
@@ -43,22 +30,26 @@ enum RunMode {
 
 #[derive(Debug, Default)]
 struct RunResult {
+    counted: TagCount,
+    removed_tags: usize,
+    /// With untagged images.
     removed: usize,
-    /// Tags that wait for a confirmation.
+    /// Tags and untagged images that wait for a confirmation.
     waiting: usize,
-    unmatched: Vec<String>,
+    /// Of the first repository that failed.
+    failure: Option<RegistryError>,
 }
 
 impl Retention {
-    /// A run that no operator watches. It removes nothing if the rules are new, or if it would remove unusually many tags:
-    /// then it waits for [`run_on_request`](Self::run_on_request), as single repositories do for a [`WaitReason`].
+    /// A run that no operator watches. It removes nothing if the rules are new. Repositories with unusually many removals,
+    /// or with a [`WaitReason`], wait for [`run_on_request`](Self::run_on_request).
     pub(crate) async fn run_scheduled(&self) -> Result<(), RegistryError> {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Ok(());
         };
         let metrics = &self.metrics;
         if let Some(difference) = self.differences().await?.first() {
-            metrics.set_waiting(planner.count().await?.to_remove);
+            metrics.set_waiting(planner.count().await?.to_remove.total());
             tracing::warn!(
                 "retention: removing nothing, since {difference}; restart the nodes with the same settings"
             );
@@ -66,34 +57,50 @@ impl Retention {
         }
         let _only_run = self.running.lock().await;
         let mut state = self.begin_run().await?;
-        let (rules, limit) = (
-            Some(identity(settings, &self.config().immutable)),
-            state.limit(),
-        );
-        let counted = planner.count().await?;
-        let (mut mode, mut waiting) = (RunMode::DryRun, 0);
-        if state.rules != rules {
+        let rules = Some(identity(settings, &self.config().immutable));
+        let mut result = self.pass(planner, RunMode::DryRun, &drop).await?;
+        if state.rules == rules {
+            self.remove_usual(planner, &mut state, &mut result).await?;
+        } else {
             tracing::info!(
-                tags = counted.all,
-                going = counted.to_remove,
+                tags = result.counted.all,
+                going = result.counted.to_remove.total(),
                 "retention: the rules are new, so nothing is removed this time; `roadstead retention preview` lists the tags that the next run removes"
             );
-            for pattern in &counted.unmatched {
+            for pattern in &result.counted.unmatched {
                 tracing::warn!("retention: {pattern}");
             }
-            state.rules = rules;
-        } else if counted.unattended > limit {
-            waiting = counted.unattended;
-            report_waiting(waiting, limit);
-        } else {
-            mode = RunMode::Scheduled { limit };
+            (state.rules, state.confirmed) = (rules, None);
         }
-        let result = self.pass(planner, mode, &|_line| {}).await?;
-        if mode != RunMode::DryRun {
-            state.add_run(result.removed);
+        self.end_run(state, &result).await?;
+        result.failure.map_or(Ok(()), Err)
+    }
+
+    /// Cleans the repositories whose removals in the dry run are within the limit, and adds to its result.
+    async fn remove_usual(
+        &self,
+        planner: &RetentionPlanner,
+        state: &mut RetentionState,
+        result: &mut RunResult,
+    ) -> Result<(), RegistryError> {
+        let (limit, all) = (state.limit(), &result.counted.unattended);
+        let due = result.counted.within(limit);
+        for (name, going) in all.iter().filter(|it| !due.contains_key(it.0)) {
+            report_waiting(name, going.total(), limit);
+            result.waiting += going.total();
         }
-        metrics.set_waiting(waiting + result.waiting);
-        self.end_run(&state).await
+        let (is_usual, mut cleaned) = (due.len() == all.len(), RunResult::default());
+        if !due.is_empty() {
+            let due = planner.showing(move |name| due.contains_key(name));
+            cleaned = self.pass(&due, RunMode::Scheduled { limit }, &drop).await?;
+        }
+        // A part of an unusual run must not raise the limit for the rest.
+        if is_usual {
+            state.add_run(cleaned.removed);
+        }
+        result.waiting += cleaned.waiting;
+        result.failure = result.failure.take().or(cleaned.failure);
+        Ok(())
     }
 
     /// Removes all tags that no rule keeps, after the present run.
@@ -117,69 +124,84 @@ impl Retention {
         let result = self.pass(planner, RunMode::Requested, print).await?;
         let rules = Some(identity(settings, &self.config().immutable));
         if state.rules != rules {
-            let warnings = result.unmatched.into_iter();
+            let warnings = result.counted.unmatched.iter().cloned();
             warnings.map(RetentionReply::Warning).for_each(print);
+            (state.rules, state.confirmed) = (rules, None);
         }
-        state.rules = rules;
+        state.confirmed = state.confirmed.max(Some(result.removed));
         state.add_run(result.removed);
-        self.metrics.set_waiting(0);
-        self.end_run(&state).await?;
-        print(RetentionReply::RunEnded(result.removed, settings.undo));
-        Ok(())
+        self.end_run(state, &result).await?;
+        print(RetentionReply::RunEnded(result.removed_tags, settings.undo));
+        result.failure.map_or(Ok(()), Err)
     }
 
-    /// Passes all repositories, and records their unreliable times.
+    /// Passes all repositories, and records their unreliable times. The failure of a repository does not end it.
     async fn pass(
         &self,
         planner: &RetentionPlanner,
         mode: RunMode,
         print: RetentionOutput<'_>,
     ) -> Result<RunResult, RegistryError> {
-        let store = self.store();
         let (mut walk, mut result) = (planner.walk().await?, RunResult::default());
         walk.reads_ahead = mode == RunMode::DryRun;
         let mut unreliable: UnreliableRecord = walk.unreliable.clone();
-        while let Some(decided) = walk.next().await? {
-            unreliable.set(
-                &decided.name,
-                &decided.unreliable,
-                mode == RunMode::Requested,
-            );
-            let untagged = walk.untagged_to_remove(&decided.name).await?;
-            let to_remove = result.removed + decided.removed().count() + untagged.len();
-            match (mode, decided.wait_reason()) {
-                (RunMode::Requested, Some(reason)) => {
-                    let warning = format!("{}: {reason}. This run confirms it", decided.name);
-                    print(RetentionReply::Warning(warning));
-                }
-                (_, Some(reason)) => {
-                    report_repository(&decided, reason);
-                    result.waiting += reason.tags();
-                    continue;
-                }
-                (RunMode::DryRun, None) => continue,
-                (RunMode::Scheduled { limit }, None) if to_remove > limit => {
-                    report_waiting(to_remove, limit);
-                    result.waiting += to_remove;
-                    break;
-                }
-                (_, None) => {}
+        while let Some(mut decided) = walk.next().await? {
+            result.counted.add(&decided);
+            let name = &decided.name;
+            if decided.failure.is_none() {
+                unreliable.set(name, &decided.unreliable, mode == RunMode::Requested);
+                decided.failure = self.clean(&decided, mode, &mut result, print).await.err();
             }
-            result.removed += self.remove_tags(&decided, print).await?;
-            self.release_untagged(&decided.name, &untagged, print)
-                .await?;
-            for record in &decided.obsolete_records {
-                store.remove_if_exists(record).await?;
+            if let Some(error) = decided.failure {
+                tracing::warn!(repository = %name, %error, "retention: skipped a repository");
+                print(RetentionReply::Warning(format!("{name} skipped: {error}")));
+                result.failure.get_or_insert(error);
             }
         }
         if unreliable != walk.unreliable {
-            unreliable.save(store).await?;
+            unreliable.save(self.store()).await?;
         }
-        if result.removed > 0 {
-            tracing::info!(removed = result.removed, "retention: removed tags");
+        if result.removed_tags > 0 {
+            tracing::info!(removed = result.removed_tags, "retention: removed tags");
         }
-        result.unmatched = walk.unmatched_patterns();
+        result.counted.unmatched = walk.unmatched_patterns();
         Ok(result)
+    }
+
+    async fn clean(
+        &self,
+        decided: &RepositoryDecisions,
+        mode: RunMode,
+        result: &mut RunResult,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        for record in &decided.obsolete_records {
+            self.store().remove_if_exists(record).await?;
+        }
+        let (name, untagged) = (&decided.name, &decided.untagged);
+        let going = decided.removed().count() + untagged.len();
+        match (mode, decided.wait_reason()) {
+            (RunMode::DryRun | RunMode::Scheduled { .. }, Some(reason)) => {
+                report_repository(decided, reason);
+                result.waiting += reason.tags() + untagged.len();
+            }
+            (RunMode::DryRun, None) => {}
+            (RunMode::Scheduled { limit }, None) if result.removed + going > limit => {
+                report_waiting(name, going, limit);
+                result.waiting += going;
+            }
+            (_, reason) => {
+                if let Some(reason) = reason {
+                    let warning = format!("{name}: {reason}. This run confirms it");
+                    print(RetentionReply::Warning(warning));
+                }
+                // Also if only a part of the removals succeeds.
+                result.removed += going;
+                result.removed_tags += self.remove_tags(decided, print).await?;
+                self.release_untagged(name, untagged, print).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
@@ -187,25 +209,42 @@ impl Retention {
         let store = self.store();
         self.marked.lock().await.clear();
         self.content.pulls.save(&[]).await?;
-        StoreCopy::record(store, true).await?;
+        StoreCopy::record(store).await?;
         self.keep_pushed_again().await?;
         let mut state = RetentionState::load(store).await?;
         state.began = Timestamp::from(store_time(store).await?);
         Ok(state)
     }
 
-    async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
-        self.clean_up().await?;
+    /// Sets the metrics of what a run has left to an operator.
+    pub(crate) fn report(&self, state: &RetentionState) {
+        self.metrics.set_waiting(state.waiting.unwrap_or(0));
+        let (problems, failure) = (&self.content.backend.problems, state.failure.clone());
+        let count = usize::from(failure.is_some());
+        problems.set("skipped by retention", count, failure.unwrap_or_default());
+    }
+
+    async fn end_run(
+        &self,
+        mut state: RetentionState,
+        result: &RunResult,
+    ) -> Result<(), RegistryError> {
+        let failure = result.failure.as_ref();
+        state.failure = failure.map(|it| format!("The last run of retention failed: {it}"));
+        state.waiting = Some(result.waiting).filter(|it| *it > 0);
+        self.report(&state);
+        self.clean_up(true).await?;
         state.save(self.store()).await?;
         self.metrics.ran();
         Ok(())
     }
 }
 
-fn report_waiting(to_remove: usize, limit: usize) {
+fn report_waiting(repository: &Name, going: usize, limit: usize) {
     tracing::warn!(
-        going = to_remove,
+        going,
         limit,
+        %repository,
         "retention: waiting for a confirmation, since a run would remove unusually many tags; `roadstead retention preview` lists them, `roadstead retention run` removes them"
     );
 }
@@ -215,24 +254,4 @@ fn report_repository(decided: &RepositoryDecisions, reason: WaitReason) {
         repository = %decided.name,
         "retention: waiting for a confirmation for this repository, since {reason}; `roadstead retention preview` lists the decisions, `roadstead retention run` confirms them"
     );
-}
-
-impl RetentionPlanner {
-    pub async fn count(&self) -> Result<TagCount, RegistryError> {
-        let (mut walk, mut counted) = (self.walk().await?, TagCount::default());
-        while let Some(decided) = walk.next().await? {
-            let to_remove = decided.removed().count();
-            counted.all += decided.images.len();
-            counted.to_remove += to_remove;
-            match decided.warning() {
-                None => counted.unattended += to_remove,
-                Some(warning) if counted.warnings.len() < WARNINGS => {
-                    counted.warnings.push(warning);
-                }
-                Some(_) => {}
-            }
-        }
-        counted.unmatched = walk.unmatched_patterns();
-        Ok(counted)
-    }
 }

@@ -6,6 +6,7 @@ use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_repository::store_time;
+use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use crate::Retention;
@@ -32,11 +33,13 @@ impl RetentionJob {
     /// Returns the time until the next run.
     async fn run_if_due(&self, interval: Duration) -> Result<Duration, StopReason> {
         let store = self.retention.store();
-        let began = RetentionState::load(store).await?.began;
+        let state = RetentionState::load(store).await?;
+        let began = state.began;
         let now = Timestamp::from(store_time(store).await?);
         let due = began.plus(interval);
         // A time in the future comes from a clock that was wrong.
         if began <= now && now < due {
+            self.retention.report(&state);
             return Ok(Duration::from_millis(due.0 - now.0));
         }
         self.retention.run_scheduled().await?;
@@ -69,6 +72,10 @@ impl Job for RetentionJob {
             Some(interval) => self.run_if_due(interval).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    fn stand_by(&mut self) {
+        self.retention.report(&RetentionState::default());
     }
 
     fn failed(&mut self) {
@@ -107,6 +114,18 @@ impl Retention {
             after_dry_run: is_dry.then(|| at.plus(interval).into()),
             limit: state.limit(),
         }))
+    }
+
+    /// Sentences about the last run, from the storage: they are the same at all nodes, and outlast restarts.
+    pub async fn problems(&self) -> Result<Vec<String>, StoreError> {
+        if self.settings().is_none() {
+            return Ok(Vec::new());
+        }
+        let state = RetentionState::load(self.store()).await?;
+        let waiting = state.waiting.map(|count| format!(
+            "Retention waits for a confirmation of removals ({count}): `roadstead retention preview` lists them, and `roadstead retention run` confirms them"
+        ));
+        Ok(waiting.into_iter().chain(state.failure).collect())
     }
 
     /// To be called when the job has ended: stores are mostly copied while they are not served.

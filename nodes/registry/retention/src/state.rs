@@ -17,17 +17,26 @@ const RECORD: JsonRecord<RetentionState> = JsonRecord::new(own::RETENTION_STATE,
 /// Runs that are remembered.
 const RUNS: usize = 10;
 
-/// A run may always remove so many tags, and twice as many as one of the last runs.
+/// A run may always remove so many tags and untagged images, and twice as many as a recent or a confirmed run.
 const USUAL: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetentionState {
+    /// Removals that wait for a confirmation since the last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<usize>,
+    /// Why that run skipped a repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<String>,
     /// Identifies the rules of the last run.
     pub(crate) rules: Option<Digest>,
     /// When it began, by the clock of the store.
     pub(crate) began: Timestamp,
-    /// Tags that the last runs removed, the latest first.
+    /// Tags and untagged images that the last runs removed, the latest first.
     removed: Vec<usize>,
+    /// The most that a requested run has removed by these rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) confirmed: Option<usize>,
 }
 
 impl RetentionState {
@@ -45,10 +54,10 @@ impl RetentionState {
         self.removed.truncate(RUNS);
     }
 
-    /// The most tags that a run may remove without a confirmation.
+    /// The most that a run may remove without a confirmation.
     pub(crate) fn limit(&self) -> usize {
-        let most = self.removed.iter().max().copied().unwrap_or_default();
-        USUAL.max(most.saturating_mul(2))
+        let most = self.removed.iter().max().copied().max(self.confirmed);
+        USUAL.max(most.unwrap_or_default().saturating_mul(2))
     }
 }
 
@@ -71,13 +80,20 @@ pub(crate) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]
             rule
         }
     });
-    let immutable = immutable.iter();
-    let immutable = immutable.map(|it| serde_json::json!([it.repositories, it.tags, it.deletable]));
     let rules = rules
-        .chain(immutable)
+        .chain(immutable.iter().map(immutable_identity))
         .collect::<serde_json::Value>()
         .to_string();
     Digest::of(Algorithm::Sha256, rules.as_bytes())
+}
+
+/// A rule without `except` has the identity that release 1.0.0 gives it.
+pub(crate) fn immutable_identity(rule: &ImmutableRule) -> serde_json::Value {
+    let plain = serde_json::json!([rule.repositories, rule.tags, rule.deletable]);
+    match rule.except.as_slice() {
+        [] => plain,
+        except => serde_json::json!([plain, except]),
+    }
 }
 
 #[cfg(test)]
@@ -109,11 +125,27 @@ mod tests {
         let immutable = ImmutableRule {
             repositories: vec!["**".to_owned()],
             tags: vec!["v*".to_owned()],
+            except: Vec::new(),
             deletable: true,
         };
+        let mut excepting = immutable.clone();
+        excepting.except.push("v0".to_owned());
+        assert_ne!(
+            immutable_identity(&excepting),
+            immutable_identity(&immutable)
+        );
         assert_ne!(identity(&settings, &[immutable]), before);
         settings.rules[0].remove_untagged = true;
         assert_ne!(identity(&settings, &[]), before);
+    }
+
+    #[test]
+    fn a_confirmed_amount_stays_usual() {
+        let golden = include_str!("../tests/golden/retention-state-2.json").trim_end();
+        let mut state: RetentionState = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&state).unwrap(), golden);
+        (0..RUNS).for_each(|_| state.add_run(0));
+        assert_eq!(state.limit(), 220);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use roadstead_content::{Cause, ManifestPush, Origin, RegistryError};
 use roadstead_gc::{MarkExtent, MarkPolicy, mark};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_repository::{Inventory, MirrorScope, removed_tags, store_time};
+use roadstead_repository::{HoldPeriods, Inventory, MirrorScope, removed_tags, store_time};
 use roadstead_storage_driver::{
     Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
@@ -212,6 +212,33 @@ async fn an_unusually_large_run_waits_for_a_request() {
     assert_eq!(tagged(&registry).await.len(), 1);
 }
 
+/// Fails all calls for the repository `team/a0`.
+#[derive(Debug)]
+struct Unreadable;
+
+impl Interceptor for Unreadable {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
+        if format!("{call:?}").contains("team/a0") {
+            return Err(StoreError::other("reading".to_owned(), "access denied"));
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_failing_repository_does_not_stall_scheduled_runs() {
+    let store: Arc<dyn Driver> = Arc::new(MemoryDriver::new());
+    let link = layout::tag_current(&"team/a0".parse().unwrap(), &"v1".parse().unwrap());
+    store.put_one(&link, Bytes::new()).await.unwrap();
+    let registry = registry(Arc::new(Intercepted::with(store, Unreadable)), 1).await;
+    push_all(&registry, &["v1", "v2"]).await;
+    let retention = Retention::new(&registry, RetentionMetrics::default());
+    for left in [2, 1] {
+        retention.run_scheduled().await.unwrap_err();
+        assert_eq!(tagged(&registry).await.len(), left);
+    }
+}
+
 /// Fails all calls after some.
 #[derive(Debug)]
 struct Crash(AtomicUsize);
@@ -245,6 +272,7 @@ async fn an_interrupted_run_loses_no_image() {
             only: None,
             limit: 1000,
             mirrors: &MirrorScope::None,
+            periods: HoldPeriods::default(),
             may_be_empty: false,
         };
         let marked = mark(&*store, &mut Inventory::default(), &policy, MarkExtent::All)
@@ -291,7 +319,7 @@ async fn signatures_go_after_their_image() {
         tagged(&registry).await.into_keys().collect::<Vec<_>>(),
         ["v2"]
     );
-    let lists = removed_tags(&*store).await.unwrap();
+    let lists = removed_tags(&*store, HoldPeriods::default()).await.unwrap();
     let left = lists.iter().flat_map(|list| &list.tags);
     let left: Vec<&str> = left.map(|it| it.tag.as_str()).collect();
     assert_eq!(left, [signature.as_str()], "the image's list is gone");

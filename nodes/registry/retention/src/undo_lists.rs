@@ -2,28 +2,120 @@
 //!
 //! A list stays until the garbage collection has removed the images in it, since it reads there what it may remove.
 
-use roadstead_content::RegistryError;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use roadstead_admin::{Job, NextRun, Schedule, Turn};
+use roadstead_content::{RegistryError, hold_periods};
 use roadstead_metadata_client::Timestamp;
-use roadstead_repository::{RemovedTag, removed_tags, store_time};
+use roadstead_repository::{ListKind, RemovedTag, RemovedTagList, removed_tags, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 
-use crate::Retention;
+use crate::{AT_ONCE, Retention};
+
+/// Each overwrite and deletion adds a file, which collections and reports read until it is merged.
+const MERGE_INTERVAL: Duration = Duration::from_mins(10);
+const CLEAN_UP_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Entries from which a list takes no more: a few megabytes.
+const MERGED_ENTRIES: usize = 10_000;
+
+/// Shortens the lists that clients and replication write.
+#[derive(Debug)]
+pub struct UndoListJob(pub Retention);
+
+impl Job for UndoListJob {
+    const NAME: &str = "the clean-up of undo lists";
+
+    fn schedule(&self) -> Schedule {
+        let config = self.0.config();
+        let has_no_runs = config.replication.is_some() && config.retention.is_none();
+        let interval = config.history.undo.map(|_| MERGE_INTERVAL);
+        Schedule {
+            first_delay: Schedule::INTERVAL,
+            ..Schedule::every(interval.or_else(|| has_no_runs.then_some(CLEAN_UP_INTERVAL)))
+        }
+    }
+
+    async fn run(&mut self, _: Turn<'_>) -> NextRun {
+        if !self.0.content.backend.is_read_only() {
+            let _no_run = self.0.running.lock().await;
+            self.0.clean_up(self.0.planner.is_none()).await?;
+        }
+        Ok(Some(Schedule::INTERVAL))
+    }
+
+    fn failed(&mut self) {}
+}
 
 impl Retention {
-    /// Forgets images that are gone, or are tagged again. To be called after a run, which sees in the lists that
-    /// the image of a signature was in the registry.
-    pub async fn clean_up(&self) -> Result<(), RegistryError> {
+    pub(crate) async fn undo_lists(&self) -> Result<Vec<RemovedTagList>, RegistryError> {
+        Ok(removed_tags(self.store(), hold_periods(self.config())).await?)
+    }
+
+    /// Only a server ends the undo by lacking the setting: the file of a command may lack it by mistake.
+    pub(crate) async fn end_unset_undo(&self) -> Result<(), RegistryError> {
+        let (store, config) = (self.store(), self.config());
+        if config.history.undo.is_none() && config.suspects.collection().is_none() {
+            let mut paths = RemovedTagList::paths(store).await?;
+            paths.retain(|it| ListKind::of(it) == ListKind::Undo);
+            for paths in paths.chunks(AT_ONCE) {
+                try_join_all(paths.iter().map(|it| store.remove_if_exists(it))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the entries of these lists into the last one, where a reader finds those of a list that has just gone.
+    async fn merge(
+        &self,
+        mut lists: &mut [RemovedTagList],
+        now: Timestamp,
+    ) -> Result<(), RegistryError> {
+        while let Some((last, earlier)) = std::mem::take(&mut lists).split_last_mut() {
+            let (before, mut from) = (last.tags.len(), earlier.len());
+            while from > 0 && last.tags.len() + earlier[from - 1].tags.len() <= MERGED_ENTRIES {
+                from -= 1;
+                last.tags.append(&mut earlier[from].tags);
+            }
+            last.tags.retain(|it| now < it.until);
+            let (rest, emptied) = earlier.split_at_mut(from);
+            if !emptied.is_empty() || last.tags.len() < before {
+                last.save(self.store()).await?;
+            }
+            for together in emptied.chunks(AT_ONCE) {
+                try_join_all(together.iter().map(|it| it.save(self.store()))).await?;
+            }
+            lists = rest;
+        }
+        Ok(())
+    }
+
+    /// Merges the lists of clients by the hour, without expired entries. With `all`, also forgets retention's images that
+    /// are gone, or are tagged again: only after a run, which sees in the lists that the image of a signature was there.
+    /// Entries of an unreadable repository stay.
+    pub(crate) async fn clean_up(&self, all: bool) -> Result<(), RegistryError> {
         let store = self.store();
-        let lists = removed_tags(store).await?;
+        let mut lists = self.undo_lists().await?;
         if lists.is_empty() {
             return Ok(());
         }
         let now = Timestamp::from(store_time(store).await?);
+        let mut undo: Vec<_> = lists
+            .extract_if(.., |it| it.kind == ListKind::Undo)
+            .collect();
+        let hour = |it: &RemovedTagList| it.tags.first().map(|it| it.removed.0 / 3_600_000);
+        let hours: Vec<_> = undo
+            .chunk_by_mut(|one, next| hour(one) == hour(next))
+            .collect();
+        for lists in hours {
+            self.merge(lists, now).await?;
+        }
+        lists.retain(|it| all && it.kind == ListKind::Retention);
         for mut list in lists {
             let (mut kept, before) = (Vec::new(), list.tags.len());
             for tag in std::mem::take(&mut list.tags) {
-                if now < tag.until
-                    || !(self.is_tagged(&tag).await? || self.is_collected(&tag).await?)
+                if now < tag.until || !(self.is_tagged(&tag).await || self.is_collected(&tag).await)
                 {
                     kept.push(tag);
                 }
@@ -37,17 +129,17 @@ impl Retention {
     }
 
     /// Whether the garbage collection has removed all released manifests.
-    async fn is_collected(&self, tag: &RemovedTag) -> Result<bool, RegistryError> {
+    async fn is_collected(&self, tag: &RemovedTag) -> bool {
         let links = tag.released.iter();
         let links = links.map(|digest| layout::revision_link(&tag.repository, digest));
         let links: Vec<StorePath> = links.collect();
-        let exist = self.store().which_exist(&links).await?;
-        Ok(!exist.contains(&true))
+        let exist = self.store().which_exist(&links).await;
+        exist.is_ok_and(|it| !it.contains(&true))
     }
 
     /// Whether the tag has the image again, or still.
-    async fn is_tagged(&self, tag: &RemovedTag) -> Result<bool, RegistryError> {
+    async fn is_tagged(&self, tag: &RemovedTag) -> bool {
         let link = layout::tag_current(&tag.repository, &tag.tag);
-        Ok(self.content.backend.read_link(&link).await?.as_ref() == Some(&tag.digest))
+        matches!(self.content.backend.read_link(&link).await, Ok(Some(it)) if it == tag.digest)
     }
 }

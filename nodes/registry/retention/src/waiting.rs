@@ -5,8 +5,7 @@ use roadstead_tag_rules::{Decision, KeepReason, TaggedImage, UnreliableCause, Un
 use crate::planner::RepositoryDecisions;
 
 /// Follows a [`WaitReason`] in a preview.
-const CONFIRMATION: &str =
-    "Scheduled runs wait for a confirmation before they remove a tag of this repository";
+const CONFIRMATION: &str = "Scheduled runs wait for a confirmation before they remove a tag or an image of this repository";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum WaitReason {
@@ -18,19 +17,25 @@ pub(crate) enum WaitReason {
     /// No tag would be left, apart from those of signatures.
     #[display("no rule keeps any of its tags")]
     Emptied(usize),
+    #[display("it has only untagged images, which clients may pull by digest")]
+    Untagged,
 }
 
 impl WaitReason {
     pub(crate) fn tags(self) -> usize {
         match self {
             Self::UnreliableTimes(_, tags) | Self::Emptied(tags) => tags,
+            Self::Untagged => 0,
         }
     }
 }
 
 impl RepositoryDecisions {
-    /// A sentence for a preview, if scheduled runs wait for a confirmation.
+    /// A sentence for a preview, if scheduled runs skip the repository.
     pub fn warning(&self) -> Option<String> {
+        if let Some(error) = &self.failure {
+            return Some(format!("{} skipped: {error}", self.name));
+        }
         let (name, reason) = (&self.name, self.wait_reason()?);
         Some(format!("{name}: {reason}. {CONFIRMATION}"))
     }
@@ -42,7 +47,11 @@ impl RepositoryDecisions {
     fn emptied(&self) -> Option<WaitReason> {
         let tags = self.images.iter();
         let mut tags = tags.filter(|it| it.0.subject().is_none()).peekable();
-        let is_emptied = tags.peek().is_some() && tags.all(|it| it.1.removes());
+        if tags.peek().is_none() {
+            let loses_images = self.released().any(|it| it.image.subjects.is_empty());
+            return loses_images.then_some(WaitReason::Untagged);
+        }
+        let is_emptied = tags.all(|it| it.1.removes());
         is_emptied.then(|| WaitReason::Emptied(self.removed().count()))
     }
 

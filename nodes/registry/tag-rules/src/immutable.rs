@@ -1,7 +1,7 @@
 //! Immutable tags: the first push of a tag is the only one that may choose its image.
 
 use roadstead_config::ImmutableRule;
-use roadstead_oci::{Name, Tag};
+use roadstead_oci::{GlobKind, Globs, Name, Tag};
 
 use crate::attachment::subject_of;
 use crate::patterns::ImagePatterns;
@@ -11,13 +11,15 @@ use crate::rules::Decision;
 /// The tags that the configuration makes immutable.
 #[derive(Debug)]
 pub struct ImmutableTags {
-    all: Vec<ImagePatterns>,
-    undeletable: Vec<ImagePatterns>,
+    /// Each rule with the tags that it excepts.
+    all: Vec<(ImagePatterns, Globs)>,
+    undeletable: Vec<(ImagePatterns, Globs)>,
 }
 
 /// Tags of attachments are never immutable: a second signature is added by replacing the first one's tag.
-fn is_among(rules: &[ImagePatterns], name: &Name, tag: &Tag) -> bool {
-    rules.iter().any(|rule| rule.has(name, tag)) && subject_of(tag).is_none()
+fn is_among(rules: &[(ImagePatterns, Globs)], name: &Name, tag: &Tag) -> bool {
+    let mut matching = rules.iter().filter(|(rule, _)| rule.has(name, tag));
+    matching.any(|(_, except)| !except.matches(tag.as_str())) && subject_of(tag).is_none()
 }
 
 impl ImmutableTags {
@@ -31,7 +33,10 @@ impl ImmutableTags {
     }
 
     fn with(rules: &[ImmutableRule], compile: fn(&[String], &[String]) -> ImagePatterns) -> Self {
-        let patterns = |rule: &ImmutableRule| compile(&rule.repositories, &rule.tags);
+        let patterns = |rule: &ImmutableRule| {
+            let except = Globs::new(GlobKind::Tag, &rule.except);
+            (compile(&rule.repositories, &rule.tags), except)
+        };
         let undeletable = rules.iter().filter(|rule| !rule.deletable);
         Self {
             all: rules.iter().map(patterns).collect(),
@@ -49,13 +54,11 @@ impl ImmutableTags {
     }
 
     pub fn has_repository(&self, name: &Name) -> bool {
-        self.all.iter().any(|rule| rule.has_repository(name))
+        self.all.iter().any(|it| it.0.has_repository(name))
     }
 
     pub fn has_undeletable_in(&self, name: &Name) -> bool {
-        self.undeletable
-            .iter()
-            .any(|rule| rule.has_repository(name))
+        self.undeletable.iter().any(|it| it.0.has_repository(name))
     }
 
     /// Keeps a tag that retention would remove: an immutable one goes only by a rule that matches it.
@@ -81,11 +84,13 @@ mod tests {
             ImmutableRule {
                 repositories: vec!["team/**".to_owned()],
                 tags: vec!["v*".to_owned(), "release-*".to_owned()],
+                except: Vec::new(),
                 deletable: true,
             },
             ImmutableRule {
                 repositories: vec!["base".to_owned()],
                 tags: vec!["*".to_owned()],
+                except: vec!["*SNAPSHOT*".to_owned()],
                 deletable: false,
             },
         ];
@@ -97,6 +102,8 @@ mod tests {
             ("team/app", "latest", false),
             ("teams/app", "v1", false),
             ("base", "latest", true),
+            ("base", "1-SNAPSHOT", false),
+            ("team/app", "v1-SNAPSHOT", true),
             ("base", &signature, false),
         ] {
             let (name, tag): (Name, Tag) = (name.parse().unwrap(), tag.parse().unwrap());

@@ -17,10 +17,10 @@ use crate::reason::{KeepReason, RemoveReason, UnmetRule};
 pub struct TaggedImage {
     pub tag: Tag,
     pub digest: Digest,
-    /// The time of its file, or of a replicated tag's push to its first site. `None` if the storage has none.
+    /// Its recorded push time, or else the time of its file. `None` if the storage has none.
     pub pushed: Option<SystemTime>,
-    /// The time of a replicated tag's file.
-    pub replicated: Option<SystemTime>,
+    /// The time of its file, if `pushed` is a recorded time.
+    pub file: Option<SystemTime>,
     pub time: PushTime,
     /// The earliest time at which it may have been pushed, if the time is [`PushTime::Before`].
     pub pushed_after: Option<SystemTime>,
@@ -48,7 +48,7 @@ impl TaggedImage {
             tag,
             digest,
             pushed,
-            replicated: None,
+            file: None,
             time: PushTime::OfFile,
             pushed_after: None,
             restored_until: None,

@@ -56,7 +56,13 @@ pub enum UnreliableCause {
 impl UnreliableTime {
     pub fn contains(&self, image: &TaggedImage) -> bool {
         let is_within = |time| self.from <= time && time <= self.to;
-        !matches!(image.time, PushTime::Restored(_)) && image.pushed.is_some_and(is_within)
+        let is_about_files = matches!(
+            self.cause,
+            UnreliableCause::Copied | UnreliableCause::Parallel
+        );
+        let is_known =
+            matches!(image.time, PushTime::Restored(_)) || (is_about_files && image.file.is_some());
+        !is_known && image.pushed.is_some_and(is_within)
     }
 
     /// Takes the tags in the span out of the order of pushes.
@@ -85,16 +91,17 @@ pub fn find_unreliable_times(
     tags.sort_unstable_by_key(|(time, image)| (*time, &image.tag));
     let (past, future) = tags.split_at(tags.partition_point(|it| it.0 <= now + CLOCK_TOLERANCE));
     let mut linked: HashMap<_, _> = linked.iter().map(|(digest, at)| (digest, *at)).collect();
-    // A restoration writes the link again, and replication writes it later.
+    // A restoration writes the link again, and so does a later push under another tag.
     for restored in images
         .iter()
-        .filter(|it| it.restored_until.or(it.replicated).is_some())
+        .filter(|it| it.restored_until.or(it.file).is_some())
     {
         linked.remove(&restored.digest);
     }
     let future = future.chunk_by(|one, next| next.0 <= one.0 + CLOCK_TOLERANCE);
     let future = future.map(|tags| span(tags, UnreliableCause::Future));
-    let mut unreliable = copies(past, &linked);
+    let unrecorded = past.iter().filter(|it| it.1.file.is_none());
+    let mut unreliable = copies(&unrecorded.copied().collect::<Vec<_>>(), &linked);
     unreliable.extend(name_orders(past).into_iter().chain(future));
     unreliable
 }

@@ -110,13 +110,13 @@ impl AccessTokenCache {
     ) -> Self {
         Self(Arc::new(TokenCacheState {
             metadata,
-            files: TokenFiles::new(store, Arc::clone(&clock)),
+            files: TokenFiles::new(store, clock),
             is_writable,
             known: RwLock::default(),
             owners: parking_lot::Mutex::default(),
             changed: Notify::new(),
             refreshing: Mutex::default(),
-            uses: TokenUses::new(clock),
+            uses: TokenUses::default(),
             wakeup: std::sync::OnceLock::new(),
             users: std::sync::OnceLock::new(),
         }))
@@ -337,7 +337,7 @@ impl AccessTokenStore for AccessTokenCache {
     }
 
     fn record_use(&self, token: &AccessToken) {
-        self.0.uses.record(token.id);
+        self.0.uses.record(token.id, self.0.files.now().into());
     }
 }
 

@@ -19,15 +19,11 @@ pub struct Logins {
 impl Logins {
     /// `writes`: whether this process may change the storage.
     pub fn new(log: Arc<dyn Metadata>, store: &Arc<dyn Driver>, writes: bool) -> Self {
+        let sessions = EndedSessions::new(Arc::clone(store), writes, log.clock());
         let clock = log.clock();
         Self {
-            access_tokens: AccessTokenCache::new(
-                log,
-                Arc::clone(store),
-                writes,
-                Arc::clone(&clock),
-            ),
-            ended_sessions: Arc::new(EndedSessions::new(Arc::clone(store), writes, clock)),
+            access_tokens: AccessTokenCache::new(log, Arc::clone(store), writes, clock),
+            ended_sessions: Arc::new(sessions),
         }
     }
 

@@ -107,7 +107,7 @@ impl Authorizer {
 
     /// Whether there is a login. Without one, both identities are the same.
     pub(crate) fn has_login(&self) -> bool {
-        !matches!(self.source.login, Login::None)
+        !self.source.login.is_anonymous()
     }
 
     /// The authorization that earlier requests needed, renewed if it has expired.
@@ -185,11 +185,7 @@ impl Authorizer {
     }
 
     /// The challenge of `/v2/`. Some registries send no other, and answer 404 to requests without authorization.
-    pub(crate) async fn root_challenge(&self) -> Option<AuthChallenge> {
-        self.ask_root().await.ok().flatten()
-    }
-
-    /// The same, with an error if it is unknown whether `/v2/` has a challenge.
+    /// Fails if it is unknown whether `/v2/` has a challenge.
     pub(crate) async fn ask_root(&self) -> Result<Option<AuthChallenge>, PullError> {
         let known = self.root.lock().clone();
         if let Some((_, challenge)) = known.filter(|(at, _)| at.elapsed() < ROOT_KNOWN_FOR) {

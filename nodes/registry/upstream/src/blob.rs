@@ -9,6 +9,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use http_body_util::BodyExt as _;
 use roadstead_http_client::Incoming;
 use roadstead_oci::{Digest, Hasher, Name};
 
@@ -154,7 +155,7 @@ impl BlobRequest<'_> {
     fn download(self, response: Response<Incoming>, part: &BlobPart, from: u64) -> BlobDownload {
         let server = OtherHost::of(response.extensions());
         let download = ResponseDownload {
-            body: response.into_body(),
+            body: response.into_body().into_data_stream(),
             skipped: from.saturating_sub(part.first),
             left: part.size.map(|size| size.saturating_sub(from)),
             bandwidth: self.registry.exchange.bandwidth.clone(),

@@ -41,14 +41,10 @@ impl AuthChallenge {
         let headers = headers.get_all(WWW_AUTHENTICATE).iter();
         let texts = headers.filter_map(|header| header.to_str().ok());
         // The challenges after a malformed one cannot be told from its parameters.
-        let offered: Vec<Self> = texts
+        texts
             .flat_map(|text| ChallengeParser::new(text).map_while(Result::ok))
             .filter_map(|challenge| Self::supported(&challenge))
-            .collect();
-        let token = offered
-            .iter()
-            .position(|challenge| matches!(challenge, Self::Bearer(_)));
-        offered.into_iter().nth(token.unwrap_or(0))
+            .min_by_key(|challenge| *challenge == Self::Basic)
     }
 
     fn supported(challenge: &ChallengeRef<'_>) -> Option<Self> {

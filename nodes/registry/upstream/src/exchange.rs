@@ -304,7 +304,7 @@ impl Exchange {
         if !is_registry || access.is_some() || !matches!(status.as_u16(), 401 | 403 | 404) {
             return Ok(None);
         }
-        let Some(challenge) = authorizer.root_challenge().await else {
+        let Ok(Some(challenge)) = authorizer.ask_root().await else {
             return Ok(None);
         };
         match authorizer.respond(audience, Some(challenge), None).await {

@@ -63,8 +63,10 @@ trait ListEntry: FromStr + Display + Ord + Send + Sync {
 impl ListEntry for Tag {
     type Body = TagListBody;
 
+    /// Proxies send their own messages as JSON with status 200, too.
     fn texts(body: TagListBody) -> Result<Vec<String>, PullError> {
-        body.into_tags()
+        let tags = body.tags.or_else(|| body.name.map(|_| Vec::new()));
+        tags.ok_or_else(|| PullError::Invalid("not a list of tags".to_owned()))
     }
 }
 
@@ -141,7 +143,7 @@ impl UpstreamRegistry {
     ) -> Result<(), PullError> {
         let request = list_request(repository, "tags/list?n=1".to_owned());
         let page: ListPage<TagListBody> = self.page(identity, &request, LARGEST_TAG_PAGE).await?;
-        page.document.into_tags().map(drop)
+        Tag::texts(page.document).map(drop)
     }
 
     /// Returns `false` if the registry refuses `n`, or obeys it without giving a way to the next page.
@@ -256,7 +258,7 @@ impl UpstreamRegistry {
         &self,
         identity: PullIdentity,
         mut request: PullRequest,
-        mut page: ListPage<Vec<Descriptor>>,
+        mut page: ListPage<ReferrersIndex>,
     ) -> Result<Vec<Descriptor>, PullError> {
         let (mut referrers, mut seen) = (Vec::new(), BTreeSet::new());
         let (mut bytes, mut idle) = (0, 0);
@@ -265,7 +267,7 @@ impl UpstreamRegistry {
                 return Err(PullError::Failed("its list is still incomplete".to_owned()));
             }
             let known = referrers.len();
-            let listed = page.document.into_iter();
+            let listed = page.document.manifests.into_iter().flatten();
             referrers.extend(listed.filter(|it| seen.insert(it.digest.clone())));
             bytes += page.bytes;
             idle = if referrers.len() > known { 0 } else { idle + 1 };
@@ -285,18 +287,13 @@ impl UpstreamRegistry {
         &self,
         identity: PullIdentity,
         request: &PullRequest,
-    ) -> Result<ListPage<Vec<Descriptor>>, PullError> {
+    ) -> Result<ListPage<ReferrersIndex>, PullError> {
         let page: ListPage<ReferrersIndex> = self.page(identity, request, LARGEST_INDEX).await?;
-        let index = page.document;
+        let index = &page.document;
         if index.schema_version.is_none() && index.manifests.is_none() {
             return Err(PullError::Invalid("not a list of referrers".to_owned()));
         }
-        Ok(ListPage {
-            document: index.manifests.unwrap_or_default(),
-            bytes: page.bytes,
-            next: page.next,
-            is_partial: page.is_partial,
-        })
+        Ok(page)
     }
 
     /// `None` if there is no such tag.
@@ -339,14 +336,6 @@ impl UpstreamRegistry {
             is_partial: warnings.iter().any(|it| it == PARTIAL_LIST),
             next: link::next_page(&head.headers, &self.exchange.url(request)?)?,
         })
-    }
-}
-
-impl TagListBody {
-    /// Proxies send their own messages as JSON with status 200, too.
-    fn into_tags(self) -> Result<Vec<String>, PullError> {
-        let tags = self.tags.or_else(|| self.name.map(|_| Vec::new()));
-        tags.ok_or_else(|| PullError::Invalid("not a list of tags".to_owned()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod helper;
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,21 +26,10 @@ pub(crate) enum Credentials {
 
 /// The source of the credentials.
 #[derive(Debug)]
-pub(crate) enum Login {
-    /// The registry is asked without credentials.
-    None,
-    Fixed(Credentials),
-    Helper(CredentialHelper),
-}
-
-/// A program with the protocol of Docker's credential helpers.
-#[derive(Debug)]
-pub(crate) struct CredentialHelper {
-    command: PathBuf,
-    /// How long a response is used. `None`: until it is refused; zero: for one request.
-    lifetime: Option<Duration>,
+pub(crate) struct Login {
+    settings: MirrorCredentials,
     last: Mutex<Option<HelperResponse>>,
-    /// Held while the program runs, so that it runs once for all requests that wait.
+    /// Held while a helper runs, so that it runs once for all requests that wait.
     running: tokio::sync::Mutex<()>,
 }
 
@@ -53,88 +42,67 @@ struct HelperResponse {
 
 impl Login {
     pub(crate) fn new(settings: &MirrorCredentials) -> Self {
-        match settings {
-            MirrorCredentials::Anonymous => Self::None,
-            MirrorCredentials::Password { username, password } => {
-                Self::Fixed(Credentials::Password {
-                    username: username.clone(),
-                    password: password.clone(),
-                })
-            }
-            MirrorCredentials::IdentityToken(token) => {
-                Self::Fixed(Credentials::IdentityToken(token.clone()))
-            }
-            MirrorCredentials::Exec { command, lifetime } => Self::Helper(CredentialHelper {
-                command: command.clone(),
-                lifetime: *lifetime,
-                last: Mutex::new(None),
-                running: tokio::sync::Mutex::new(()),
-            }),
+        Self {
+            settings: settings.clone(),
+            last: Mutex::default(),
+            running: tokio::sync::Mutex::default(),
         }
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.settings == MirrorCredentials::Anonymous
     }
 
     /// The credentials for this server, `host` or `host:port`. `None`: there are none. An error is a helper's.
     pub(crate) async fn credentials(&self, server: &str) -> Result<Option<Credentials>, String> {
-        match self {
-            Self::None => Ok(None),
-            Self::Fixed(credentials) => Ok(Some(credentials.clone())),
-            Self::Helper(helper) => helper.credentials(server).await,
-        }
+        Ok(match &self.settings {
+            MirrorCredentials::Anonymous => None,
+            MirrorCredentials::Password { username, password } => Some(Credentials::Password {
+                username: username.clone(),
+                password: password.clone(),
+            }),
+            MirrorCredentials::IdentityToken(it) => Some(Credentials::IdentityToken(it.clone())),
+            MirrorCredentials::Exec { command, .. } => self.ask(command, server).await?,
+        })
     }
 
-    /// Forgets refused credentials that may have expired, so that a helper is asked again.
-    pub(crate) fn forget_if_old(&self) {
-        if let Self::Helper(helper) = self {
-            helper.forget_if_old();
-        }
-    }
-
-    /// The end of the credentials' lifetime. `None`: they are used until they are refused.
-    pub(crate) fn expires_at(&self) -> Option<Instant> {
-        match self {
-            Self::None | Self::Fixed(_) => None,
-            Self::Helper(helper) => helper.expires_at(),
-        }
-    }
-}
-
-impl CredentialHelper {
-    async fn credentials(&self, server: &str) -> Result<Option<Credentials>, String> {
-        if self.lifetime.is_some_and(|lifetime| lifetime.is_zero()) {
-            return helper::run(&self.command, server).await;
+    /// Asks a program with the protocol of Docker's credential helpers, unless its last response is still valid.
+    async fn ask(&self, command: &Path, server: &str) -> Result<Option<Credentials>, String> {
+        if self.lifetime() == Some(Duration::ZERO) {
+            return helper::run(command, server).await;
         }
         let _running = self.running.lock().await;
-        if let Some(known) = self.known() {
+        let lifetime = self.lifetime().unwrap_or(Duration::MAX);
+        let last = self.last.lock().clone();
+        if let Some(known) = last.filter(|it| it.received_at.elapsed() < lifetime) {
             return Ok(known.credentials);
         }
-        let credentials = helper::run(&self.command, server).await?;
-        let mut last = self.last.lock();
-        *last = Some(HelperResponse {
+        let credentials = helper::run(command, server).await?;
+        *self.last.lock() = Some(HelperResponse {
             credentials: credentials.clone(),
             received_at: Instant::now(),
         });
         Ok(credentials)
     }
 
-    fn known(&self) -> Option<HelperResponse> {
-        let last = self.last.lock();
-        let is_valid = |response: &&HelperResponse| {
-            self.lifetime
-                .is_none_or(|lifetime| response.received_at.elapsed() < lifetime)
-        };
-        last.as_ref().filter(is_valid).cloned()
+    /// How long a helper's response is used. `None`: until it is refused; zero: for one request.
+    fn lifetime(&self) -> Option<Duration> {
+        match self.settings {
+            MirrorCredentials::Exec { lifetime, .. } => lifetime,
+            _ => None,
+        }
     }
 
-    fn expires_at(&self) -> Option<Instant> {
-        let lifetime = self.lifetime?;
-        let last = self.last.lock();
-        let received_at = last.as_ref().map(|response| response.received_at);
-        Some(received_at.unwrap_or_else(Instant::now) + lifetime)
-    }
-
-    fn forget_if_old(&self) {
-        let mut last = self.last.lock();
+    /// Forgets refused credentials that may have expired, so that a helper is asked again.
+    pub(crate) fn forget_if_old(&self) {
         let is_old = |response: &mut HelperResponse| response.received_at.elapsed() >= RENEW_AFTER;
-        last.take_if(is_old);
+        self.last.lock().take_if(is_old);
+    }
+
+    /// The end of the credentials' lifetime. `None`: they are used until they are refused.
+    pub(crate) fn expires_at(&self) -> Option<Instant> {
+        let lifetime = self.lifetime()?;
+        let received_at = self.last.lock().as_ref().map(|it| it.received_at);
+        Some(received_at.unwrap_or_else(Instant::now) + lifetime)
     }
 }

@@ -12,7 +12,8 @@ use crate::origin::Origin;
 /// Decides whether a token server may get the credentials for a registry.
 #[derive(Clone, Debug)]
 pub(crate) struct RealmRule {
-    registry: Origin,
+    /// The registry that the credentials are for.
+    pub(crate) registry: Origin,
     /// `realms`: `host` or `host:port`.
     allowed: Vec<String>,
 }
@@ -23,11 +24,6 @@ impl RealmRule {
             registry,
             allowed: allowed.to_vec(),
         }
-    }
-
-    /// The registry that the credentials are for.
-    pub(crate) fn registry(&self) -> &Origin {
-        &self.registry
     }
 
     /// Whether the token server with this URL may get the credentials.

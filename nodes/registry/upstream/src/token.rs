@@ -9,7 +9,6 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use percent_encoding::utf8_percent_encode;
-use roadstead_config::Secret;
 use roadstead_http_client::{Client, Incoming, RequestError, ServerUrl, drain, redirect_target};
 use serde::Deserialize;
 use serde_json::Value;
@@ -79,24 +78,15 @@ pub(crate) async fn request(
 ) -> Result<BearerToken, PullError> {
     let realm = service.url()?;
     let asking = async {
-        let response = match credentials {
-            Some(Credentials::IdentityToken(token)) => {
-                // A redirect could lead the body, with the identity token, to another server.
-                client
-                    .send(exchange(&realm, service, scope, token.expose()))
-                    .await
-            }
-            Some(Credentials::Password { username, password }) => {
-                let login = Some((username.as_str(), password.expose()));
-                let request = question(&realm, service, scope, login)?;
-                client.send_following_redirects(request).await
-            }
-            None => {
-                let request = question(&realm, service, scope, None)?;
-                client.send_following_redirects(request).await
-            }
-        }?;
-        Ok(response)
+        let response = if let Some(Credentials::IdentityToken(token)) = credentials {
+            // A redirect could lead the body, with the identity token, to another server.
+            let request = exchange(&realm, service, scope, token.expose());
+            client.send(request).await
+        } else {
+            let request = question(&realm, service, scope, credentials)?;
+            client.send_following_redirects(request).await
+        };
+        Ok(response?)
     };
     receive(&realm, credentials, asking).await
 }
@@ -105,17 +95,11 @@ pub(crate) async fn request(
 pub(crate) async fn request_with_password(
     client: &Client,
     service: &BearerChallenge,
-    username: &str,
-    password: &Secret,
+    credentials: &Credentials,
 ) -> Result<BearerToken, PullError> {
-    let login = (username, password.expose());
-    let credentials = Credentials::Password {
-        username: username.to_owned(),
-        password: password.clone(),
-    };
     let realm = service.url()?;
     let asking = async {
-        let mut request = question(&realm, service, "", Some(login))?;
+        let mut request = question(&realm, service, "", Some(credentials))?;
         for _ in 0..=MAX_REDIRECTS {
             let response = client.send(request.clone()).await?;
             let Some((_, next)) = redirect_target(&response, &Method::GET, request.uri())? else {
@@ -133,7 +117,7 @@ pub(crate) async fn request_with_password(
         }
         Err(RequestError::TooManyRedirects.into())
     };
-    receive(&realm, Some(&credentials), asking).await
+    receive(&realm, Some(credentials), asking).await
 }
 
 /// The token in the response of this server.
@@ -170,20 +154,19 @@ fn question(
     realm: &ServerUrl,
     service: &BearerChallenge,
     scope: &str,
-    login: Option<(&str, &str)>,
+    credentials: Option<&Credentials>,
 ) -> Result<Request<Full<Bytes>>, PullError> {
     let mut query: Vec<(&str, &str)> = Vec::new();
     query.extend(service.service.as_deref().map(|name| ("service", name)));
     query.extend(scope.split_whitespace().map(|scope| ("scope", scope)));
-    query.extend(login.map(|(user, _)| ("account", user)));
-    let url = with_query(realm.uri(), &form(&query)).ok_or_else(|| invalid("unusable URL"))?;
     let mut request = Request::new(Full::default());
-    *request.uri_mut() = url;
-    if let Some((username, password)) = login {
-        request
-            .headers_mut()
-            .insert(AUTHORIZATION, basic(username, password));
+    if let Some(Credentials::Password { username, password }) = credentials {
+        query.push(("account", username));
+        let login = basic(username, password.expose());
+        request.headers_mut().insert(AUTHORIZATION, login);
     }
+    let url = with_query(realm.uri(), &form(&query));
+    *request.uri_mut() = url.ok_or_else(|| invalid("unusable URL"))?;
     Ok(request)
 }
 

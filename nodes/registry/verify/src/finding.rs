@@ -29,59 +29,25 @@ impl DamageKind {
 }
 
 /// A change that restores content, and removes nothing. Commands send it to the registry that serves the store.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Display)]
 #[serde(tag = "repair", rename_all = "snake_case")]
 pub enum Repair {
-    LinkBlob {
-        repository: Name,
-        digest: Digest,
-    },
-    LinkManifest {
-        repository: Name,
-        digest: Digest,
-    },
-    RewriteTag {
-        repository: Name,
-        tag: String,
-    },
+    #[display("link blob {digest} to {repository}")]
+    LinkBlob { repository: Name, digest: Digest },
+    #[display("link manifest {digest} to {repository}")]
+    LinkManifest { repository: Name, digest: Digest },
+    #[display("rewrite the tag {repository}:{tag}")]
+    RewriteTag { repository: Name, tag: String },
     /// From the mirrored registry.
-    FetchBlob {
-        repository: Name,
-        digest: Digest,
-    },
-    FetchManifest {
-        repository: Name,
-        digest: Digest,
-    },
+    #[display("fetch {digest} of {repository} again")]
+    FetchBlob { repository: Name, digest: Digest },
+    #[display("fetch {digest} of {repository} again")]
+    FetchManifest { repository: Name, digest: Digest },
     /// From a peer of replication.
-    CopyBlob {
-        repository: Name,
-        digest: Digest,
-    },
-    CopyManifest {
-        repository: Name,
-        digest: Digest,
-    },
-}
-
-impl fmt::Display for Repair {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::LinkBlob { repository, digest } => {
-                write!(f, "link blob {digest} to {repository}")
-            }
-            Self::LinkManifest { repository, digest } => {
-                write!(f, "link manifest {digest} to {repository}")
-            }
-            Self::RewriteTag { repository, tag } => write!(f, "rewrite the tag {repository}:{tag}"),
-            Self::FetchBlob { repository, digest } | Self::FetchManifest { repository, digest } => {
-                write!(f, "fetch {digest} of {repository} again")
-            }
-            Self::CopyBlob { repository, digest } | Self::CopyManifest { repository, digest } => {
-                write!(f, "copy {digest} of {repository} from a peer")
-            }
-        }
-    }
+    #[display("copy {digest} of {repository} from a peer")]
+    CopyBlob { repository: Name, digest: Digest },
+    #[display("copy {digest} of {repository} from a peer")]
+    CopyManifest { repository: Name, digest: Digest },
 }
 
 /// Whether content belongs to the repository in which a manifest references it. A manifest can name any digest.

@@ -102,13 +102,8 @@ pub struct StoreVerifier {
     has_disks: bool,
     records: DamageRecords,
     budget: RateBudget,
-    found: Mutex<FoundSoFar>,
-}
-
-#[derive(Debug, Default)]
-struct FoundSoFar {
-    damaged: BTreeSet<Digest>,
-    unchecked: BTreeSet<String>,
+    damaged: Mutex<BTreeSet<Digest>>,
+    unchecked: Mutex<BTreeSet<String>>,
 }
 
 impl StoreVerifier {
@@ -139,7 +134,8 @@ impl StoreVerifier {
             cancelled,
             has_disks: matches!(config.storage.driver, DriverKind::Filesystem { .. }),
             budget: RateBudget::new(config.verify.bytes),
-            found: Mutex::default(),
+            damaged: Mutex::default(),
+            unchecked: Mutex::default(),
         }
     }
 
@@ -156,24 +152,18 @@ impl StoreVerifier {
         content: Option<ContentCheck>,
         progress: &(dyn Fn(&HashProgress) + Sync),
     ) -> Result<VerifyReport, VerifyError> {
-        let recorded = self
-            .cancelled
-            .run_until_cancelled(Box::pin(self.check_records()));
+        let cancelled = &self.cancelled;
+        let recorded = cancelled.run_until_cancelled(Box::pin(self.check_records()));
         recorded.await.ok_or(VerifyError::Interrupted)??;
         let mut report = VerifyReport::default();
         if let Some(check) = content {
             let pass = HashPass::begin(&self, check).await?;
             report.hashed = Some(Box::pin(pass.run(progress)).await?);
         }
-        let checked = self
-            .cancelled
-            .run_until_cancelled(Box::pin(self.check_structure(&mut report)));
+        let checked = cancelled.run_until_cancelled(Box::pin(self.check_structure(&mut report)));
         checked.await.ok_or(VerifyError::Interrupted)??;
 
-        let FoundSoFar {
-            mut damaged,
-            unchecked,
-        } = std::mem::take(&mut *self.found.lock());
+        let mut damaged = std::mem::take(&mut *self.damaged.lock());
         for digest in report.findings.iter().filter_map(|it| it.digest.as_ref()) {
             damaged.remove(digest);
         }
@@ -187,7 +177,7 @@ impl StoreVerifier {
                 ownership: Ownership::Known,
                 repair: None,
             }));
-        report.unchecked = unchecked.into_iter().collect();
+        report.unchecked = self.unchecked.lock().iter().cloned().collect();
         report.is_announced = self.announce(&report.findings).await;
         Ok(report)
     }
@@ -328,13 +318,13 @@ impl StoreVerifier {
 
     /// Hashes content, unless it has been found damaged already.
     async fn examine(&self, digest: &Digest) -> Result<ContentState, StoreError> {
-        if self.found.lock().damaged.contains(digest) {
+        if self.damaged.lock().contains(digest) {
             return Ok(ContentState::Damaged);
         }
         let (state, _size) =
             Box::pin(self.records.examine_within(digest, Some(&self.budget))).await?;
         if state == ContentState::Damaged {
-            self.found.lock().damaged.insert(digest.clone());
+            self.damaged.lock().insert(digest.clone());
         }
         Ok(state)
     }
@@ -346,7 +336,7 @@ impl StoreVerifier {
         listed: Option<u64>,
         stated: Option<u64>,
     ) -> Result<ContentState, StoreError> {
-        if self.found.lock().damaged.contains(digest) {
+        if self.damaged.lock().contains(digest) {
             return Ok(ContentState::Damaged);
         }
         let stored = match listed {
@@ -360,17 +350,17 @@ impl StoreVerifier {
         if !self.records.has_wrong_size(digest, stored, stated).await? {
             return Ok(ContentState::Sound);
         }
-        self.found.lock().damaged.insert(digest.clone());
+        self.damaged.lock().insert(digest.clone());
         Ok(ContentState::Damaged)
     }
 
     /// Records something that could not be checked. Fails if that happens all the time.
     fn unchecked(&self, what: String) -> Result<(), VerifyError> {
-        let mut found = self.found.lock();
-        if found.unchecked.len() >= MASS_DAMAGE {
+        let mut unchecked = self.unchecked.lock();
+        if unchecked.len() >= MASS_DAMAGE {
             return Err(VerifyError::Failing(what));
         }
-        found.unchecked.insert(what);
+        unchecked.insert(what);
         Ok(())
     }
 

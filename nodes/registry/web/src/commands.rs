@@ -109,6 +109,7 @@ mod tests {
             has_login: false,
             shows_status: false,
             form_token: String::new(),
+            has_history: false,
             now: SystemTime::UNIX_EPOCH,
         };
         let (name, tag) = (

@@ -26,6 +26,8 @@ pub(crate) struct Frame {
     pub shows_status: bool,
     /// Proves that a form came from this page.
     pub form_token: String,
+    /// Whether the address is that of a repository or image, which may have been deleted.
+    pub has_history: bool,
     pub now: SystemTime,
 }
 

@@ -2,12 +2,15 @@
 //!
 //! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
 
+mod collection;
 mod content;
 mod deletion;
 mod form;
+mod history;
 mod images;
 mod oidc;
 mod replication;
+mod restore;
 mod retention;
 mod session;
 mod status;
@@ -36,6 +39,7 @@ use crate::views::message::MessageView;
 use crate::views::retention::RetentionOutlook;
 use crate::views::usage::SpaceSummary;
 use crate::{CONTENT_SECURITY_POLICY, render};
+use history::history;
 use session::NoVisitor;
 
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
@@ -80,7 +84,7 @@ pub struct Web {
     browser: Arc<Browser>,
     /// For the views `Retention` and `Usage`.
     outlook: LatestCount<RetentionOutlook>,
-    space: LatestCount<SpaceSummary>,
+    space: Arc<LatestCount<SpaceSummary>>,
 }
 
 impl Web {
@@ -90,7 +94,7 @@ impl Web {
         Arc::new(Self {
             browser,
             outlook: LatestCount::new("the decisions of retention"),
-            space: LatestCount::new("the space of the repositories"),
+            space: Arc::new(LatestCount::new("the space of the repositories")),
         })
     }
 }
@@ -118,11 +122,15 @@ async fn answer(
         return roadstead_api::page_not_found();
     }
     let path = PagePath::parse(path);
+    // The page "Not found" links to it, and is the same for all names.
+    let wants_history = request.query.get("show") == Some("history");
+    let path = path.history().filter(|_| wants_history).unwrap_or(path);
     if let PagePath::Asset(asset) = path {
         return asset_response(&request, asset);
     }
     let admitted = session::admit(api, &mut request, &path).await;
-    let frame = session::frame(api, &request);
+    let mut frame = session::frame(api, &request);
+    frame.has_history = path.history().is_some();
     if let Err(refused) =
         roadstead_api::enter_admission(api, &request, kind(&request, &path), false).await
     {
@@ -155,6 +163,7 @@ fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
         PagePath::Repositories(_)
         | PagePath::Repository(_)
         | PagePath::Image(..)
+        | PagePath::History(..)
         | PagePath::Usage
         | PagePath::Retention
             if request.is_read() && request.granted.is_some() =>
@@ -175,15 +184,17 @@ async fn visit(
     body: Incoming,
 ) -> PageResult {
     if request.method == Method::POST {
+        let allowed = [Method::GET, Method::HEAD];
         return match path {
             PagePath::Retention if frame.shows_status => {
                 Box::pin(retention::answer(api, web, &request, frame, body)).await
             }
+            PagePath::Restore => Box::pin(restore::answer(api, &request, frame, body)).await,
+            PagePath::Usage if frame.shows_status && retention::may_run(api) => {
+                Box::pin(collection::answer(api, web, &request, frame, body)).await
+            }
             PagePath::Delete => Box::pin(deletion::answer(api, web, request, frame, body)).await,
-            _ => Ok(roadstead_api::error::method_not_allowed(&[
-                Method::GET,
-                Method::HEAD,
-            ])),
+            _ => Ok(roadstead_api::error::method_not_allowed(&allowed)),
         };
     }
     if let PagePath::Download(name, digest) = path {
@@ -199,7 +210,8 @@ async fn visit(
         PagePath::Image(name, reference) => {
             images::image(api, web, &request, frame, name, reference).await?
         }
-        PagePath::WithoutSlash | PagePath::Delete => {
+        PagePath::History(name, tag) => history(api, &request, frame, name, tag.as_ref()).await?,
+        PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }
         PagePath::Replication if frame.shows_status => {

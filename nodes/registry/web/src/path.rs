@@ -7,6 +7,7 @@
 //! /team/app:1.2           image, by tag
 //! /team/app@sha256:...    image, by digest
 //! /-/download/team/app@sha256:...    a blob, as a file
+//! /-/history/team/app, /-/history/team/app:1.2
 //! /-/login, /-/logout, /-/delete, /-/status, /-/style.css
 //! /-/oidc, /-/oidc/callback, /-/tokens, /-/usage, /-/retention, /-/replication
 //! ```
@@ -14,7 +15,7 @@
 
 use std::fmt;
 
-use roadstead_oci::{Digest, Name, Reference};
+use roadstead_oci::{Digest, Name, Reference, Tag};
 
 use crate::asset::Asset;
 
@@ -29,6 +30,7 @@ pub(crate) enum PagePath {
     Image(Name, Reference),
     /// A blob of a repository.
     Download(Name, Digest),
+    History(Name, Option<Tag>),
     Usage,
     Retention,
     Replication,
@@ -40,6 +42,7 @@ pub(crate) enum PagePath {
     Tokens,
     Logout,
     Delete,
+    Restore,
     Status,
     Asset(&'static Asset),
     Unknown,
@@ -64,6 +67,10 @@ impl PagePath {
                 _ => Self::Unknown,
             };
         }
+        if let Some(image) = path.strip_prefix("-/history/") {
+            let history = Self::of_content(image).and_then(|it| it.history());
+            return history.unwrap_or(Self::Unknown);
+        }
         if let Some(own) = path.strip_prefix("-/") {
             return match own {
                 "usage" => Self::Usage,
@@ -75,6 +82,7 @@ impl PagePath {
                 "tokens" => Self::Tokens,
                 "logout" => Self::Logout,
                 "delete" => Self::Delete,
+                "restore" => Self::Restore,
                 "status" => Self::Status,
                 asset => Asset::find(asset).map_or(Self::Unknown, Self::Asset),
             };
@@ -97,6 +105,18 @@ impl PagePath {
         Some(Self::Repository(path.parse().ok()?))
     }
 
+    pub(crate) fn history(&self) -> Option<Self> {
+        match self {
+            Self::Image(name, Reference::Tag(tag)) => {
+                Some(Self::History(name.clone(), Some(tag.clone())))
+            }
+            Self::Image(name, _) | Self::Repository(name) => {
+                Some(Self::History(name.clone(), None))
+            }
+            _ => None,
+        }
+    }
+
     /// Whether a browser may be sent there after a login.
     pub(crate) fn is_content(&self) -> bool {
         matches!(
@@ -104,6 +124,7 @@ impl PagePath {
             Self::Repositories(_)
                 | Self::Repository(_)
                 | Self::Image(..)
+                | Self::History(..)
                 | Self::Status
                 | Self::Tokens
                 | Self::Usage
@@ -123,6 +144,8 @@ impl fmt::Display for PagePath {
             Self::Image(name, Reference::Tag(tag)) => write!(f, "/{name}:{tag}"),
             Self::Image(name, Reference::Digest(digest)) => write!(f, "/{name}@{digest}"),
             Self::Download(name, digest) => write!(f, "/-/download/{name}@{digest}"),
+            Self::History(name, None) => write!(f, "/-/history/{name}"),
+            Self::History(name, Some(tag)) => write!(f, "/-/history/{name}:{tag}"),
             Self::Usage => f.write_str("/-/usage"),
             Self::Retention => f.write_str("/-/retention"),
             Self::Replication => f.write_str("/-/replication"),
@@ -132,6 +155,7 @@ impl fmt::Display for PagePath {
             Self::Tokens => f.write_str("/-/tokens"),
             Self::Logout => f.write_str("/-/logout"),
             Self::Delete => f.write_str("/-/delete"),
+            Self::Restore => f.write_str("/-/restore"),
             Self::Status => f.write_str("/-/status"),
             Self::Asset(asset) => write!(f, "/-/{}", asset.name),
         }

@@ -1,6 +1,7 @@
 //! The data of each page, and its template in `templates/`.
 
 pub(crate) mod deletion;
+pub(crate) mod history;
 pub(crate) mod image;
 pub(crate) mod marks;
 pub(crate) mod message;

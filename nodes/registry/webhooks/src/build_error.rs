@@ -2,15 +2,14 @@
 
 use roadstead_http_client::NoSystemCertificates;
 
-use crate::options::SettingError;
 use crate::outbox::QueueOpenError;
 
 /// The reason why notifications cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum NotificationBuildError {
     /// Mistakes in settings, each with its key.
-    #[error("{}", .0.iter().map(SettingError::to_string).collect::<Vec<_>>().join("; "))]
-    Mistakes(Vec<SettingError>),
+    #[error("{}", .0.join("; "))]
+    Mistakes(Vec<String>),
     /// The file cannot be opened.
     #[error(transparent)]
     Open(#[from] QueueOpenError),

@@ -142,7 +142,7 @@ impl Deliverer {
     fn succeeded(&mut self) {
         if let failures @ 1.. = self.retries.succeeded() {
             tracing::info!(
-                endpoint = self.tally.name(),
+                endpoint = self.tally.name,
                 failures,
                 "notifications: delivery succeeded again"
             );
@@ -154,7 +154,7 @@ impl Deliverer {
         // An endpoint may be down for days: log only each power of two.
         if failures.is_power_of_two() {
             tracing::warn!(
-                endpoint = self.tally.name(), failures, %reason,
+                endpoint = self.tally.name, failures, %reason,
                 "notifications: delivery failed; retrying"
             );
         }

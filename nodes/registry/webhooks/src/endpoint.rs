@@ -7,10 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust, drain};
 
 use crate::delivery::DeliveryTarget;
-use crate::envelope_type::{ContentType, EnvelopeType};
+use crate::envelope_type::EnvelopeType;
 use crate::stats::EndpointCounters;
 
 /// Bytes of a response that are read, interim responses included: only its status matters.
@@ -21,7 +22,8 @@ pub(crate) struct HttpEndpoint {
     pub(crate) client: Client,
     pub(crate) url: ServerUrl,
     pub(crate) headers: HeaderMap,
-    pub(crate) content_type: ContentType,
+    /// The type to begin with. A configured `Content-Type` replaces it.
+    pub(crate) envelope_type: Mutex<EnvelopeType>,
     pub(crate) timeout: Duration,
     pub(crate) tally: Arc<EndpointCounters>,
 }
@@ -45,15 +47,17 @@ impl DeliveryTarget for HttpEndpoint {
 
 impl HttpEndpoint {
     async fn deliver(&self, envelope: Bytes) -> Result<StatusCode, RequestError> {
-        let status = self.post(&envelope, self.content_type.current()).await?;
-        let Some(other) = self.content_type.instead(status) else {
+        let is_ours = !self.headers.contains_key(CONTENT_TYPE);
+        let current = || is_ours.then(|| *self.envelope_type.lock());
+        let status = self.post(&envelope, current()).await?;
+        let Some(other) = current().and_then(|it| it.instead(status)) else {
             return Ok(status);
         };
         match self.post(&envelope, Some(other)).await {
             Ok(accepted) if accepted.as_u16() < 400 => {
-                self.content_type.keep(other);
+                *self.envelope_type.lock() = other;
                 tracing::info!(
-                    endpoint = self.tally.name(),
+                    endpoint = self.tally.name,
                     content_type = other.as_str(),
                     refused = %status,
                     "notifications: the endpoint accepts the other Content-Type; using it from now on"
@@ -70,8 +74,8 @@ impl HttpEndpoint {
         content_type: Option<EnvelopeType>,
     ) -> Result<StatusCode, RequestError> {
         let mut headers = self.headers.clone();
-        if let Some(content_type) = content_type {
-            headers.insert(CONTENT_TYPE, HeaderValue::from(content_type));
+        if let Some(text) = content_type.map(EnvelopeType::as_str) {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(text));
         }
         let request = self.url.request(Method::POST, headers, envelope.clone());
         let (method, response) = self.client.send_following_moves(request, is_move).await?;
@@ -91,7 +95,7 @@ impl HttpEndpoint {
         });
         if events.is_power_of_two() {
             tracing::warn!(
-                endpoint = self.tally.name(),
+                endpoint = self.tally.name,
                 events,
                 "notifications: the endpoint answered with a redirect that does not carry the event; the event counts as \
                  delivered, and is lost unless the endpoint processed it first; configure the final URL, or redirect with \

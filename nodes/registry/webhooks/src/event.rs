@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use roadstead_oci::{Descriptor, Digest, Name, Platform, Reference, Tag};
 use roadstead_util::parse_time;
-use serde::ser::{Error as _, SerializeSeq as _};
+use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
 use serde_json::ser::PrettyFormatter;
 use time::OffsetDateTime;
@@ -214,7 +214,7 @@ fn rfc3339<S: Serializer>(time: &OffsetDateTime, serializer: S) -> Result<S::Ok,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-fn is_zero(size: &u64) -> bool {
+pub(crate) fn is_zero(size: &u64) -> bool {
     *size == 0
 }
 
@@ -279,22 +279,15 @@ fn references<S: Serializer>(listed: &[Descriptor], serializer: S) -> Result<S::
         #[serde(skip_serializing_if = "Option::is_none")]
         artifact_type: Option<&'a str>,
     }
-    let mut sequence = serializer.serialize_seq(Some(listed.len()))?;
-    for descriptor in listed {
-        sequence.serialize_element(&DescriptorJson {
-            media_type: &descriptor.media_type,
-            size: descriptor.size,
-            digest: &descriptor.digest,
-            urls: descriptor.urls.as_deref().filter(|urls| !urls.is_empty()),
-            annotations: descriptor
-                .annotations
-                .as_ref()
-                .filter(|map| !map.is_empty()),
-            platform: descriptor.platform.as_ref(),
-            artifact_type: descriptor.artifact_type.as_deref(),
-        })?;
-    }
-    sequence.end()
+    serializer.collect_seq(listed.iter().map(|it| DescriptorJson {
+        media_type: &it.media_type,
+        size: it.size,
+        digest: &it.digest,
+        urls: it.urls.as_deref().filter(|urls| !urls.is_empty()),
+        annotations: it.annotations.as_ref().filter(|map| !map.is_empty()),
+        platform: it.platform.as_ref(),
+        artifact_type: it.artifact_type.as_deref(),
+    }))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
 pub use handover::{HandoverOptions, LiveNodes, Roster};
 pub use notifier::{Actor, Notifier};
-pub use options::{EventQueueLimits, NotificationOptions, QueueLocation, SettingError};
+pub use options::{EventQueueLimits, NotificationOptions, QueueLocation};
 pub use outbox::QueueOpenError;
 pub use service::{Events, NotificationService, RecordError};
 pub use stats::{DeliveryCounts, EndpointStats, Ignore};

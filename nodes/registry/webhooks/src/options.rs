@@ -85,29 +85,17 @@ pub(crate) fn safe_url(endpoint: &Endpoint) -> String {
     )
 }
 
-/// The validated URL and headers.
+/// The validated URL and headers. An error has the key, the cause and the remedy, but no value, which may be secret.
 pub(crate) fn destination(
     endpoint: &Endpoint,
     index: usize,
-) -> Result<(ServerUrl, HeaderMap), SettingError> {
-    let wrong = |key: &str, reason| SettingError {
-        key: format!("notifications.endpoints[{index}].{key}"),
-        reason,
-    };
+) -> Result<(ServerUrl, HeaderMap), String> {
+    let wrong =
+        |key: &str, reason: &str| format!("notifications.endpoints[{index}].{key}: {reason}");
     let url = ServerUrl::parse(endpoint.url.as_str()).map_err(|reason| wrong("url", reason))?;
     let headers = header::compile(&endpoint.headers)
         .map_err(|(name, reason)| wrong(&format!("headers.{name}"), reason))?;
     Ok((url, headers))
-}
-
-/// A mistake in a setting. Contains no values, which may be secret.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{key}: {reason}")]
-pub struct SettingError {
-    /// As in `notifications.endpoints[0].url`.
-    pub key: String,
-    /// The cause and the remedy.
-    pub reason: &'static str,
 }
 
 #[cfg(test)]

@@ -172,7 +172,12 @@ impl Outbox {
             home: named.clone(),
             source,
         };
-        let store = QueueStore::open(&home, &keys, limits).map_err(failed)?;
+        let mut store = QueueStore::open(&home, &keys, limits);
+        if let Err(error @ QueueStoreError::Full(_)) = &store {
+            tracing::warn!(%error, "notifications: events are queued in memory until the next start");
+            store = QueueStore::open(&QueueLocation::Memory, &keys, limits);
+        }
+        let store = store.map_err(failed)?;
         let again = Box::new(move || QueueStore::open(&home, &keys, limits));
         Self::over(store, again, tallies).map_err(|error| failed(error.into()))
     }

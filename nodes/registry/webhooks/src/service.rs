@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use crate::build_error::NotificationBuildError;
 use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
-use crate::envelope_type::ContentType;
 use crate::event::{Event, EventKind};
 use crate::handover::{Handover, HandoverOptions};
 use crate::options::{NotificationOptions, QueueLocation, destination, wants};
@@ -115,16 +114,11 @@ impl Events {
             return Ok(None);
         }
         match event.envelope() {
-            Ok(envelope) if envelope.len() <= MAX_ENVELOPE => Ok(Some((queues, envelope))),
-            Ok(_too_large) => {
-                self.lose(&queues, "its envelope is larger than 16 MiB");
-                Err(RecordError::Malformed)
-            }
-            Err(error) => {
-                self.lose(&queues, error);
-                Err(RecordError::Malformed)
-            }
+            Ok(envelope) if envelope.len() <= MAX_ENVELOPE => return Ok(Some((queues, envelope))),
+            Ok(_too_large) => self.lose(&queues, "its envelope is larger than 16 MiB"),
+            Err(error) => self.lose(&queues, error),
         }
+        Err(RecordError::Malformed)
     }
 
     /// Counts lost events. Logs each power of two.
@@ -136,7 +130,7 @@ impl Events {
                 metrics.lost
             });
             if lost.is_power_of_two() {
-                tracing::error!(endpoint = tally.name(), lost, %reason, "notifications: events lost");
+                tracing::error!(endpoint = tally.name, lost, %reason, "notifications: events lost");
             }
         }
     }
@@ -156,20 +150,14 @@ pub struct NotificationService {
 impl NotificationOptions {
     /// Validates all settings, opens the queues, and creates the clients. Blocks.
     pub fn build(self) -> Result<(NotificationService, Events), NotificationBuildError> {
-        let Self {
-            settings,
-            envelope_type,
-            home,
-            limits,
-        } = self;
-        let endpoints = settings.endpoints;
+        let (endpoints, home) = (self.settings.endpoints, self.home);
         let destinations = destinations(&endpoints)?;
         let mut needed = destinations.iter();
         let trust = TlsTrust::system();
         if needed.any(|(url, _)| url.is_https()) {
             trust.load()?;
         }
-        let keys = keys(&endpoints, &settings.disabled);
+        let keys = keys(&endpoints, &self.settings.disabled);
         let mut service = NotificationService {
             keys: keys.clone(),
             ..NotificationService::default()
@@ -183,7 +171,7 @@ impl NotificationOptions {
         }
         let tally = |key: &QueueKey| Arc::new(EndpointCounters::new(shown_name(&key.0)));
         let tallies: Vec<Arc<EndpointCounters>> = keys.iter().map(tally).collect();
-        let limits = limits.at(&home);
+        let limits = self.limits.at(&home);
         let (outbox, thread) = Outbox::open(home, keys.clone(), limits, tallies.clone())?;
         for (queue, (url, headers)) in destinations.into_iter().enumerate() {
             let options = &endpoints[queue];
@@ -194,7 +182,7 @@ impl NotificationOptions {
                 endpoint: Arc::new(HttpEndpoint {
                     client: endpoint::client(&trust),
                     url,
-                    content_type: ContentType::new(envelope_type, &headers),
+                    envelope_type: self.envelope_type.into(),
                     headers,
                     timeout: options.timeout,
                     tally: Arc::clone(&tallies[queue]),

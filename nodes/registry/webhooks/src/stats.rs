@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use roadstead_config::Endpoint;
 use serde::Serialize;
 
+use crate::event::is_zero;
 use crate::options::safe_url;
 
 /// An endpoint and its metrics, with the CNCF registry's names at `/debug/vars`.
@@ -66,21 +67,17 @@ pub struct DeliveryCounts {
     /// Events that were never queued: invalid, too large, or because of a disk error. Not in the CNCF registry.
     pub lost: u64,
     /// Events that wait beside the queue, since the endpoint refuses them but accepts others. Not in the CNCF registry.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub set_aside: u64,
     /// Accepted deliveries that ended in a redirect without the event. Not in the CNCF registry.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub unconfirmed: u64,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// The live counters of an endpoint.
 #[derive(Debug)]
 pub(crate) struct EndpointCounters {
-    name: String,
+    pub(crate) name: String,
     metrics: Mutex<DeliveryCounts>,
 }
 
@@ -90,10 +87,6 @@ impl EndpointCounters {
             name,
             metrics: Mutex::default(),
         }
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.name
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut DeliveryCounts) -> T) -> T {

@@ -69,7 +69,8 @@ fn write_layout(
                 "could not read the records of replication, so the export may have signatures that a peer has deleted, and tags in the order of their copies: {error}"
             )),
         }
-        let push_time = move |tag: (&_, &_, &_), file| records.push_time(tag, file);
+        let push_time =
+            move |history: &_, tag: (&_, &_), file| records.push_time(history, tag, file);
         Ok(Box::pin(export(&content, path, &options, &push_time, printer)).await?)
     })
 }

@@ -82,7 +82,7 @@ impl CommonOptions {
 
 /// A mistake in the command line that the parser cannot see. It has the parser's exit status.
 #[derive(Debug, derive_more::Display)]
-pub(super) struct UsageError(pub(super) String);
+pub(crate) struct UsageError(pub(crate) String);
 
 impl std::error::Error for UsageError {}
 

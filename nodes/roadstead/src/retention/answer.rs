@@ -13,8 +13,10 @@ use roadstead_admin::{
     RetentionReply as Reply, TagSelection,
 };
 use roadstead_config::Config;
+use roadstead_content::Content;
 use roadstead_oci::Tag;
 use roadstead_retention::{Retention, retention_fingerprint};
+use roadstead_server::storage::content_to_read;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::{Value, json};
 
@@ -29,25 +31,39 @@ const RESTART: &str = "restart the registry (in a cluster: every node) with this
 
 type Print<'a> = &'a (dyn Fn(Reply) -> io::Result<()> + Sync);
 
-pub(super) async fn run(
+pub(crate) async fn run(
     config: &Config,
     instance: &str,
     command: &RetentionCommand,
     output: &Output,
 ) -> Result<()> {
+    let dry_run = matches!(command, RetentionCommand::Undo(_, _, true));
     let document = Mutex::new(match command {
         RetentionCommand::Restore(_) => json!({"restored": [], "failed": []}),
+        RetentionCommand::Undo(..) => json!({"dry_run": dry_run, "restored": [], "failed": []}),
+        RetentionCommand::Forget(..) => json!({"forgotten": [], "warnings": []}),
         RetentionCommand::Mark(_) => json!({"marked": 0, "unknown": []}),
         _ => json!({"removed": [], "warnings": []}),
     });
-    let print = |reply| {
+    let untagged = Mutex::new(0);
+    let print = |reply: Reply| {
         if !output.is_json {
-            return output::line(reply);
+            let prefix = if dry_run { "dry run: " } else { "" };
+            return output::line(format!("{prefix}{}", reply.line(&mut untagged.lock())));
         }
         add(&mut document.lock(), reply);
         Ok(())
     };
+    let carry_out = async |content: Arc<Content>| {
+        let retention = Retention::new(&content, RetentionMetrics::default());
+        let ended = Box::pin(retention.carry_out(command, &|it| drop(print(it)))).await;
+        content.backend.quiesce().await;
+        anyhow::Ok(ended?)
+    };
     let ended = async {
+        if dry_run {
+            return carry_out(content_to_read(config).await?).await;
+        }
         let executor = admin::executor(config, instance).await;
         let mut storage = match executor.context("could not use the storage")? {
             Executor::Server(server) => return send(server, config, command, &print).await,
@@ -58,11 +74,7 @@ pub(super) async fn run(
         }
         progress::step("working on the tags");
         storage.driver = progress::metered(Arc::clone(&storage.driver));
-        let carrying_out = async {
-            let content = storage.content(config).await?;
-            let retention = Retention::new(&content, RetentionMetrics::default());
-            Ok(retention.carry_out(command, &|it| drop(print(it))).await?)
-        };
+        let carrying_out = async { carry_out(storage.content(config).await?).await };
         storage.while_claimed(Box::pin(carrying_out)).await
     };
     let ended = Box::pin(ended).await;
@@ -85,6 +97,9 @@ fn add(document: &mut Value, reply: Reply) {
         }
         Reply::Restored(it, digest) => ("restored", tag(it, "digest", digest.as_str())),
         Reply::NotRestored(it, error) => ("failed", tag(it, "error", &error)),
+        Reply::Image(it) if it.error.is_some() => ("failed", json!(it)),
+        Reply::Image(it) => ("restored", json!(it)),
+        Reply::Forgotten(name, it) => ("forgotten", json!({"repository": name, "digest": it})),
         Reply::UnknownImage(image) => ("unknown", json!(image)),
         Reply::Marked(images, _) => {
             document["marked"] = json!(document["marked"].as_u64().map(|it| it + images as u64));

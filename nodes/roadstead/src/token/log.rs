@@ -58,7 +58,8 @@ impl TokenLog {
         files: Option<TokenFiles>,
         has_registry: bool,
     ) -> Self {
-        let admin = AccessTokenAdmin::new(log, files).beside_registry(has_registry);
+        let mut admin = AccessTokenAdmin::new(log, files);
+        admin.has_registry = has_registry;
         Self {
             admin,
             detached: None,

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
 use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_marks};
-use crate::storage::{BucketLocation, BucketStart, store_error};
+use crate::storage::{BucketLocation, BucketStart, full, store_error};
 
 /// Of several nodes that write an object at the same time, one succeeds. In a bucket that ignores conditions all do,
 /// and the last write stays: after this time, all have written.
@@ -48,11 +48,18 @@ impl StorageClaiming {
         self.remote.set_cluster(cluster);
         let last = self.start.as_ref().and_then(BucketStart::postponed);
         let last = last.filter(|last| last.cluster == cluster.to_string());
-        let (store, proof, unclaimed) = if let Some(last) = last {
-            (last.store.clone(), self.proof(), Some(claimed))
-        } else {
-            let (store, proof) = Box::pin(self.claim(cluster, None, claimed)).await?;
-            (store, proof, None)
+        let mut unclaimed = Some(claimed);
+        let (store, proof) = match last {
+            Some(last) => (last.store.clone(), self.proof()),
+            None => match Box::pin(self.claim(cluster, None, &mut unclaimed)).await {
+                // As during an outage, the node joins first.
+                Err(error) if full::is_full(&error) => {
+                    let store = self.known_store(cluster).await.ok_or(error)?;
+                    tracing::warn!("{}", full::NO_ROOM);
+                    (store, self.proof())
+                }
+                outcome => outcome?,
+            },
         };
         self.gate.open();
         Ok(JoiningNode {
@@ -65,6 +72,13 @@ impl StorageClaiming {
             start: self.start.clone(),
             postponed: unclaimed.map(|claimed| Box::new((self, claimed))),
         })
+    }
+
+    /// The id of the storage, if this cluster has served it.
+    async fn known_store(&self, cluster: ClusterId) -> Option<String> {
+        let found = self.driver.get(&own::CLUSTER_ID, MARK_BYTES).await.ok()?;
+        let mark = mark(&*self.driver).await.ok()?;
+        (found == cluster.to_string()).then(|| self.store_id(&mark))
     }
 
     fn claimed_driver(&self) -> Arc<dyn Driver> {
@@ -85,12 +99,13 @@ impl StorageClaiming {
         &self,
         cluster: ClusterId,
         joined_as: Option<&str>,
-        claimed: oneshot::Sender<Claim>,
+        claimed: &mut Option<oneshot::Sender<Claim>>,
     ) -> Result<(String, StorageProof)> {
         let attempt = || Box::pin(self.try_claim(cluster, joined_as));
         let outcome = match &self.start {
-            Some(start) => start.claim(attempt).await,
-            None => attempt().await,
+            Some(start) if start.postponed().is_some() => start.claim(attempt).await,
+            _ if joined_as.is_some() => full::until_room(attempt).await,
+            _ => attempt().await,
         };
         let (claim, mark, proof) = match outcome {
             Err(error) if self.config.storage.read_only && is_write_refused(&error) => return Err(error.context(
@@ -100,7 +115,8 @@ impl StorageClaiming {
             outcome => outcome?,
         };
         let store = self.store_id(&mark);
-        let _node_stops = claimed.send(claim.with_lease(self.lease.clone()));
+        let claim = claim.with_lease(self.lease.clone());
+        let _node_stops = claimed.take().map(|it| it.send(claim).is_ok());
         if matches!(self.config.storage.driver, DriverKind::Filesystem { .. }) {
             storage_marks::keep(self.claimed_driver(), mark, cluster.to_string());
         }
@@ -140,7 +156,10 @@ impl StorageClaiming {
             // Any other storage is refused later, for its ids.
             Err(_absent) => {}
         }
-        let claim = Claim::take(Arc::clone(&driver), claimant).await;
+        let claim = match joined_as {
+            Some(_) => Claim::take_or_resume(Arc::clone(&driver), claimant).await,
+            None => Claim::take(Arc::clone(&driver), claimant).await,
+        };
         let claim = claim.context(setting.clone())?;
         let marked = async {
             let marked = mark(&*driver).await;

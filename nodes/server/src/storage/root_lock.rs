@@ -4,9 +4,11 @@
 //! (NFS does); a single registry therefore also checks the claim, which needs no lock.
 
 use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_util::{Reserve, is_disk_full};
 
 /// In the storage root, outside the CNCF registry's layout.
 const FILE: &str = "lock";
@@ -14,7 +16,8 @@ const FILE: &str = "lock";
 /// Held until dropped.
 #[derive(Debug)]
 pub struct RootLock {
-    _file: File,
+    /// Absent if the disk has no room for it.
+    _file: Option<File>,
     /// The root itself, if directories can be locked: the lock file disappears if the root is emptied while it is
     /// served.
     _root: Option<File>,
@@ -40,16 +43,23 @@ impl RootLock {
     ) -> Result<Self> {
         let path = roadstead_storage_driver::home(root).join(FILE);
         let location = || format!("storage.filesystem.rootdirectory: {}", path.display());
-        if let Some(directory) = path.parent() {
-            std::fs::create_dir_all(directory).with_context(location)?;
-        }
+        let reserve = Reserve::beside(&path);
+        // With the directory of the file.
+        reserve.create();
         let mut options = File::options();
         let options = options.read(true).write(true).create(true).truncate(false);
-        let file = options.open(&path).with_context(location)?;
         let locked_root = File::open(root).ok().map(|root| (lock(&root), root));
+        let has_root = matches!(
+            locked_root,
+            Some((Ok(()) | Err(TryLockError::WouldBlock), _))
+        );
+        let file = match reserve.lend(0, is_disk_full, || options.open(&path)) {
+            Err(it) if has_root && (is_disk_full(&it) || it.kind() == ErrorKind::NotFound) => None,
+            opened => Some(opened.with_context(location)?),
+        };
         let is_taken =
             |locked: &Result<(), TryLockError>| matches!(locked, Err(TryLockError::WouldBlock));
-        let locked = lock(&file);
+        let locked = file.as_ref().map_or(Ok(()), &lock);
         if is_taken(&locked) || locked_root.as_ref().is_some_and(|(it, _)| is_taken(it)) {
             bail!(
                 "storage.filesystem.rootdirectory: {} {taken}",
@@ -59,7 +69,7 @@ impl RootLock {
         match locked {
             Ok(()) | Err(TryLockError::WouldBlock) => {}
             // The log of upload sessions and the claim still protect the storage.
-            Err(TryLockError::Error(error)) if error.kind() == std::io::ErrorKind::Unsupported => {
+            Err(TryLockError::Error(error)) if error.kind() == ErrorKind::Unsupported => {
                 tracing::warn!(
                     "the file system of the storage root does not support locks: make sure that only one registry uses it"
                 );

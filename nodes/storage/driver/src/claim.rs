@@ -177,6 +177,29 @@ impl Claim {
         })
     }
 
+    /// As [`Self::take`]. In a full bucket, it continues the claim of the same owner, which needs no write.
+    pub async fn take_or_resume(
+        store: Arc<dyn Driver>,
+        claimant: Claimant,
+    ) -> Result<Self, ClaimError> {
+        let owner = claimant.owner.clone();
+        let full = match Self::take(Arc::clone(&store), claimant).await {
+            Err(full @ ClaimError::Store(StoreError::Full(_))) => full,
+            taken => return taken,
+        };
+        let is_own = |it: &ClaimRecord| it.answers && Some(&it.owner) == owner.as_ref();
+        let record = record::read(&*store).await?.filter(is_own).ok_or(full)?;
+        let lease = ClaimLease::begun(Instant::now());
+        let claim = Self {
+            store,
+            record,
+            lease,
+        };
+        // Another server may be waiting for an answer.
+        claim.beat(0, &mut None).await?;
+        Ok(claim)
+    }
+
     /// For guarding writes.
     pub fn lease(&self) -> ClaimLease {
         self.lease.clone()
@@ -186,6 +209,7 @@ impl Claim {
     #[must_use]
     pub fn with_lease(self, lease: ClaimLease) -> Self {
         lease.set(self.lease.renewed());
+        *lease.0.unclaimed.lock() = None;
         Self { lease, ..self }
     }
 

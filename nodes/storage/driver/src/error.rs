@@ -82,6 +82,10 @@ impl StoreError {
         }
     }
 
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Full(_))
+    }
+
     /// Whether writes fail until an operator acts.
     pub fn is_write_refused(&self) -> bool {
         matches!(self, Self::Full(_) | Self::ReadOnly(_) | Self::Vanished)

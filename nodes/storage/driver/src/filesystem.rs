@@ -25,7 +25,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
-use crate::{StoreError, StorePath};
+use crate::{DiskSpace, StoreError, StorePath};
 use file::FileObject;
 pub use file::{drop_cached_pages, local_content};
 pub use home::{home, possible_homes};
@@ -97,6 +97,10 @@ fn cut_off(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> StoreE
 impl FileStore for FilesystemDriver {
     fn name(&self) -> &'static str {
         "filesystem"
+    }
+
+    async fn disk_space(&self) -> Option<DiskSpace> {
+        self.look_up(|tree| Ok(tree.disk_space())).await.ok()?
     }
 
     async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {

@@ -13,7 +13,7 @@ use crate::driver::{
     ScannedEntry, StagedUpload, Stat, StillAllowed, UploadStore, UploadWriter, UrlMethod,
 };
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation, Operation as Op};
-use crate::{StoreError, StoreHealth, StorePath};
+use crate::{DiskSpace, StoreError, StoreHealth, StorePath};
 
 /// A driver whose calls pass an interceptor.
 #[derive(Debug)]
@@ -100,6 +100,10 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
 
     fn health(&self) -> StoreHealth {
         self.driver.health()
+    }
+
+    async fn disk_space(&self) -> Option<DiskSpace> {
+        self.driver.disk_space().await
     }
 
     async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
@@ -239,7 +243,8 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         let mut gone = Vec::with_capacity(directories.len());
         for part in self.parts(Op::RemoveFenced, directories) {
             let call = self.each(Op::RemoveFenced, part);
-            let removed = self.driver.remove_fenced(part, still);
+            let both = || self.interceptor.fence(still());
+            let removed = self.driver.remove_fenced(part, &both);
             gone.extend(self.run(call, removed).await?);
         }
         Ok(gone)
@@ -302,6 +307,16 @@ impl<I: Interceptor> UploadStore for Intercepted<I> {
         let call = self.other(Op::Staged, 1);
         self.run(call, self.driver.staged(before, after, limit))
             .await
+    }
+
+    async fn staged_bytes(&self) -> Result<u64, StoreError> {
+        let call = self.other(Op::Staged, 1);
+        self.run(call, self.driver.staged_bytes()).await
+    }
+
+    async fn abort_reference_uploads(&self, before: SystemTime) -> Result<(), StoreError> {
+        let aborted = self.driver.abort_reference_uploads(before);
+        self.run(self.other(Op::Sweep, 1), aborted).await
     }
 
     async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {

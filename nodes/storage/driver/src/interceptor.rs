@@ -5,6 +5,8 @@
 use std::future::ready;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 use crate::{StoreError, StorePath};
 
 /// Sees the calls of a driver.
@@ -15,6 +17,11 @@ pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
         _call: &DriverCall<'_>,
     ) -> impl Future<Output = Result<(), StoreError>> + Send {
         ready(Ok(()))
+    }
+
+    /// May add to the check that [`Operation::RemoveFenced`] makes before each group of removals.
+    fn fence(&self, still: BoxFuture<'static, bool>) -> BoxFuture<'static, bool> {
+        still
     }
 
     /// Runs after a call that was not refused, whether it succeeded or not.

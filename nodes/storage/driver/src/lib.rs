@@ -6,6 +6,7 @@ pub mod budget;
 pub mod claim;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
+mod disk_space;
 mod driver;
 mod error;
 mod filesystem;
@@ -19,6 +20,7 @@ mod path;
 mod rate_limiter;
 mod records;
 
+pub use disk_space::DiskSpace;
 pub use driver::{
     BulkReads, ByteStream, DirectoryEntry, Driver, Existing, Expected, FencedPut, FencedWrites,
     FencingToken, FileContent, FileStore, FileVersion, OpenFile, PublishAttempt, PublishOutcome,

@@ -15,9 +15,19 @@ use crate::{DirectoryEntry, Driver, Put, Stat, StoreError, StorePath};
 pub trait Optional<T> {
     /// `None` in place of [`StoreError::NotFound`].
     fn optional(self) -> Result<Option<T>, StoreError>;
+
+    /// `None` in place of [`StoreError::Full`], for a write without which space can still be freed.
+    fn unless_full(self) -> Result<Option<T>, StoreError>;
 }
 
 impl<T> Optional<T> for Result<T, StoreError> {
+    fn unless_full(self) -> Result<Option<T>, StoreError> {
+        match self {
+            Err(StoreError::Full(_)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
     fn optional(self) -> Result<Option<T>, StoreError> {
         match self {
             Err(StoreError::NotFound(_)) => Ok(None),

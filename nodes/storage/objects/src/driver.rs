@@ -309,6 +309,16 @@ impl UploadStore for ObjectDriver {
         staged.map_err(Failure::into_error)
     }
 
+    async fn staged_bytes(&self) -> Result<u64, StoreError> {
+        let bytes = list::staged_bytes(self.service()).await;
+        bytes.map_err(Failure::into_error)
+    }
+
+    async fn abort_reference_uploads(&self, before: SystemTime) -> Result<(), StoreError> {
+        let aborted = self.service.abort_reference_uploads(before).await;
+        aborted.map_err(Failure::writing)
+    }
+
     async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
         self.service.sweep(before).await.map_err(Failure::writing)
     }

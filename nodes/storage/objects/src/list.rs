@@ -280,6 +280,15 @@ pub(crate) async fn staged(
     Ok(old.into_iter().take(limit).collect())
 }
 
+pub(crate) async fn staged_bytes(service: &dyn ObjectService) -> Result<u64, Failure> {
+    let mut bytes = service.incomplete_bytes().await?;
+    let mut pages = ListPages::below(service, service.bucket().keys.staging_prefix());
+    while let Some(page) = pages.next_page().await? {
+        bytes += page.objects.iter().map(|it| it.size).sum::<u64>();
+    }
+    Ok(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -239,6 +239,16 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// The bytes of such parts, also of the reference's uploads.
+    async fn incomplete_bytes(&self) -> Result<u64, Failure> {
+        Ok(0)
+    }
+
+    /// Removes the parts of the reference's uploads that began before this time. Some stores do that themselves.
+    async fn abort_reference_uploads(&self, _before: SystemTime) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Removes staged objects, incomplete ones included.
     async fn discard(self: Arc<Self>, keys: &[String]) -> Result<(), Failure> {
         self.delete_all(keys).await

@@ -191,8 +191,13 @@ pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError
     let put = || sign(Some("in time"), Duration::ZERO);
     let sent = send_for_proof(store, key, Failure::is_transient, put).await;
     let reason = "refuses requests that are signed in their URL";
-    sent.map_err(|failure| unfit(reason, Some(failure)))?;
-    for content in [Some("too late"), None] {
+    let contents: &[_] = match sent {
+        Ok(()) => &[Some("too late"), None],
+        // A full bucket can show only on removals that signatures expire.
+        Err(failure) if failure.cause == FailureCause::Full => &[None],
+        Err(failure) => return Err(unfit(reason, Some(failure))),
+    };
+    for &content in contents {
         let late = || sign(content, EXPIRY);
         if is_accepted(send_for_proof(store, key, Failure::is_transient, late).await)? {
             return Err(unfit("takes requests that have expired", None));

@@ -16,13 +16,15 @@ use roadstead_objects::{
     SignedRequest, StoreConnection,
 };
 use roadstead_storage_driver::{
-    PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
+    PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
 };
 
 use crate::connect::Clients;
 use crate::discards::Discards;
 use crate::objects::ObjectAttributes;
-use crate::{completion, discards, failure, fence, listing, multipart, objects, publish, remove};
+use crate::{
+    completion, discards, failure, fence, listing, multipart, objects, publish, remove, unfinished,
+};
 
 /// Parts of one upload in flight, besides the part in memory: with the reference's part size, 30 MiB.
 const PARALLEL_PARTS: usize = 2;
@@ -186,6 +188,18 @@ impl ObjectService for S3Service {
 
     async fn incomplete(&self, before: SystemTime) -> Result<Vec<String>, Failure> {
         completion::incomplete(self, before).await
+    }
+
+    async fn incomplete_bytes(&self) -> Result<u64, Failure> {
+        unfinished::bytes(self).await
+    }
+
+    async fn abort_reference_uploads(&self, before: SystemTime) -> Result<(), Failure> {
+        let prefix = self.bucket.keys.directory(&layout::repositories());
+        for upload in unfinished::older(self, &prefix, before).await? {
+            self.abort(&upload).await?;
+        }
+        Ok(())
     }
 
     async fn discard(self: Arc<Self>, keys: &[String]) -> Result<(), Failure> {

@@ -5,9 +5,10 @@ use std::time::SystemTime;
 use aws_sdk_s3::types::MultipartUpload;
 use roadstead_objects::list::ListProgress;
 use roadstead_objects::{Failure, LargeUpload, SentPart};
+use roadstead_storage_driver::layout;
 
 use crate::attempts::Pace;
-use crate::failure::invalid;
+use crate::failure::{invalid, is_ended_upload};
 use crate::listing::given;
 use crate::objects::length;
 use crate::service::S3Service;
@@ -32,6 +33,22 @@ pub(crate) async fn older(
 ) -> Result<Vec<LargeUpload>, Failure> {
     let old = uploads(store, prefix, |upload| is_older(upload, before)).await?;
     Ok(old.into_iter().filter_map(identify).collect())
+}
+
+/// The bytes in the parts of staged objects, and of the reference's uploads.
+pub(crate) async fn bytes(store: &S3Service) -> Result<u64, Failure> {
+    let (keys, mut bytes) = (&store.bucket.keys, 0);
+    let of_reference = keys.directory(&layout::repositories());
+    for prefix in [keys.staging_prefix(), of_reference] {
+        let found = uploads(store, &prefix, |_| true).await?;
+        for upload in found.into_iter().filter_map(identify) {
+            match parts(store, &upload).await {
+                Err(failure) if is_ended_upload(&failure) => {}
+                parts => bytes += parts?.iter().map(|(_, size)| size).sum::<u64>(),
+            }
+        }
+    }
+    Ok(bytes)
 }
 
 async fn uploads(

@@ -2,7 +2,7 @@
 //! line.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::sync::Arc;
 
 use roadstead_config::LogFormat;
@@ -23,7 +23,7 @@ const KEPT: usize = 16 * 1024;
 
 thread_local! {
     /// A line buffer per thread, which saves an allocation per line.
-    static BUFFER: RefCell<String> = const { RefCell::new(String::new()) };
+    static BUFFER: Cell<String> = const { Cell::new(String::new()) };
 }
 
 /// Writes each event as a line.
@@ -52,16 +52,8 @@ impl LogLayer {
             ("instance.id", identity.instance.as_str()),
             ("version", identity.version.as_str()),
         ];
-        let configured = options
-            .settings
-            .fields
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
-        let own = identity
-            .into_iter()
-            .chain(configured)
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect();
+        let mut own = Vec::from(identity.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        own.extend(options.settings.fields.clone());
         Self {
             format: options.settings.formatter,
             is_terminal: options.is_terminal,
@@ -76,14 +68,10 @@ impl LogLayer {
     /// Writes the line in the configured format.
     fn write(&self, out: &mut String, line: &mut LogLine<'_>) {
         let callers = self.report_caller;
-        match self.format {
-            LogFormat::Logstash => normalize_fields(&mut line.fields, |name| {
-                json::is_reserved_by_logstash(name, callers)
-            }),
-            LogFormat::Text | LogFormat::Json => {
-                normalize_fields(&mut line.fields, |name| text::is_reserved(name, callers));
-            }
-        }
+        normalize_fields(&mut line.fields, |name| match self.format {
+            LogFormat::Logstash => json::is_reserved_by_logstash(name, callers),
+            LogFormat::Text | LogFormat::Json => text::is_reserved(name, callers),
+        });
         match self.format {
             LogFormat::Text if self.is_terminal => terminal::write(out, line),
             LogFormat::Text => text::write(out, line),
@@ -94,23 +82,12 @@ impl LogLayer {
 
     /// Formats the line and outputs it. The buffer is taken out meanwhile, since a formatter or output may log itself.
     fn emit(&self, line: &mut LogLine<'_>) {
-        let mut buffer = BUFFER
-            .try_with(|kept| {
-                kept.try_borrow_mut()
-                    .map(|mut kept| std::mem::take(&mut *kept))
-            })
-            .ok()
-            .and_then(Result::ok)
-            .unwrap_or_default();
+        let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
         buffer.clear();
         self.write(&mut buffer, line);
         (self.output)(&buffer);
         if buffer.capacity() <= KEPT {
-            let _at_exit = BUFFER.try_with(|kept| {
-                if let Ok(mut kept) = kept.try_borrow_mut() {
-                    *kept = buffer;
-                }
-            });
+            let _at_exit = BUFFER.try_with(|kept| kept.set(buffer));
         }
     }
 }

@@ -19,12 +19,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
     };
     out.push_str(DIM);
     write_time_of_day(out, line.time);
-    out.push_str(RESET);
-    out.push(' ');
-    out.push_str(colour);
-    out.push_str(name);
-    out.push_str(RESET);
-    out.push(' ');
+    out.extend([RESET, " ", colour, name, RESET, " "]);
     write_words(out, line.message);
     for (name, value) in &line.fields {
         let same_on_all =

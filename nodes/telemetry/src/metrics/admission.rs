@@ -31,18 +31,10 @@ impl AdmissionMetrics {
         let metrics = Self::register(registry);
         // Created at the start, so that a rate begins at zero.
         for limit in ["rate", "transfers"] {
-            drop(
-                metrics
-                    .over_limit
-                    .get_or_create(&labels(&[("limit", limit)])),
-            );
+            count(&metrics.over_limit, ("limit", limit), 0);
         }
         for reason in ["limit", "overload"] {
-            drop(
-                metrics
-                    .refused
-                    .get_or_create(&labels(&[("reason", reason)])),
-            );
+            count(&metrics.refused, ("reason", reason), 0);
         }
         metrics
     }
@@ -64,15 +56,15 @@ impl AdmissionMetrics {
 
     /// Counts a request above the limit `rate` or `transfers`.
     pub fn over_limit(&self, limit: &'static str) {
-        self.over_limit
-            .get_or_create(&labels(&[("limit", limit)]))
-            .inc();
+        count(&self.over_limit, ("limit", limit), 1);
     }
 
     /// Counts a refusal for the reason `limit` or `overload`.
     pub fn refused(&self, reason: &'static str) {
-        self.refused
-            .get_or_create(&labels(&[("reason", reason)]))
-            .inc();
+        count(&self.refused, ("reason", reason), 1);
     }
+}
+
+fn count(counters: &Family<Labels, Counter>, label: (&'static str, &str), by: u64) {
+    counters.get_or_create(&labels(&[label])).inc_by(by);
 }

@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use super::exposition;
 use super::labels::{Labels, labels};
 use super::process::process_registry;
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
 /// Seconds of a disk sync: from a fast disk to one that is slow enough to cause an election.
 const SYNCS: [f64; 11] = [
@@ -74,98 +74,64 @@ pub struct RaftStatus {
 
 /// The metrics of a member. A handle, cheap to clone.
 #[derive(Clone, Debug)]
-pub struct MemberMetrics(Arc<MemberFamilies>);
-
-#[derive(Debug)]
-struct MemberFamilies {
-    registry: Registry,
-    role: Family<Labels, Gauge>,
-    behind: Family<Labels, Gauge>,
-    /// In the order of [`GAUGES`].
-    gauges: [Gauge; GAUGES.len()],
-    proposals: Counter,
-    batches: Histogram,
-    syncs: Histogram,
-    snapshots: Counter,
+pub struct MemberMetrics {
+    all: Arc<MemberFamilies>,
+    registry: Arc<Registry>,
 }
 
-/// Name and help of each gauge of [`RaftStatus`].
-const GAUGES: [(&str, &str); 7] = [
-    ("roadstead_raft_term", "The term of the group"),
-    (
-        "roadstead_raft_leader",
-        "The id of the leader, 0 while it is unknown",
-    ),
-    (
-        "roadstead_raft_last_log_index",
-        "The last log entry of this member",
-    ),
-    (
-        "roadstead_raft_applied_index",
-        "The last log entry that this member has applied",
-    ),
-    (
-        "roadstead_raft_snapshot_index",
-        "The last log entry in its snapshot",
-    ),
-    ("roadstead_upload_sessions", "Open upload sessions"),
-    (
-        "roadstead_cluster_nodes",
-        "Registry nodes that hold a lease",
-    ),
-];
+metric_group! {
+    #[derive(Debug)]
+    struct MemberFamilies {
+        role: Family<Labels, Gauge> = "roadstead_raft_role",
+            "1 for the current role of this member, 0 for the others";
+        term: Gauge = "roadstead_raft_term", "The term of the group";
+        leader: Gauge = "roadstead_raft_leader", "The id of the leader, 0 while it is unknown";
+        last_log: Gauge = "roadstead_raft_last_log_index", "The last log entry of this member";
+        applied: Gauge = "roadstead_raft_applied_index",
+            "The last log entry that this member has applied";
+        snapshot: Gauge = "roadstead_raft_snapshot_index", "The last log entry in its snapshot";
+        open_sessions: Gauge = "roadstead_upload_sessions", "Open upload sessions";
+        nodes: Gauge = "roadstead_cluster_nodes", "Registry nodes that hold a lease";
+        behind: Family<Labels, Gauge> = "roadstead_raft_member_behind_entries",
+            "Log entries that another member lacks; exported by the leader only";
+        proposals: Counter = "roadstead_raft_proposals",
+            "Proposals that this member logged as the leader";
+        batches: Histogram = "roadstead_raft_batch_proposals",
+            "Proposals that shared one log entry",
+            Histogram::new(exponential_buckets(1.0, 2.0, 9));
+        syncs: Histogram = "roadstead_raft_sync_seconds",
+            "Seconds of a write to the log and its sync",
+            Histogram::new(SYNCS);
+        snapshots: Counter = "roadstead_raft_snapshots_sent",
+            "Snapshots sent to other members";
+    }
+}
 
 impl MemberMetrics {
     /// `started` is the start time of the process.
     pub fn new(version: &str, started: SystemTime) -> Self {
         let mut registry = process_registry(version, started, Arc::default());
-        Self(Arc::new(MemberFamilies {
-            role: registry.add(
-                "roadstead_raft_role",
-                "1 for the current role of this member, 0 for the others",
-            ),
-            gauges: GAUGES.map(|(name, help)| registry.add(name, help)),
-            behind: registry.add(
-                "roadstead_raft_member_behind_entries",
-                "Log entries that another member lacks; exported by the leader only",
-            ),
-            proposals: registry.add(
-                "roadstead_raft_proposals",
-                "Proposals that this member logged as the leader",
-            ),
-            batches: registry.add_with(
-                "roadstead_raft_batch_proposals",
-                "Proposals that shared one log entry",
-                Histogram::new(exponential_buckets(1.0, 2.0, 9)),
-            ),
-            syncs: registry.add_with(
-                "roadstead_raft_sync_seconds",
-                "Seconds of a write to the log and its sync",
-                Histogram::new(SYNCS),
-            ),
-            snapshots: registry.add(
-                "roadstead_raft_snapshots_sent",
-                "Snapshots sent to other members",
-            ),
-            registry,
-        }))
+        Self {
+            all: Arc::new(MemberFamilies::register(&mut registry)),
+            registry: Arc::new(registry),
+        }
     }
 
     /// Records a log entry with this many proposals.
     pub fn batch(&self, proposals: usize) {
-        self.0.proposals.inc_by(proposals as u64);
+        self.all.proposals.inc_by(proposals as u64);
         let proposals = u32::try_from(proposals).unwrap_or(u32::MAX);
-        self.0.batches.observe(f64::from(proposals));
+        self.all.batches.observe(f64::from(proposals));
     }
 
     /// Records a write to the log with its sync.
     pub fn synced(&self, took: Duration) {
-        self.0.syncs.observe(took.as_secs_f64());
+        self.all.syncs.observe(took.as_secs_f64());
     }
 
     /// Counts a snapshot that is sent to another member.
     pub fn snapshot_sent(&self) {
-        self.0.snapshots.inc();
+        self.all.snapshots.inc();
     }
 
     /// All metrics in the format of [`CONTENT_TYPE`](super::CONTENT_TYPE), with the current status.
@@ -173,28 +139,27 @@ impl MemberMetrics {
         for role in ROLES {
             let labels = labels(&[("role", role.name())]);
             let is_current = i64::from(role == status.role);
-            self.0.role.get_or_create(&labels).set(is_current);
+            self.all.role.get_or_create(&labels).set(is_current);
         }
-        let figures = [
-            status.term,
-            status.leader.unwrap_or(0),
-            status.last_log,
-            status.applied,
-            status.snapshot,
-            status.open_sessions,
-            status.nodes,
-        ];
-        for (gauge, figure) in self.0.gauges.iter().zip(figures) {
+        for (gauge, figure) in [
+            (&self.all.term, status.term),
+            (&self.all.leader, status.leader.unwrap_or(0)),
+            (&self.all.last_log, status.last_log),
+            (&self.all.applied, status.applied),
+            (&self.all.snapshot, status.snapshot),
+            (&self.all.open_sessions, status.open_sessions),
+            (&self.all.nodes, status.nodes),
+        ] {
             gauge.set(gauge_value(figure));
         }
         // A former leader knows no lag, and members can be removed.
-        self.0.behind.clear();
+        self.all.behind.clear();
         for (member, behind) in &status.behind {
             let labels = labels(&[("member", &member.to_string())]);
-            let gauge = self.0.behind.get_or_create(&labels);
+            let gauge = self.all.behind.get_or_create(&labels);
             gauge.set(gauge_value(*behind));
         }
-        exposition::render(&self.0.registry)
+        exposition::render(&self.registry)
     }
 }
 

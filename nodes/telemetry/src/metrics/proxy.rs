@@ -6,49 +6,34 @@ use prometheus_client::registry::Registry;
 
 use super::Metrics;
 use super::labels::{ProxiedContent, ProxiedLabels};
-use super::registration::Register as _;
+use super::registration::metric_group;
 
-#[derive(Debug)]
-pub(crate) struct ProxyMetrics {
-    requests: Family<ProxiedLabels, Counter>,
-    hits: Family<ProxiedLabels, Counter>,
-    misses: Family<ProxiedLabels, Counter>,
-    pulled: Family<ProxiedLabels, Counter>,
-    pushed: Family<ProxiedLabels, Counter>,
+metric_group! {
+    #[derive(Debug)]
+    pub(crate) struct ProxyMetrics {
+        requests: Family<ProxiedLabels, Counter> = "registry_proxy_requests",
+            "The number of total incoming proxy request received";
+        hits: Family<ProxiedLabels, Counter> = "registry_proxy_hits",
+            "The number of total proxy request hits";
+        misses: Family<ProxiedLabels, Counter> = "registry_proxy_misses",
+            "The number of total proxy request misses";
+        pulled: Family<ProxiedLabels, Counter> = "registry_proxy_pulled_bytes",
+            "The size of total bytes pulled from the upstream";
+        pushed: Family<ProxiedLabels, Counter> = "registry_proxy_pushed_bytes",
+            "The size of total bytes pushed to the client";
+    }
 }
 
 impl ProxyMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let mut add = |name: &str, help: &str| {
-            let family: Family<ProxiedLabels, Counter> = registry.add(name, help);
-            // Created at the start, as in the CNCF registry, so that a rate begins at zero.
+        let it = Self::register(registry);
+        // Created at the start, as in the CNCF registry, so that a rate begins at zero.
+        for family in [&it.requests, &it.hits, &it.misses, &it.pulled, &it.pushed] {
             for what in [ProxiedContent::Blob, ProxiedContent::Manifest] {
                 drop(family.get_or_create(&ProxiedLabels { r#type: what }));
             }
-            family
-        };
-        Self {
-            requests: add(
-                "registry_proxy_requests",
-                "The number of total incoming proxy request received",
-            ),
-            hits: add(
-                "registry_proxy_hits",
-                "The number of total proxy request hits",
-            ),
-            misses: add(
-                "registry_proxy_misses",
-                "The number of total proxy request misses",
-            ),
-            pulled: add(
-                "registry_proxy_pulled_bytes",
-                "The size of total bytes pulled from the upstream",
-            ),
-            pushed: add(
-                "registry_proxy_pushed_bytes",
-                "The size of total bytes pushed to the client",
-            ),
         }
+        it
     }
 }
 

@@ -49,6 +49,8 @@ impl RetentionMetrics {
         let labels = labels(&[("prefix", prefix)]);
         self.used.get_or_create(&labels).set(gauge_value(used));
         self.limit.get_or_create(&labels).set(gauge_value(limit));
+        // An alert sees the first refusal only as an increase from 0.
+        self.refusals.get_or_create(&labels).inc_by(0);
     }
 
     pub fn quota_refused(&self, prefix: &str) {

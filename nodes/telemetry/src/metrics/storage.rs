@@ -8,7 +8,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::Metrics;
-use super::labels::{ActionLabels, CacheBackend, CacheEvent, KindLabels, OperationLabels};
+use super::labels::{
+    ActionLabels, CacheBackend, CacheEvent, KindLabels, Labels, OperationLabels, labels,
+};
 use super::registration::{Histograms, gauge_value, metric_group};
 
 /// Seconds; the default buckets of Prometheus' client for Go, which the CNCF registry uses for everything but HTTP.
@@ -22,12 +24,23 @@ fn durations() -> Histogram {
     Histogram::new(DURATIONS)
 }
 
+fn set_labelled(gauges: &Family<Labels, Gauge>, label: (&'static str, &str), value: u64) {
+    let gauge = gauges.get_or_create(&labels(&[label]));
+    gauge.set(gauge_value(value));
+}
+
 metric_group! {
     #[derive(Debug)]
     pub(crate) struct StorageMetrics {
         degraded: Gauge = "roadstead_storage_degraded",
             "1 while the bucket fails and last-known content is served";
         refuses_pushes: Gauge = "roadstead_storage_refuses_pushes", REFUSES_PUSHES;
+        refusal: Family<Labels, Gauge> = "roadstead_storage_refusal", "1 for the cause of that refusal";
+        free_bytes: Family<Labels, Gauge> = "roadstead_storage_free_bytes", "Free bytes of the disk";
+        size_bytes: Family<Labels, Gauge> = "roadstead_storage_size_bytes", "Size of the disk";
+        free_inodes: Family<Labels, Gauge> = "roadstead_storage_free_inodes", "Free inodes of the disk";
+        inodes: Family<Labels, Gauge> = "roadstead_storage_inodes", "Inodes of the disk; 0 without a limit";
+        problems: Family<Labels, Gauge> = "roadstead_problems", "Problems that wait for an operator";
         redis_up: Gauge = "roadstead_cache_redis_up",
             "1 while the cache uses Redis, 0 without Redis or after failures";
         cached_bytes: Gauge = "roadstead_cache_bytes", "Bytes of the cache in memory";
@@ -123,9 +136,27 @@ impl Metrics {
         self.0.storage.degraded.set(is_degraded.into());
     }
 
-    /// Whether the storage refuses an operation that pushes need.
-    pub fn set_refuses_pushes(&self, refuses: bool) {
-        self.0.storage.refuses_pushes.set(refuses.into());
+    /// Why the storage refuses an operation that pushes need, if it does.
+    pub fn set_push_refusal(&self, cause: Option<&str>) {
+        let storage = &self.0.storage;
+        storage.refuses_pushes.set(cause.is_some().into());
+        storage.refusal.clear();
+        if let Some(cause) = cause {
+            set_labelled(&storage.refusal, ("cause", cause), 1);
+        }
+    }
+
+    /// Each pair has the free amount, and the whole.
+    pub fn set_disk_space(&self, bytes: (u64, u64), inodes: (u64, u64)) {
+        let (storage, label) = (&self.0.storage, ("driver", "filesystem"));
+        set_labelled(&storage.free_bytes, label, bytes.0);
+        set_labelled(&storage.size_bytes, label, bytes.1);
+        set_labelled(&storage.free_inodes, label, inodes.0);
+        set_labelled(&storage.inodes, label, inodes.1);
+    }
+
+    pub fn set_problem(&self, kind: &str, count: usize) {
+        set_labelled(&self.0.storage.problems, ("kind", kind), count as u64);
     }
 
     /// Whether the cache uses its Redis now.

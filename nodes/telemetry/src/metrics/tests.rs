@@ -23,6 +23,9 @@ fn metrics() -> Metrics {
 fn all_observed() -> Metrics {
     let metrics = metrics();
     metrics.set_peer("us", &PeerFigures::default());
+    metrics.set_push_refusal(Some("full"));
+    metrics.set_disk_space((1, 2), (3, 4));
+    metrics.set_problem("retention", 1);
     metrics.retention().set_quota("team/", 1, 2);
     metrics.retention().quota_refused("team/");
     drop(metrics.http_started(Handler::Base));

@@ -118,7 +118,7 @@ impl World {
             return self.condemn_unlinked(term, version, self.evicted(flaw));
         }
         let Some(_run) = self.collection().run() else {
-            return self.condemn(term, version, self.mark(flaw));
+            return self.condemn(term, version, WAIT);
         };
         let reaping = self.reaping();
         if reaping == 0 {
@@ -160,12 +160,30 @@ impl World {
         }
     }
 
-    fn condemn(&mut self, term: u64, after: u64, found: Set) -> Coordinator {
+    /// Ends a run that waits; as a second step, begins one without a wait.
+    pub(crate) fn collect_now(&mut self, node: usize) {
+        let Coordinator::On { term, .. } = self.nodes[node].coordinator else {
+            return;
+        };
+        if !self.is_led_in(term) || self.reaping() != 0 || self.untagged() == 0 {
+            return;
+        }
+        let version = self.collection().version();
+        self.nodes[node].coordinator = if self.collection().run().is_some() {
+            self.finish(term, version)
+        } else {
+            self.immediate -= 1;
+            self.condemn(term, version, Duration::ZERO)
+        };
+    }
+
+    /// Whole trees are condemned, and reaped from the top.
+    fn condemn(&mut self, term: u64, after: u64, wait: Duration) -> Coordinator {
         match self.collect(CollectCommand::Condemn {
             term,
             after,
-            objects: objects(found),
-            wait: WAIT,
+            objects: objects(self.untagged()),
+            wait,
         }) {
             CollectOutcome::Condemned { .. } => Coordinator::On { term, gone: 0 },
             _ => Coordinator::Off,

@@ -276,9 +276,12 @@ impl World {
         if holds_it_still {
             self.wrongs.false_claim |= request.names() & !self.store != 0;
         }
-        let told = holds_it_still.then_some(self.clock).or(request.verified);
+        let told = holds_it_still
+            .then_some(self.clock)
+            .or_else(|| request.verified.filter(|_| !self.has_immediate));
         let asking = &mut self.clients[client];
         asking.request = None;
+        asking.remembered_at = self.has_immediate.then_some(request.node);
         match request.kind {
             Kind::Head => asking.promised = told,
             Kind::Upload => {
@@ -329,8 +332,14 @@ impl World {
     }
 
     pub(crate) fn acknowledge(&mut self, node: usize, flaw: Option<Flaw>) {
+        let has_confirmed = self
+            .clients
+            .iter()
+            .any(|it| it.promised.is_some() && it.remembered_at == Some(node));
         let vetoes = if flaw == Some(Flaw::NoVetoes) {
             0
+        } else if has_confirmed && self.is_immediate() && flaw != Some(Flaw::ForgetsLookups) {
+            self.in_flight(node) | LINK
         } else {
             self.in_flight(node)
         };

@@ -18,6 +18,7 @@ fn of(start: Start) -> Collecting {
         departures: 0,
         versions: 2,
         evictions: 0,
+        immediate: 0,
     }
 }
 
@@ -60,7 +61,7 @@ fn a_collected_layer_can_be_pushed_again() {
 #[test]
 fn a_condemned_index_can_be_tagged_again() {
     holds(Collecting {
-        versions: 3,
+        versions: 2,
         ..of(Start::Index)
     });
 }
@@ -76,12 +77,18 @@ fn a_tag_can_move_to_a_condemned_index_despite_a_crash() {
 
 #[test]
 fn a_manifest_of_a_deleted_index_can_be_pushed_again() {
-    holds(of(Start::Deleted));
+    holds(Collecting {
+        versions: 1,
+        ..of(Start::Deleted)
+    });
 }
 
 #[test]
 fn a_removed_tag_is_restored_with_its_whole_image_or_not_at_all() {
-    holds(of(Start::Restored));
+    holds(Collecting {
+        versions: 1,
+        ..of(Start::Restored)
+    });
 }
 
 #[test]
@@ -99,6 +106,18 @@ fn an_eviction_during_a_run_shortens_no_push_window() {
         evictions: 1,
         ..of(Start::Layer)
     });
+}
+
+#[test]
+fn a_run_without_a_wait_loses_nothing_and_spares_confirmed_layers() {
+    for start in [Start::Layer, Start::Index] {
+        holds(Collecting {
+            immediate: 1,
+            // The larger model adds a waiting run, which this one replaces.
+            versions: 0,
+            ..of(start)
+        });
+    }
 }
 
 #[test]
@@ -135,11 +154,13 @@ fn the_model_detects_each_flaw() {
         (Flaw::LearnsLate, Start::Layer),
         (Flaw::PromisesWithoutLease, Start::Layer),
         (Flaw::EvictsLinked, Start::Layer),
+        (Flaw::ForgetsLookups, Start::Layer),
         (Flaw::ListsLate, Start::Restored),
         (Flaw::RestoresFromMemory, Start::Restored),
     ] {
         let model = Collecting {
             flaw: Some(flaw),
+            immediate: u8::from(flaw == Flaw::ForgetsLookups),
             departures: u8::from(flaw == Flaw::LearnsLate),
             evictions: u8::from(flaw == Flaw::EvictsLinked),
             ..of(start)

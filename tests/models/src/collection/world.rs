@@ -119,6 +119,8 @@ pub(crate) struct Client {
     pub(crate) request: Option<Request>,
     /// When a node with a lease confirmed that the layer exists.
     pub(crate) promised: Option<u64>,
+    /// The node that remembers this, while a run without a wait may come.
+    pub(crate) remembered_at: Option<usize>,
     pub(crate) has_uploaded: bool,
     pub(crate) has_pushed: bool,
 }
@@ -160,6 +162,9 @@ pub struct World {
     pub(crate) departures: u8,
     /// Evictions that may still condemn unlinked data.
     pub(crate) evictions: u8,
+    pub(crate) has_immediate: bool,
+    /// Runs without a wait that may still begin.
+    pub(crate) immediate: u8,
     pub(crate) wrongs: Wrongs,
 }
 
@@ -198,6 +203,8 @@ impl World {
             losses: 0,
             departures: 0,
             evictions: 0,
+            immediate: 0,
+            has_immediate: false,
             wrongs: Wrongs::default(),
         };
         for node in 0..nodes {
@@ -214,6 +221,16 @@ impl World {
 
     pub(crate) fn collection(&self) -> &CollectionState {
         self.machine().collection()
+    }
+
+    pub(crate) fn is_immediate(&self) -> bool {
+        self.collection().run().is_some_and(|run| {
+            run.wait().is_zero()
+                && run
+                    .condemned()
+                    .iter()
+                    .any(|it| !matches!(it, GcObject::Data { .. }))
+        })
     }
 
     pub(crate) fn reaping(&self) -> Set {
@@ -275,6 +292,12 @@ impl World {
 
     /// Ends a node's lease in the log.
     pub(crate) fn leave(&mut self, node: usize) {
+        // A node without a lease cannot veto: in a run without a wait, its clients may have to repeat their pushes.
+        for client in &mut self.clients {
+            if client.remembered_at.take_if(|at| *at == node).is_some() {
+                client.promised = None;
+            }
+        }
         let leave = ClusterCommand::Leave {
             node: id(node),
             epoch: self.nodes[node].epoch,
@@ -343,7 +366,7 @@ impl World {
 
     /// Objects that no tag leads to.
     pub(crate) fn untagged(&self) -> Set {
-        self.store & !closure(self.tag.unwrap_or(0))
+        self.store & !closure(self.tag.unwrap_or(0) | self.restorable)
     }
 
     pub(crate) fn remove(&mut self, object: Set) {

@@ -101,10 +101,13 @@ impl JournalWriter {
             *self.machine.write() = machine;
             self.journal = Some(journal);
         }
-        match &mut self.journal {
-            Some(journal) => journal.append(entries),
-            None => Ok(()),
+        let Some(journal) = &mut self.journal else {
+            return Ok(());
+        };
+        if let Some(home) = journal.move_to_disk(&self.machine.read())? {
+            self.home = home;
         }
+        journal.append(entries)
     }
 
     fn compact(&mut self) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream;
+use futures::{TryStreamExt as _, stream};
 use roadstead_machine::{
     AccessTokens, CollectionStamp, CollectionState, FormatError, InvalidationUpdate, Segment,
     SessionId, decode_access_tokens, decode_collection, decode_invalidated,
@@ -23,39 +23,33 @@ pub(super) async fn segments(
 ) -> Result<Vec<Segment>, Status> {
     let session = id.0.to_vec();
     let reply = member.segments(wire::SegmentsRequest { session }).await?;
-    let mut pieces = reply.into_inner();
-    let mut segments = Vec::new();
-    while let Some(piece) = pieces.message().await? {
-        let piece = piece.segments.into_iter();
-        segments.extend(piece.map(|it| Segment {
-            staging_key: it.place,
-            length: it.length,
-        }));
-    }
-    Ok(segments)
+    let segments = joined(reply, |piece| piece.segments).await?.into_iter();
+    let segments = segments.map(|it| Segment {
+        staging_key: it.place,
+        length: it.length,
+    });
+    Ok(segments.collect())
 }
 
 pub(super) async fn unheld(
     mut member: MemberClient,
     staging_keys: Arc<Vec<String>>,
 ) -> Result<Vec<String>, Status> {
-    let mut at = 0;
-    let question = stream::iter(std::iter::from_fn(move || {
-        let rest = staging_keys.get(at..).filter(|rest| !rest.is_empty())?;
-        let piece = rest
-            .iter()
-            .take(KEYS_PER_MESSAGE)
-            .cloned()
-            .collect::<Vec<_>>();
-        at += piece.len();
-        Some(wire::UnheldPiece { places: piece })
+    let starts = (0..staging_keys.len()).step_by(KEYS_PER_MESSAGE);
+    let question = stream::iter(starts.map(move |start| {
+        let end = staging_keys.len().min(start + KEYS_PER_MESSAGE);
+        let places = staging_keys[start..end].to_vec();
+        wire::UnheldPiece { places }
     }));
-    let mut pieces = member.unheld(question).await?.into_inner();
-    let mut unheld = Vec::new();
-    while let Some(piece) = pieces.message().await? {
-        unheld.extend(piece.places);
-    }
-    Ok(unheld)
+    joined(member.unheld(question).await?, |piece| piece.places).await
+}
+
+/// The content of all messages of a response.
+pub(super) async fn joined<P, T>(
+    response: Response<Streaming<P>>,
+    content: fn(P) -> Vec<T>,
+) -> Result<Vec<T>, Status> {
+    response.into_inner().map_ok(content).try_concat().await
 }
 
 /// Joins and decodes a streamed response; `None` if it is empty.
@@ -64,10 +58,7 @@ async fn decoded<P, T>(
     content: fn(P) -> Vec<u8>,
     decode: fn(&[u8]) -> Result<T, FormatError>,
 ) -> Result<Option<T>, Status> {
-    let (mut pieces, mut whole) = (response.into_inner(), Vec::new());
-    while let Some(piece) = pieces.message().await? {
-        whole.extend(content(piece));
-    }
+    let whole = joined(response, content).await?;
     let decoded = (!whole.is_empty()).then(|| decode(&whole)).transpose();
     decoded.map_err(|error| Status::internal(error.to_string()))
 }

@@ -11,6 +11,7 @@ use roadstead_util::millis;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::RemoteMetadata;
+use super::calls::joined;
 use super::group_client::MemberClient;
 use crate::{ClusterView, SealedRecords, Unavailable};
 
@@ -70,12 +71,10 @@ impl RemoteMetadata {
         &self,
         request: wire::LastKnownRequest,
     ) -> Vec<wire::LastKnownResponse> {
-        let ask = |mut member: MemberClient| async move { member.last_known(request).await };
-        let answers = prompt_answers(self.group.each_member().into_iter().map(ask).collect()).await;
-        answers
-            .into_iter()
-            .map(tonic::Response::into_inner)
-            .collect()
+        let ask = |mut member: MemberClient| async move {
+            Ok(member.last_known(request).await?.into_inner())
+        };
+        prompt_answers(self.group.each_member().into_iter().map(ask).collect()).await
     }
 
     /// Tells each member that answers that a node of this cluster serves pulls at `address`.
@@ -101,12 +100,7 @@ impl RemoteMetadata {
         let ask = |mut member: MemberClient| async move {
             let wait = millis(wait);
             let request = wire::CertificatesRequest { known, wait };
-            let mut pieces = member.certificates(request).await?.into_inner();
-            let mut whole = Vec::new();
-            while let Some(piece) = pieces.message().await? {
-                whole.extend(piece.content);
-            }
-            Ok(whole)
+            joined(member.certificates(request).await?, |piece| piece.content).await
         };
         let whole = self.leader()?.call(self.budget, wait, ask).await?;
         if whole.is_empty() {

@@ -28,7 +28,8 @@ pub fn incoming(
     listener: TcpListener,
     identity: &ClusterIdentity,
 ) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> + use<> {
-    let (acceptor, auth) = (TlsAcceptor::from(identity.server()), identity.auth());
+    let acceptor = TlsAcceptor::from(Arc::clone(&identity.server));
+    let auth = identity.auth();
     let (authenticated, mut incoming) = mpsc::channel(1);
     tokio::spawn(async move {
         let permits = Arc::new(Semaphore::new(HANDSHAKES));

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use roadstead_pem::{FileError, Pair, PairError, authorities};
-use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
+use rustls::crypto::aws_lc_rs as provider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
@@ -49,10 +49,10 @@ pub enum IdentityError {
 #[derive(Clone, derive_more::Debug)]
 #[debug("ClusterIdentity")]
 pub struct ClusterIdentity {
-    server: Arc<ServerConfig>,
-    client: Arc<ClientConfig>,
+    pub(super) server: Arc<ServerConfig>,
+    pub(super) client: Arc<ClientConfig>,
     /// None with the operator's certificates.
-    keys: Option<Arc<SecretKeys>>,
+    pub(super) keys: Option<Arc<SecretKeys>>,
 }
 
 impl ClusterIdentity {
@@ -71,7 +71,8 @@ impl ClusterIdentity {
         });
         let pinned = Arc::new(PinnedKey::new(Arc::clone(&keys), Arc::clone(&crypto)));
         let client_verifier: Arc<dyn ClientCertVerifier> = Arc::<PinnedKey>::clone(&pinned);
-        let server = server(&crypto)?
+        let server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
+            .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(client_verifier)
             .with_cert_resolver(Arc::<SecretKeys>::clone(&keys));
         let client = ClientConfig::builder_with_provider(crypto)
@@ -95,7 +96,8 @@ impl ClusterIdentity {
                     path: files.ca.clone(),
                     reason: error.to_string(),
                 })?;
-        let server = server(&crypto)?
+        let server = ServerConfig::builder_with_provider(Arc::clone(&crypto))
+            .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(clients)
             .with_single_cert(chain.clone(), key.clone_key())?;
         let client = ClientConfig::builder_with_provider(crypto)
@@ -119,10 +121,6 @@ impl ClusterIdentity {
         }
     }
 
-    pub(super) fn server(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.server)
-    }
-
     pub(super) fn auth(&self) -> PeerAuth {
         match self.keys {
             Some(_) => PeerAuth::Secret,
@@ -130,68 +128,9 @@ impl ClusterIdentity {
         }
     }
 
-    pub(super) fn secret_keys(&self) -> Option<Arc<SecretKeys>> {
-        self.keys.clone()
-    }
-
-    pub(super) fn client(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.client)
-    }
-
     /// The server name of a connection. An operator's certificate must have it.
     pub(super) fn name_of(&self, host: &str) -> Option<ServerName<'static>> {
         let name = self.keys.as_deref().map(SecretKeys::server_name);
         ServerName::try_from(name.unwrap_or_else(|| host.to_owned())).ok()
-    }
-}
-
-fn server(
-    crypto: &Arc<CryptoProvider>,
-) -> Result<rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier>, rustls::Error> {
-    ServerConfig::builder_with_provider(Arc::clone(crypto)).with_protocol_versions(&[&TLS13])
-}
-
-#[cfg(test)]
-impl ClusterIdentity {
-    /// Presents no certificate.
-    pub(super) fn without_client_certificate(mut self) -> Self {
-        let mut client = ClientConfig::clone(&self.client);
-        client.client_auth_cert_resolver = Arc::new(Nothing);
-        self.client = Arc::new(client);
-        self
-    }
-
-    /// Presents the certificate of one secret, and signs with the key of another.
-    pub(super) fn with_stolen_certificate(of: &[u8], mine: &[u8]) -> Self {
-        let crypto = provider::default_provider();
-        let key = |secret| SecretKey::derive(secret, &crypto).unwrap().certified;
-        let (owner, thief) = (key(of), key(mine));
-        let mut identity = Self::from_secret(of).unwrap();
-        let mut client = ClientConfig::clone(&identity.client);
-        let certified = rustls::sign::CertifiedKey::new(owner.cert.clone(), Arc::clone(&thief.key));
-        client.client_auth_cert_resolver =
-            Arc::new(rustls::sign::SingleCertAndKey::from(certified));
-        identity.client = Arc::new(client);
-        identity
-    }
-}
-
-/// Resolves no certificate.
-#[cfg(test)]
-#[derive(Debug)]
-struct Nothing;
-
-#[cfg(test)]
-impl rustls::client::ResolvesClientCert for Nothing {
-    fn resolve(
-        &self,
-        _hints: &[&[u8]],
-        _schemes: &[rustls::SignatureScheme],
-    ) -> Option<Arc<rustls::sign::CertifiedKey>> {
-        None
-    }
-
-    fn has_certs(&self) -> bool {
-        false
     }
 }

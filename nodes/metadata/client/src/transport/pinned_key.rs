@@ -41,17 +41,6 @@ impl PinnedKey {
             Err(Error::InvalidCertificate(CertificateError::UnknownIssuer))
         }
     }
-
-    /// Verifies that the other process holds the private key.
-    fn check_proof(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
 }
 
 /// The methods that both verifier traits share. Versions before TLS 1.3 are not offered.
@@ -66,13 +55,15 @@ macro_rules! signatures {
             Err(Error::General("only TLS 1.3 is supported".to_owned()))
         }
 
+        /// Verifies that the other process holds the private key.
         fn verify_tls13_signature(
             &self,
             message: &[u8],
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.check_proof(message, cert, dss)
+            let algorithms = &self.provider.signature_verification_algorithms;
+            verify_tls13_signature(message, cert, dss, algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use aws_lc_rs::signature::Ed25519KeyPair;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use roadstead_util::hex;
@@ -112,7 +112,7 @@ fn key_pair(secret: &[u8]) -> Result<KeyPair, IdentityError> {
     let mut seed = [0; 32];
     Salt::new(HKDF_SHA256, SALT)
         .extract(secret)
-        .expand(&[PURPOSE], Seed)
+        .expand(&[PURPOSE], HKDF_SHA256)
         .and_then(|derived| derived.fill(&mut seed))
         .map_err(unspecified)?;
     let pair = Ed25519KeyPair::from_seed_unchecked(&seed)
@@ -120,13 +120,4 @@ fn key_pair(secret: &[u8]) -> Result<KeyPair, IdentityError> {
     let document = pair.to_pkcs8v1().map_err(unspecified)?;
     let der = PrivatePkcs8KeyDer::from(document.as_ref().to_vec());
     Ok(KeyPair::try_from(&der)?)
-}
-
-/// Length of an Ed25519 seed.
-struct Seed;
-
-impl KeyType for Seed {
-    fn len(&self) -> usize {
-        32
-    }
 }

@@ -35,7 +35,7 @@ pub struct SecretUse {
 impl SecretUse {
     pub fn of(identity: &ClusterIdentity) -> Self {
         Self {
-            keys: identity.secret_keys(),
+            keys: identity.keys.clone(),
             last_calls: Arc::default(),
         }
     }

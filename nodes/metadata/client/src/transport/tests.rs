@@ -7,14 +7,59 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::peer_client::PeerClient;
 use roadstead_proto::metadata::v1::peer_server::{Peer, PeerServer};
+use rustls::ClientConfig;
+use rustls::crypto::aws_lc_rs as provider;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::secret_keys::SecretKey;
 use super::*;
 
 const SECRET: &[u8] = b"sixteen bytes or more";
 const DEADLINE: Duration = Duration::from_mins(1);
+
+impl ClusterIdentity {
+    /// Presents no certificate.
+    fn without_client_certificate(mut self) -> Self {
+        let mut client = ClientConfig::clone(&self.client);
+        client.client_auth_cert_resolver = Arc::new(Nothing);
+        self.client = Arc::new(client);
+        self
+    }
+
+    /// Presents the certificate of one secret, and signs with the key of another.
+    fn with_stolen_certificate(of: &[u8], mine: &[u8]) -> Self {
+        let crypto = provider::default_provider();
+        let key = |secret| SecretKey::derive(secret, &crypto).unwrap().certified;
+        let (owner, thief) = (key(of), key(mine));
+        let mut identity = Self::from_secret(of).unwrap();
+        let mut client = ClientConfig::clone(&identity.client);
+        let certified = rustls::sign::CertifiedKey::new(owner.cert.clone(), Arc::clone(&thief.key));
+        client.client_auth_cert_resolver =
+            Arc::new(rustls::sign::SingleCertAndKey::from(certified));
+        identity.client = Arc::new(client);
+        identity
+    }
+}
+
+/// Resolves no certificate.
+#[derive(Debug)]
+struct Nothing;
+
+impl rustls::client::ResolvesClientCert for Nothing {
+    fn resolve(
+        &self,
+        _hints: &[&[u8]],
+        _schemes: &[rustls::SignatureScheme],
+    ) -> Option<Arc<rustls::sign::CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
 
 struct Known;
 
@@ -141,7 +186,7 @@ async fn two_processes_connect_if_they_have_one_secret_in_common() {
 #[test]
 fn the_names_of_keys_are_frozen() {
     let both = ClusterIdentity::from_secrets(SECRET, Some(b"another one, as long")).unwrap();
-    let keys = both.secret_keys().unwrap();
+    let keys = both.keys.as_ref().unwrap();
     assert_eq!(
         keys.server_name(),
         "6aafe494abe4f3df.37b1b80050af2f3b.cluster.roadstead.invalid"

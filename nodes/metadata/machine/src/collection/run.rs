@@ -37,6 +37,10 @@ impl CollectionRun {
         &self.awaited
     }
 
+    pub fn wait(&self) -> Duration {
+        self.wait
+    }
+
     pub fn awaits(&self, epoch: u64) -> bool {
         self.awaited.contains(&epoch)
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use redb::{Database, ReadableDatabase as _, TableDefinition};
 use roadstead_machine::Machine;
-use roadstead_util::{open_private, random_bytes};
+use roadstead_util::{open_database, random_bytes};
 
 use super::{LogCache, MemberStoreError, Snapshot, StoredState};
 use crate::types::{EncodingError, Incarnation, LogId, RaftEntry, Vote, decode, encode};
@@ -32,7 +32,7 @@ pub(super) struct Disk {
 impl Disk {
     pub(super) fn open(path: &Path) -> Result<Self, MemberStoreError> {
         // The state includes the secret that signs upload sessions.
-        let opened = builder().create_file(open_private(path)?);
+        let opened = open_database(&builder(), path);
         let database = opened.map_err(|error| match error {
             redb::DatabaseError::DatabaseAlreadyOpen => MemberStoreError::InUse,
             other => other.into(),

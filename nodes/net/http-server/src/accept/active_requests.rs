@@ -49,11 +49,6 @@ struct SendingBody {
 }
 
 impl ActiveRequests {
-    #[cfg(test)]
-    pub(super) fn new() -> Self {
-        Self::on(SharedConnection::default())
-    }
-
     pub(super) fn on(connection: SharedConnection) -> Self {
         let activity = RequestActivity {
             requests: 0,
@@ -303,7 +298,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_response_is_dropped_and_its_connection_closes() {
-        let active_requests = ActiveRequests::new();
+        let active_requests = ActiveRequests::on(SharedConnection::default());
         let (endless, alive) = endless(Duration::ZERO);
         let mut answer = active_requests.start().watch(endless);
         assert!(next(answer.body_mut()).await);
@@ -320,7 +315,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_ended_response_is_dropped_at_once() {
-        let active_requests = ActiveRequests::new();
+        let active_requests = ActiveRequests::on(SharedConnection::default());
         let ((endless, alive), request) = (endless(Duration::ZERO), active_requests.start());
         let handle = request.handle();
         let mut answer = request.watch(endless);
@@ -335,7 +330,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_stalled_response_does_not_stop_the_others() {
-        let active_requests = ActiveRequests::new();
+        let active_requests = ActiveRequests::on(SharedConnection::default());
         let (stalled, alive) = endless(Duration::ZERO);
         let stalled = active_requests.start().watch(stalled);
         let (going_on, _) = endless(ALLOWED / 3);
@@ -355,7 +350,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_body_does_not_count_as_a_stalled_client() {
-        let active_requests = ActiveRequests::new();
+        let active_requests = ActiveRequests::on(SharedConnection::default());
         let (slow, alive) = endless(3 * ALLOWED);
         let mut answer = active_requests.start().watch(slow);
         tokio::select! {
@@ -367,7 +362,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_without_a_response_keeps_the_connection_open() {
-        let active_requests = ActiveRequests::new();
+        let active_requests = ActiveRequests::on(SharedConnection::default());
         let (stalled, alive) = endless(Duration::ZERO);
         let stalled = active_requests.start().watch(stalled);
         let upload = active_requests.start();

@@ -63,9 +63,9 @@ impl Connection {
         };
         let encrypts = self.context.tls.is_some() && !matches!(stream, Stream::KernelTls(_));
         let stream = SendfileStream::new(stream);
-        self.unwritten = stream.unwritten();
+        self.unwritten = stream.unwritten.clone();
         if !encrypts {
-            self.files = Some(stream.files());
+            self.files = Some(stream.files.clone());
         }
         let mut stream = TimeoutStream::new(stream);
         stream.set_write_timeout(Some(self.context.options.stalled_after));
@@ -135,7 +135,7 @@ impl Connection {
             AcceptError::Validated => {
                 tracing::info!(peer = %self.peer, "a certificate authority validated a TLS-ALPN-01 challenge");
             }
-            AcceptError::Distrusted => self.context.distrust_log.log(&self.peer),
+            AcceptError::Distrusted => self.context.log_distrust(&self.peer),
             error => tracing::debug!(peer = %self.peer, %error, "TLS handshake failed"),
         }
         None

@@ -52,11 +52,11 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         // HTTP/2 reports a client that leaves.
         self.hangup.set_awaiting(is_http1);
         let is_refused = !is_http1 && header_bytes(&request) > HEADER_BYTES;
-        let response = if is_refused {
+        let response: ServiceFuture = if is_refused {
             HeaderLimit::Headers.log(self.peer);
-            ResponseState::Refused(HeaderLimit::Headers)
+            Box::pin(std::future::ready(Ok(HeaderLimit::Headers.response())))
         } else {
-            ResponseState::Awaited(self.service.call(request))
+            self.service.call(request)
         };
         ResponseFuture {
             response,
@@ -71,9 +71,8 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
 }
 
 /// The response to a request.
-#[derive(Debug)]
 pub(super) struct ResponseFuture {
-    response: ResponseState,
+    response: ServiceFuture,
     active_request: Option<ActiveRequest>,
     /// The memory of a large head, which handlers keep until their response is sent.
     head: Option<Reservation>,
@@ -82,31 +81,17 @@ pub(super) struct ResponseFuture {
     drain: Option<CancellationToken>,
 }
 
-enum ResponseState {
-    Awaited(ServiceFuture),
-    Refused(HeaderLimit),
-}
-
-impl std::fmt::Debug for ResponseState {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ResponseState")
-    }
-}
-
 impl Future for ResponseFuture {
     type Output = Result<Response<TrackedBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let mut response = match &mut this.response {
-            ResponseState::Awaited(response) => ready!(Pin::new(response).poll(context))?,
-            ResponseState::Refused(limit) => limit.response(),
-        };
+        let mut response = ready!(this.response.as_mut().poll(context))?;
         this.hangup.set_awaiting(false);
-        let is_evicted = this
-            .active_request
-            .as_ref()
-            .is_some_and(ActiveRequest::is_evicted);
+        let Some(active_request) = this.active_request.take() else {
+            return Poll::Pending;
+        };
+        let is_evicted = active_request.is_evicted();
         let drain = this.drain.as_ref();
         // After a proof, the request for which the gateway has connected is yet to come.
         let is_proof = || response.headers().contains_key(NODE_PROOF);
@@ -118,9 +103,6 @@ impl Future for ResponseFuture {
             response = response.map(|body| count_bytes(body, head, |_, _| {}));
         }
         let response = ResponseBody::of(response, this.files.as_ref());
-        let Some(active_request) = this.active_request.take() else {
-            return Poll::Pending;
-        };
         Poll::Ready(Ok(active_request.watch(response)))
     }
 }

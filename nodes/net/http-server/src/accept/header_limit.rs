@@ -1,6 +1,7 @@
 //! The limits of request headers, and the responses that name them.
 
 use axum::body::Body;
+use axum::response::IntoResponse as _;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use roadstead_listen::Peer;
 
@@ -72,11 +73,8 @@ impl HeaderLimit {
     }
 
     pub(super) fn response(self) -> Response<Body> {
-        let mut response = Response::new(Body::from(self.document()));
-        *response.status_mut() = self.status();
-        let json = HeaderValue::from_static("application/json");
-        response.headers_mut().insert(header::CONTENT_TYPE, json);
-        response
+        let json = [(header::CONTENT_TYPE, "application/json")];
+        (self.status(), json, self.document()).into_response()
     }
 
     /// The complete HTTP/1 response. It closes the connection: the end of the refused request is unknown.

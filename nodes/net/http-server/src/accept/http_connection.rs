@@ -105,7 +105,7 @@ impl Connection {
             http_stream = idle;
             let is_new_head =
                 self.permit.active_requests.total() > answered || head_timeout == RELEASE_AFTER;
-            head_timeout = if http_stream.prefix().is_empty() {
+            head_timeout = if http_stream.prefix.is_empty() {
                 if !self.wait_for_request(&mut http_stream).await {
                     return;
                 }
@@ -205,7 +205,7 @@ impl Connection {
         ConnectionService {
             service: self.context.service.clone(),
             active_requests: self.permit.active_requests.clone(),
-            read_ahead: http_stream.read_ahead(),
+            read_ahead: http_stream.read_ahead.clone(),
             peer: self.peer,
             connection: ConnectionInfo {
                 address: self.peer.address(),

@@ -34,11 +34,11 @@ pub(super) struct HttpStream<S> {
     stream: S,
     peer: Peer,
     /// Bytes that were read, and are read again.
-    prefix: Bytes,
+    pub(super) prefix: Bytes,
     replacement: Option<ReplacedResponse>,
     /// `None` for HTTP/2, whose reads do not grow beyond a frame.
     large_reads: Option<LargeBuffers>,
-    read_ahead: ReadAhead,
+    pub(super) read_ahead: ReadAhead,
     /// Whether this process encrypts.
     encrypts: bool,
 }
@@ -69,10 +69,6 @@ impl<S> HttpStream<S> {
         self
     }
 
-    pub(super) fn read_ahead(&self) -> ReadAhead {
-        self.read_ahead.clone()
-    }
-
     /// Copies the bytes: even none of them would keep the library's whole buffer.
     pub(super) fn with_prefix(mut self, prefix: &[u8]) -> Self {
         self.prefix = Bytes::copy_from_slice(prefix);
@@ -80,10 +76,6 @@ impl<S> HttpStream<S> {
             large.release();
         }
         self
-    }
-
-    pub(super) fn prefix(&self) -> &[u8] {
-        &self.prefix
     }
 }
 

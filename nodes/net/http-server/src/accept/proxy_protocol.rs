@@ -9,6 +9,8 @@ use ppp::{v1, v2};
 use roadstead_listen::Peer;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
+use crate::is_trusted_peer;
+
 /// The prefix of a version 1 header, and its maximum length including the line end.
 const V1_PREFIX: &[u8] = b"PROXY";
 const V1_MAX_LENGTH: usize = 107;
@@ -26,7 +28,7 @@ pub(super) enum ProxyHeaderError {
     #[error("timed out waiting for the PROXY header")]
     TimedOut,
     #[error("connection error")]
-    Broken(#[source] io::Error),
+    Broken(#[from] io::Error),
 }
 
 /// Reads the header, and no byte after it. Returns the client that the proxy names, or the proxy itself if it names
@@ -37,10 +39,7 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
     trusted: &[IpNet],
     within: Duration,
 ) -> Result<(S, Peer), ProxyHeaderError> {
-    let address = proxy.address().map(|address| address.ip().to_canonical());
-    let is_trusted =
-        address.is_none_or(|address| trusted.iter().any(|range| range.contains(&address)));
-    if !is_trusted {
+    if !is_trusted_peer(proxy.address(), trusted) {
         return Err(ProxyHeaderError::Untrusted);
     }
     match tokio::time::timeout(within, read_header(&mut stream)).await {
@@ -55,7 +54,7 @@ async fn read_header<S: AsyncRead + Unpin>(
 ) -> Result<Option<SocketAddr>, ProxyHeaderError> {
     let mut header = Vec::with_capacity(V1_MAX_LENGTH);
     while header.len() < v2::PROTOCOL_PREFIX.len() {
-        header.push(stream.read_u8().await.map_err(ProxyHeaderError::Broken)?);
+        header.push(stream.read_u8().await?);
         if header == V1_PREFIX {
             return read_v1(stream, header).await;
         }
@@ -75,11 +74,15 @@ async fn read_v1<S: AsyncRead + Unpin>(
         if header.len() >= V1_MAX_LENGTH {
             return Err(ProxyHeaderError::Malformed);
         }
-        header.push(stream.read_u8().await.map_err(ProxyHeaderError::Broken)?);
+        header.push(stream.read_u8().await?);
     }
     let parsed = v1::Header::try_from(header.as_slice());
     let parsed = parsed.map_err(|_malformed| ProxyHeaderError::Malformed)?;
-    Ok(v1_source(&parsed.addresses))
+    Ok(match parsed.addresses {
+        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Tcp6(ends) => Some((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Unknown => None,
+    })
 }
 
 async fn read_v2<S: AsyncRead + Unpin>(
@@ -87,43 +90,25 @@ async fn read_v2<S: AsyncRead + Unpin>(
     mut header: Vec<u8>,
 ) -> Result<Option<SocketAddr>, ProxyHeaderError> {
     let mut fixed = [0; 4];
-    stream
-        .read_exact(&mut fixed)
-        .await
-        .map_err(ProxyHeaderError::Broken)?;
+    stream.read_exact(&mut fixed).await?;
     header.extend_from_slice(&fixed);
     let length = usize::from(u16::from_be_bytes([fixed[2], fixed[3]]));
     if length > V2_MAX_REST {
         return Err(ProxyHeaderError::Malformed);
     }
     let mut rest = vec![0; length];
-    stream
-        .read_exact(&mut rest)
-        .await
-        .map_err(ProxyHeaderError::Broken)?;
+    stream.read_exact(&mut rest).await?;
     header.extend_from_slice(&rest);
     let parsed = v2::Header::try_from(header.as_slice());
     let parsed = parsed.map_err(|_malformed| ProxyHeaderError::Malformed)?;
     if parsed.command == v2::Command::Local {
         return Ok(None);
     }
-    Ok(v2_source(&parsed.addresses))
-}
-
-fn v1_source(addresses: &v1::Addresses) -> Option<SocketAddr> {
-    match addresses {
-        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
-        v1::Addresses::Tcp6(ends) => Some((ends.source_address, ends.source_port).into()),
-        v1::Addresses::Unknown => None,
-    }
-}
-
-fn v2_source(addresses: &v2::Addresses) -> Option<SocketAddr> {
-    match addresses {
+    Ok(match parsed.addresses {
         v2::Addresses::IPv4(ends) => Some((ends.source_address, ends.source_port).into()),
         v2::Addresses::IPv6(ends) => Some((ends.source_address, ends.source_port).into()),
         v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
-    }
+    })
 }
 
 #[cfg(test)]

@@ -4,21 +4,12 @@ use std::net::Ipv6Addr;
 
 /// Whether the text is a valid host of a URL, with or without a port.
 pub(super) fn is_host(host: &str) -> bool {
-    let (is_name, port) = match host.strip_prefix('[') {
-        Some(rest) => match rest.split_once(']') {
-            Some((address, "")) => (address.parse::<Ipv6Addr>().is_ok(), None),
-            Some((address, port)) => match port.strip_prefix(':') {
-                Some(port) => (address.parse::<Ipv6Addr>().is_ok(), Some(port)),
-                None => return false,
-            },
-            None => return false,
-        },
-        None => match host.split_once(':') {
-            Some((name, port)) => (is_name(name), Some(port)),
-            None => (is_name(host), None),
-        },
-    };
-    is_name && port.is_none_or(is_port)
+    let with_port = host.rsplit_once(':').filter(|(_, port)| is_port(port));
+    let host = with_port.map_or(host, |(host, _)| host);
+    match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => is_name(host),
+    }
 }
 
 fn is_name(name: &str) -> bool {

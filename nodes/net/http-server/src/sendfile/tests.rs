@@ -38,7 +38,7 @@ async fn write(sending: &mut SendfileStream, mut buffer: impl Buf) -> io::Result
 async fn file_parts_and_memory_arrive_in_order() {
     let content: Vec<u8> = (0..3_000_000_u32).flat_map(u32::to_le_bytes).collect();
     let (mut sending, mut peer) = pair();
-    let files = sending.files();
+    let files = sending.files.clone();
     let (file, expected) = (file(&content), content.clone());
     let writing = tokio::spawn(async move {
         let head: &[u8] = b"head";
@@ -63,7 +63,7 @@ async fn file_parts_and_memory_arrive_in_order() {
 async fn a_truncated_file_is_an_error() {
     let (mut sending, mut peer) = pair();
     let file = file(b"0123456789");
-    let part = sending.files().part(&file, 0, 10);
+    let part = sending.files.part(&file, 0, 10);
     file.set_len(4).unwrap();
     let error = write(&mut sending, part).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
@@ -76,7 +76,7 @@ async fn a_truncated_file_is_an_error() {
 #[tokio::test]
 async fn reading_a_file_part_as_memory_fails_the_connection() {
     let (mut sending, mut peer) = pair();
-    let mut part = sending.files().part(&file(b"0123456789"), 0, 10);
+    let mut part = sending.files.part(&file(b"0123456789"), 0, 10);
     let copied = part.copy_to_bytes(part.remaining());
     assert_eq!(copied.len(), 10);
     assert!(sending.write_all(&copied).await.is_err());

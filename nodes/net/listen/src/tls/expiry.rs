@@ -1,6 +1,5 @@
 //! Warnings before a certificate expires.
 
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::TlsOptions;
@@ -29,19 +28,12 @@ impl Expiry {
 
     /// Supplied certificates may be valid for a few days only, and their supplier reports failed renewals itself.
     pub(super) fn log_unless_supplied(self, options: &TlsOptions, not_after: Option<SystemTime>) {
-        let is_expected = self == Self::Soon && options.supplied.is_some();
-        if let Some(not_after) = not_after
-            && !is_expected
-        {
-            self.warn(options.certificate(), not_after);
-        }
-    }
-
-    fn warn(self, path: &Path, not_after: SystemTime) {
-        let certificate = path.display();
+        let Some(not_after) = not_after else { return };
+        let certificate = options.certificate().display();
         let not_after = TimeFormat::Exact.of(not_after);
         match self {
             Self::Later => {}
+            Self::Soon if options.supplied.is_some() => {}
             Self::Soon => {
                 tracing::warn!(%certificate, not_after, "the certificate expires soon: renew it");
             }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use roadstead_config::CertificateSource;
+use roadstead_config::{CertificateFiles, CertificateSource};
 use roadstead_pem::Contents;
 
 use super::{TlsError, TlsOptions};
@@ -24,25 +24,18 @@ impl TlsFiles {
             let contents = |bytes| Contents::of(options.certificate(), bytes);
             Some((contents(chain), contents(key)))
         };
+        let pair = |settings: &str, files: &CertificateFiles| {
+            let chain = read(&format!("{settings}certificate"), &files.certificate)?;
+            read(&format!("{settings}key"), &files.key).map(|key| (chain, key))
+        };
+        let more = options.more.iter().map(|files| pair("more.", files));
         let clients = options.settings.clients.as_ref();
         Ok(Self {
             own: match &options.settings.identity {
                 CertificateSource::LetsEncrypt(_) => supplied(),
-                CertificateSource::Files(files) => Some((
-                    read("certificate", &files.certificate)?,
-                    read("key", &files.key)?,
-                )),
+                CertificateSource::Files(files) => Some(pair("", files)?),
             },
-            more: options
-                .more
-                .iter()
-                .map(|files| {
-                    Ok((
-                        read("more.certificate", &files.certificate)?,
-                        read("more.key", &files.key)?,
-                    ))
-                })
-                .collect::<Result<_, _>>()?,
+            more: more.collect::<Result<_, _>>()?,
             client_cas: clients
                 .into_iter()
                 .flat_map(|clients| &clients.authorities)

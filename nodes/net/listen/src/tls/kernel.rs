@@ -80,7 +80,7 @@ async fn hand_over(mut stream: TlsStream<RecordReader>) -> io::Result<KernelTlsS
             take_plaintext(&mut connection, &mut received)?;
         }
     }
-    let socket = reader.into_inner();
+    let socket = reader.socket;
     let session = keys::install(&socket, connection)?;
     Ok(KernelTlsStream::new(socket, session, received))
 }

@@ -124,7 +124,7 @@ impl ServerTls {
         let certificate = self.0.options.certificate().display();
         match result {
             Ok(serving_config) => {
-                self.serve(serving_config);
+                *self.0.served.write() = Arc::new(serving_config);
                 tracing::info!(%certificate, "certificate reloaded for new connections");
                 state.log_expiry(self);
                 Ok(())

@@ -1,5 +1,6 @@
 //! A certificate chain and its key.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use roadstead_pem::{Contents, Pair};
@@ -7,30 +8,19 @@ use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 
 use super::TlsError;
-use super::files::TlsFiles;
 use super::parsed_certificate::ParsedCertificate;
 
 /// A certificate that the server presents.
+#[derive(Debug)]
 pub(super) struct ServerCertificate {
-    pub(super) certified: CertifiedKey,
+    pub(super) certified: Arc<CertifiedKey>,
     pub(super) not_after: SystemTime,
     /// The certificate's names in lower case; `*` may be the first label.
     pub(super) names: Vec<String>,
 }
 
 impl ServerCertificate {
-    /// The main certificate, if there is one, and those for other names.
-    pub(super) fn all_of(
-        files: &TlsFiles,
-        provider: &CryptoProvider,
-    ) -> Result<(Option<Self>, Vec<Self>), TlsError> {
-        let own = files.own.as_ref().map(|own| Self::of("", own, provider));
-        let more = files.more.iter();
-        let more = more.map(|pair| Self::of("more.", pair, provider));
-        Ok((own.transpose()?, more.collect::<Result<_, _>>()?))
-    }
-
-    fn of(
+    pub(super) fn of(
         settings: &str,
         (certificate, key): &(Contents, Contents),
         provider: &CryptoProvider,
@@ -47,7 +37,7 @@ impl ServerCertificate {
         Ok(Self {
             not_after,
             names,
-            certified: CertifiedKey::new(chain, key),
+            certified: Arc::new(CertifiedKey::new(chain, key)),
         })
     }
 }

@@ -22,11 +22,13 @@ impl ServingConfig {
     pub(super) fn new(files: &TlsFiles, options: &TlsOptions) -> Result<Self, TlsError> {
         let (provider, versions) = suites::provider(&options.settings);
         let provider = Arc::new(provider);
-        let (own, more) = ServerCertificate::all_of(files, &provider)?;
-        let all = own.iter().chain(&more);
-        let not_after = all
-            .map(|server_certificate| server_certificate.not_after)
-            .min();
+        let parse = |settings, pair| ServerCertificate::of(settings, pair, &provider);
+        let more = files.more.iter().map(|pair| parse("more.", pair));
+        let certificates = SniResolver {
+            first: files.own.as_ref().map(|own| parse("", own)).transpose()?,
+            others: more.collect::<Result<_, _>>()?,
+        };
+        let not_after = certificates.all().map(|it| it.not_after).min();
         let verifier = client_auth::verifier(files, options, &provider)?;
         let requests_certificates = verifier.is_some();
         let builder = ServerConfig::builder_with_provider(provider)
@@ -36,7 +38,7 @@ impl ServingConfig {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
-        let mut config = builder.with_cert_resolver(Arc::new(SniResolver::of(own, more)));
+        let mut config = builder.with_cert_resolver(Arc::new(certificates));
         if requests_certificates {
             // A resumed session is not verified again, and the client's certificate may have expired since.
             config.session_storage = Arc::new(NoServerSessionStorage {});

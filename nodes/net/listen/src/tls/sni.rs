@@ -10,33 +10,24 @@ use super::server_certificate::ServerCertificate;
 /// The first certificate is also the default for clients without a matching name.
 #[derive(Debug)]
 pub(super) struct SniResolver {
-    first: Option<Arc<CertifiedKey>>,
-    others: Vec<(Vec<String>, Arc<CertifiedKey>)>,
+    pub(super) first: Option<ServerCertificate>,
+    pub(super) others: Vec<ServerCertificate>,
 }
 
 impl SniResolver {
-    pub(super) fn of(first: Option<ServerCertificate>, others: Vec<ServerCertificate>) -> Self {
-        let first = first.map(|first| (first.names, Arc::new(first.certified)));
-        let others = others
-            .into_iter()
-            .map(|other| (other.names, Arc::new(other.certified)));
-        Self {
-            // If two certificates have the same name, the first one is used.
-            others: first.clone().into_iter().chain(others).collect(),
-            first: first.map(|(_, certified)| certified),
-        }
+    pub(super) fn all(&self) -> impl Iterator<Item = &ServerCertificate> {
+        self.first.iter().chain(&self.others)
     }
 
-    fn find(&self, requested: &str) -> Option<&Arc<CertifiedKey>> {
+    /// If two certificates have the same name, the first one is used.
+    fn find(&self, requested: &str) -> Option<&ServerCertificate> {
         let requested = requested.to_ascii_lowercase();
         let has = |fits: fn(&str, &str) -> bool| {
-            self.others
-                .iter()
-                .find(|(names, _)| names.iter().any(|name| fits(name, &requested)))
+            self.all()
+                .find(|it| it.names.iter().any(|name| fits(name, &requested)))
         };
         // An exact match wins over a wildcard.
-        let found = has(|name, requested| name == requested).or_else(|| has(covers));
-        found.map_or(self.first.as_ref(), |(_, certified)| Some(certified))
+        has(|name, requested| name == requested).or_else(|| has(covers))
     }
 }
 
@@ -49,10 +40,8 @@ fn covers(name: &str, requested: &str) -> bool {
 
 impl ResolvesServerCert for SniResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let chosen = hello
-            .server_name()
-            .map_or(self.first.as_ref(), |requested| self.find(requested));
-        chosen.map(Arc::clone)
+        let named = hello.server_name().and_then(|name| self.find(name));
+        Some(Arc::clone(&named.or(self.first.as_ref())?.certified))
     }
 }
 

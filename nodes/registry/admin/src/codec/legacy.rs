@@ -53,7 +53,7 @@ pub(crate) fn write_command(command: &AdminCommand) -> io::Result<Vec<u8>> {
             format!("{word}{}", untagged.unwrap_or_default())
         }
         AdminCommand::CancelCollection => "cancel".to_owned(),
-        AdminCommand::Retention(command) => format!("retention {}", write_retention(command)),
+        AdminCommand::Retention(command) => format!("retention {}", write_retention(command)?),
         AdminCommand::Repair(repairs) => format!("repair {}", to_string(repairs)?),
         AdminCommand::Mirror(command) => format!("mirror {}", to_string(command)?),
         AdminCommand::Import(batch) => format!("import {}", to_string(batch)?),
@@ -62,22 +62,29 @@ pub(crate) fn write_command(command: &AdminCommand) -> io::Result<Vec<u8>> {
             let command = encode_command(&Command::AccessTokens(*command.clone()));
             return frame(&command.map_err(io::Error::other)?);
         }
-        AdminCommand::Unknown => return Err(io::ErrorKind::Unsupported.into()),
+        AdminCommand::CollectWith(..) | AdminCommand::Unknown => {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
     };
     Ok((line + "\n").into())
 }
 
-fn write_retention(command: &RetentionCommand) -> String {
+fn write_retention(command: &RetentionCommand) -> io::Result<String> {
     fn words(all: &[impl Display]) -> String {
         let words: Vec<_> = all.iter().map(ToString::to_string).collect();
         words.join(" ")
     }
-    match command {
+    Ok(match command {
         RetentionCommand::Run(settings) => format!("run-with {settings}"),
         RetentionCommand::List => "list".to_owned(),
         RetentionCommand::Mark(images) => format!("mark {}", words(images)),
         RetentionCommand::Restore(tags) => format!("restore {}", words(tags)),
-    }
+        RetentionCommand::Undo(..) | RetentionCommand::Forget(..) => {
+            return Err(io::Error::other(
+                "its release may be older than this command",
+            ));
+        }
+    })
 }
 
 pub(crate) fn read_command(line: &str) -> Option<AdminCommand> {

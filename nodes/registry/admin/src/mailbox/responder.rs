@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::schedule::CheckSchedule;
-use super::{CommandFile, HEARTBEAT, PAGE_LIMIT, PAGE_PREFIX, PREFIX};
+use super::{CommandFile, HEARTBEAT, PAGE_LIMIT, PAGE_PREFIX, PREFIX, is_posted};
 use crate::codec::Codec;
 use crate::codec::legacy::files::IMPORT;
 use crate::replies::AdminError;
@@ -192,10 +192,10 @@ async fn respond(
             write_page(store, &file.page(codec, number)?, page.into()).await?;
         }
         number += 1;
-        wait = if file.path == COLLECT_REQUEST {
-            Duration::MAX
-        } else {
+        wait = if file.needs_heartbeat() {
             HEARTBEAT
+        } else {
+            Duration::MAX
         };
     }
     if let Err(error) = file.remove(store).await {
@@ -218,13 +218,11 @@ async fn write_page(store: &dyn Driver, path: &StorePath, page: Bytes) -> Result
 async fn remove_old_replies(store: &dyn Driver, now: Timestamp) -> Result<(), StoreError> {
     let mut responses = store.list_paths(&COLLECT_RESPONSES).await?;
     responses.extend(store.list_paths(&MIRROR_REPLIES).await?);
-    if let Some(open) = CommandFile::read(store, COLLECT_REQUEST).await? {
-        responses.retain(|it| it.name() != open.id.to_string());
-    }
     for response in responses {
         if let Some(last) = store.list_paths(&response).await?.pop()
             && let Some(written) = store.modified(&last).await?
             && Timestamp::from(written).plus(REPLY_LIFETIME) < now
+            && !is_posted(store, response.name().parse().unwrap_or_default()).await?
         {
             store.remove_if_exists(&response).await?;
         }

@@ -49,6 +49,7 @@ async fn a_job_runs_after_its_delays() {
     let drain = CancellationToken::new();
     let scheduler = Scheduler {
         lease: backend.lease,
+        problems: backend.problems,
         collection: backend.collection,
         drain: drain.clone(),
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use http::{Response, StatusCode};
-use roadstead_admin::{AdminCommand, AdminError, post_command};
+use roadstead_admin::{AdminCommand, AdminError, Handler as _, post_command};
 use roadstead_http_server::ConnectionInfo;
 use roadstead_metadata_client::{CollectionRun, CollectionState, Timestamp, Unavailable};
 use roadstead_repository::CollectOptions;
@@ -87,7 +87,14 @@ pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Respons
 }
 
 async fn post(debug: &Debug, command: AdminCommand, accepted: &str) -> Response<Body> {
-    let (status, text) = match post_command(&*debug.registry.content.backend.store, command).await {
+    let backend = debug.commands.backend();
+    let (status, text) = match post_command(&*backend.store, command.clone()).await {
+        Err(AdminError::Store(error))
+            if error.is_full() && backend.collection.is_leader(&backend.lease).await =>
+        {
+            drop(debug.commands.start(command.into(), None));
+            (StatusCode::ACCEPTED, accepted.to_owned())
+        }
         Ok(()) => (StatusCode::ACCEPTED, accepted.to_owned()),
         Err(AdminError::Conflict | AdminError::Occupied) => {
             (StatusCode::CONFLICT, AdminError::Conflict.to_string())

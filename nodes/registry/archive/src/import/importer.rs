@@ -6,11 +6,9 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{
-    Cause, Content, ContentId, Missing, Origin, RegistryError, StoredManifest,
-};
+use roadstead_content::{Cause, Content, ContentId, Missing, Origin, RegistryError};
 use roadstead_http_server::body::{Body, BodyError};
-use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{ByteStream, StoreError};
 use roadstead_util::error_chain;
 use tokio::sync::Mutex;
@@ -18,6 +16,7 @@ use tokio::sync::Mutex;
 use super::batch::{ImageReply, ImportBatch, LIST_LIMIT};
 use crate::error::{ArchiveError, found, refuse};
 use crate::image::{Image, Part, PartKind};
+use crate::layout::stored_manifest;
 use crate::report::ImageStatus;
 
 /// Images that are stored at a time. They are tagged in their order, which retention relies on.
@@ -34,6 +33,13 @@ pub struct Importer {
     pub audits: bool,
 }
 
+/// The import of one batch.
+struct BatchImport<'a> {
+    content: &'a Content,
+    audits: bool,
+    batch: &'a ImportBatch,
+}
+
 impl Importer {
     /// Answers for each image. May be repeated, and dropped at any point.
     pub async fn store(
@@ -41,7 +47,12 @@ impl Importer {
         batch: &ImportBatch,
         reply: &(dyn Fn(ImageReply) + Sync),
     ) -> Result<(), ArchiveError> {
-        let stored = Box::pin(self.store_all(batch, reply)).await;
+        let import = BatchImport {
+            content: &self.content,
+            audits: self.audits,
+            batch,
+        };
+        let stored = Box::pin(import.store_all(reply)).await;
         let store = &self.content.backend.store;
         if let Err(error) = store
             .discard(std::slice::from_ref(&batch.staging_key))
@@ -51,14 +62,12 @@ impl Importer {
         }
         stored
     }
+}
 
-    async fn store_all(
-        &self,
-        batch: &ImportBatch,
-        reply: &(dyn Fn(ImageReply) + Sync),
-    ) -> Result<(), ArchiveError> {
+impl BatchImport<'_> {
+    async fn store_all(&self, reply: &(dyn Fn(ImageReply) + Sync)) -> Result<(), ArchiveError> {
         self.check_writable()?;
-        let list = self.read(batch, &batch.list, LIST_LIMIT).await?;
+        let list = self.read(&self.batch.list, LIST_LIMIT).await?;
         let Ok(images) = serde_json::from_slice::<Vec<Image>>(&list) else {
             return refuse(
                 "the registry cannot read the list of images; use the command of its release",
@@ -73,13 +82,11 @@ impl Importer {
             }
             let mut storing = Vec::new();
             for image in images {
-                storing.push(Box::pin(self.store_parts(batch, image, &turns)));
+                storing.push(Box::pin(self.store_parts(image, &turns)));
             }
             for (image, stored) in images.iter().zip(join_all(storing).await) {
                 let tagged = match stored {
-                    Ok(status) => Box::pin(self.tag(image, batch.overwrite))
-                        .await
-                        .map(|()| status),
+                    Ok(status) => Box::pin(self.tag(image)).await.map(|()| status),
                     failed => failed,
                 };
                 reply(answer(number, tagged));
@@ -98,15 +105,14 @@ impl Importer {
 
     async fn store_parts(
         &self,
-        batch: &ImportBatch,
         image: &Image,
         turns: &HashMap<&Digest, Mutex<()>>,
     ) -> Result<ImageStatus, ArchiveError> {
         self.check_writable()?;
-        let status = Box::pin(check(&self.content, image, batch.overwrite)).await?;
-        if let Some((tag, list)) = image.as_referrers_list().filter(|_| batch.overwrite) {
+        let status = Box::pin(check(self.content, image, self.batch.overwrite)).await?;
+        if let Some((tag, list)) = image.as_referrers_list().filter(|_| self.batch.overwrite) {
             let origin = self.origin(Cause::TagReferrers);
-            Box::pin(self.push_part(batch, image, list, Some(tag), &origin)).await?;
+            Box::pin(self.push_part(image, list, Some(tag), &origin)).await?;
             return Ok(status);
         }
         let sizes = image.parts.iter();
@@ -116,9 +122,9 @@ impl Importer {
         for part in &image.parts {
             let _turn = turns[&part.digest].lock().await;
             if part.kind != PartKind::Manifest {
-                Box::pin(self.store_blob(batch, &image.repository, part)).await?;
+                Box::pin(self.store_blob(&image.repository, part)).await?;
             } else if status != ImageStatus::Unchanged {
-                Box::pin(self.store_manifest(batch, image, part)).await?;
+                Box::pin(self.store_manifest(image, part)).await?;
             }
         }
         Ok(status)
@@ -132,7 +138,6 @@ impl Importer {
 
     async fn push_part(
         &self,
-        batch: &ImportBatch,
         image: &Image,
         part: &Part,
         tag: Option<&Tag>,
@@ -140,20 +145,15 @@ impl Importer {
     ) -> Result<(), RegistryError> {
         let limit = self.content.backend.config.limits.manifest_size;
         let place = part.staged.clone().unwrap_or_default();
-        let bytes = self.read(batch, &place, limit).await?.into();
+        let bytes = self.read(&place, limit).await?.into();
         let (manifests, name) = (&self.content.manifests, &image.repository);
         manifests
             .push_digest((name, &part.digest, tag), bytes, origin, None)
             .await
     }
 
-    async fn store_blob(
-        &self,
-        batch: &ImportBatch,
-        name: &Name,
-        part: &Part,
-    ) -> Result<(), ArchiveError> {
-        let (content, digest) = (&self.content, &part.digest);
+    async fn store_blob(&self, name: &Name, part: &Part) -> Result<(), ArchiveError> {
+        let (content, digest) = (self.content, &part.digest);
         if Box::pin(content.blobs.mount(name, digest, None)).await? {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Importer {
             return Err(RegistryError::blob_unknown(name, digest, Missing::NoBytes).into());
         };
         content.quotas.refuse_if_full(name).await?;
-        let pieces = self.open(batch, place).await?.map_err(|error| {
+        let pieces = self.open(place).await?.map_err(|error| {
             tracing::warn!(%error, "could not read the staged file of an import");
             BodyError::Aborted
         });
@@ -169,13 +169,8 @@ impl Importer {
         Ok(Box::pin(content.uploads.push_whole(name, digest, body)).await?)
     }
 
-    async fn store_manifest(
-        &self,
-        batch: &ImportBatch,
-        image: &Image,
-        part: &Part,
-    ) -> Result<(), ArchiveError> {
-        let (content, name, digest) = (&self.content, &image.repository, &part.digest);
+    async fn store_manifest(&self, image: &Image, part: &Part) -> Result<(), ArchiveError> {
+        let (content, name, digest) = (self.content, &image.repository, &part.digest);
         let linked = content.backend.linked_manifest(name, digest).await?;
         let gets_tag = image
             .roots()
@@ -183,12 +178,12 @@ impl Importer {
         let origin = self
             .origin(Cause::Import)
             .quiet_if(linked.is_some() || gets_tag);
-        Ok(self.push_part(batch, image, part, None, &origin).await?)
+        Ok(self.push_part(image, part, None, &origin).await?)
     }
 
     /// The image's own tag comes last: a client that sees it finds the signatures, too.
-    async fn tag(&self, image: &Image, overwrite: bool) -> Result<(), ArchiveError> {
-        let (content, name) = (&self.content, &image.repository);
+    async fn tag(&self, image: &Image) -> Result<(), ArchiveError> {
+        let (content, name) = (self.content, &image.repository);
         self.check_writable()?;
         let roots: Vec<_> = image.roots().collect();
         for root in roots {
@@ -200,7 +195,7 @@ impl Importer {
                 continue;
             }
             let (manifests, origin) = (&content.manifests, &self.origin(Cause::Import));
-            if overwrite || content.tags.is_immutable(name, tag) {
+            if self.batch.overwrite || content.tags.is_immutable(name, tag) {
                 let bytes = stored_manifest(content, name, digest).await?.content.bytes;
                 manifests
                     .push_digest((name, digest, Some(tag)), bytes, origin, None)
@@ -218,20 +213,12 @@ impl Importer {
         Ok(())
     }
 
-    async fn open(
-        &self,
-        batch: &ImportBatch,
-        place: &Range<u64>,
-    ) -> Result<ByteStream, StoreError> {
+    async fn open(&self, place: &Range<u64>) -> Result<ByteStream, StoreError> {
         if place.is_empty() {
             return Ok(stream::empty().boxed());
         }
-        let opened = self
-            .content
-            .backend
-            .store
-            .open_staged(&batch.staging_key)
-            .await?;
+        let store = &self.content.backend.store;
+        let opened = store.open_staged(&self.batch.staging_key).await?;
         if place.end > opened.size {
             return Err(StoreError::Damaged);
         }
@@ -239,16 +226,11 @@ impl Importer {
     }
 
     /// A manifest, or the list.
-    async fn read(
-        &self,
-        batch: &ImportBatch,
-        place: &Range<u64>,
-        limit: usize,
-    ) -> Result<Vec<u8>, RegistryError> {
+    async fn read(&self, place: &Range<u64>, limit: usize) -> Result<Vec<u8>, RegistryError> {
         if place.end.saturating_sub(place.start) > limit as u64 {
             return Err(RegistryError::ManifestTooLarge { limit });
         }
-        let (mut pieces, mut whole) = (self.open(batch, place).await?, Vec::new());
+        let (mut pieces, mut whole) = (self.open(place).await?, Vec::new());
         while let Some(piece) = pieces.try_next().await? {
             whole.extend_from_slice(&piece);
         }
@@ -294,19 +276,6 @@ pub(super) async fn check(
         }
     }
     Ok(status)
-}
-
-async fn stored_manifest(
-    content: &Content,
-    name: &Name,
-    digest: &Digest,
-) -> Result<StoredManifest, RegistryError> {
-    Box::pin(
-        content
-            .manifests
-            .find(name, &Reference::Digest(digest.clone())),
-    )
-    .await
 }
 
 fn taken<T>(name: &Name, tag: &Tag, current: &Digest) -> Result<T, ArchiveError> {

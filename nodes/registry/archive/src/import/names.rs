@@ -31,15 +31,10 @@ impl FromStr for Destination {
                 "{error}; write a name without the registry's address, such as team/app or team/app:v1"
             )
         };
-        Ok(Self {
-            repository: repository
-                .parse::<Name>()
-                .map_err(|error| invalid(&error))?,
-            tag: tag
-                .map(str::parse::<Tag>)
-                .transpose()
-                .map_err(|error| invalid(&error))?,
-        })
+        let repository = repository.parse::<Name>().map_err(|it| invalid(&it))?;
+        let tag = tag.map(str::parse::<Tag>).transpose();
+        let tag = tag.map_err(|it| invalid(&it))?;
+        Ok(Self { repository, tag })
     }
 }
 

@@ -9,7 +9,6 @@ use futures::future::try_join_all;
 use roadstead_content::{Content, RepositoryNames};
 use roadstead_oci::{Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Tag};
 use roadstead_repository::{read_revisions, tag_names};
-use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
 use serde_json::{Value, json};
 
@@ -175,8 +174,7 @@ impl SignedRepository<'_> {
             attachments: referrers.iter().cloned().map(Root::untagged).collect(),
             parts: Vec::new(),
         };
-        let link = layout::tag_current(self.name, &tag);
-        let current = self.content.backend.read_link(&link).await?;
+        let current = self.content.backend.read_tag(self.name, &tag).await?;
         let mut index = json!({"schemaVersion": 2, "mediaType": MediaType::OciIndex.as_str()});
         let mut listed = Vec::new();
         if let Some(current) = &current {

@@ -24,6 +24,8 @@ const BLOCK: u64 = 512;
 pub(crate) struct LayoutWriter {
     path: PathBuf,
     is_tar: bool,
+    /// The file that is being written.
+    partial: PathBuf,
     /// The unfinished tar file, or the marker of the directory. Locked against another export.
     locked: File,
     /// The length of the tar file up to its last whole member.
@@ -50,13 +52,13 @@ impl LayoutWriter {
                 "{shown}: an export is neither compressed nor streamed; name a directory, or a file that ends in .tar"
             ));
         }
-        let finished = if is_tar {
-            path.to_owned()
+        let (finished, partial) = if is_tar {
+            (path.to_owned(), partial_of(path))
         } else {
-            path.join(INDEX)
+            (path.join(INDEX), path.join(PARTIAL))
         };
         let lock = if is_tar {
-            partial_of(path)
+            partial.clone()
         } else {
             prepare_directory(path)?
         };
@@ -69,6 +71,7 @@ impl LayoutWriter {
         let mut writer = Self {
             path: path.to_owned(),
             is_tar,
+            partial,
             locked: open_locked(&lock)?,
             length: 0,
             written: HashSet::new(),
@@ -113,9 +116,8 @@ impl LayoutWriter {
         let opened = if self.is_tar {
             self.begin_member(&name, size)
         } else {
-            let partial = self.path.join(PARTIAL);
-            let _absent_or_reported_below = fs::remove_file(&partial);
-            File::create_new(partial)
+            let _absent_or_reported_below = fs::remove_file(&self.partial);
+            File::create_new(&self.partial)
         };
         Ok(NewFile {
             file: opened.map_err(failed(&self.path))?,
@@ -161,7 +163,7 @@ impl LayoutWriter {
             // Two empty blocks end a tar file.
             let ended = self.locked.set_len(self.length + 2 * BLOCK);
             let synced = ended.and_then(|()| self.locked.sync_all());
-            let renamed = synced.and_then(|()| fs::rename(partial_of(&path), &path));
+            let renamed = synced.and_then(|()| fs::rename(&self.partial, &path));
             renamed.map_err(failed(&path))?;
         } else {
             self.locked.sync_all().map_err(failed(&path))?;
@@ -175,12 +177,7 @@ impl LayoutWriter {
 /// The rest of a failed export is of no use to the next one.
 impl Drop for LayoutWriter {
     fn drop(&mut self) {
-        let partial = if self.is_tar {
-            partial_of(&self.path)
-        } else {
-            self.path.join(PARTIAL)
-        };
-        let _gone_after_success = fs::remove_file(partial);
+        let _gone_after_success = fs::remove_file(&self.partial);
     }
 }
 
@@ -208,7 +205,7 @@ impl NewFile<'_> {
         let made = path.parent().map_or(Ok(()), fs::create_dir_all);
         let synced = made.and_then(|()| self.file.sync_all());
         synced
-            .and_then(|()| fs::rename(root.join(PARTIAL), &path))
+            .and_then(|()| fs::rename(&self.writer.partial, &path))
             .map_err(failed(&path))
     }
 }

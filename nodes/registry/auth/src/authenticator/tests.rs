@@ -69,7 +69,7 @@ async fn without_authentication_everything_is_allowed() {
         .unwrap();
     let granted = ask(&it, None, &push("a")).await.unwrap();
     assert_eq!(granted.user(), None);
-    assert!(granted.may(&RequiredAccess::catalog()) && granted.lists(&"a".parse().unwrap()));
+    assert!(granted.may(&RequiredAccess::catalog()) && granted.shown().has(&"a".parse().unwrap()));
     assert!(it.is_open());
 }
 
@@ -153,8 +153,8 @@ async fn rules_allow_anonymous_pulls_and_pushes_by_users() {
     let granted = ask(&it, None, &pull("public/a")).await.unwrap();
     assert_eq!(granted.user(), None);
     assert!(!granted.may(&pull("private/a")));
-    assert!(granted.lists(&"public/a".parse().unwrap()));
-    assert!(!granted.lists(&"private/a".parse().unwrap()));
+    assert!(granted.shown().has(&"public/a".parse().unwrap()));
+    assert!(!granted.shown().has(&"private/a".parse().unwrap()));
     // skopeo sends empty credentials when no user is logged in.
     assert!(
         ask(&it, Some(&basic("", "")), &pull("public/a"))

@@ -164,7 +164,7 @@ async fn a_user_s_token_allows_its_scope_within_the_user_s_rights() {
             (Some("ann"), Some("laptop"))
         );
         let shown = ["team/app", "team/b", "public/a", "other/a"];
-        let shown = shown.map(|name| granted.lists(&name.parse().unwrap()));
+        let shown = shown.map(|name| granted.shown().has(&name.parse().unwrap()));
         assert_eq!(shown, [true, false, true, false]);
         assert!(granted.shown().may_have("team/") && !granted.shown().may_have("other/"));
         assert!(!granted.may_everything());

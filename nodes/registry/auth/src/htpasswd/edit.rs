@@ -65,7 +65,7 @@ pub enum EditError {
 }
 
 /// The content of an htpasswd file.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
 #[debug("HtpasswdFile({} lines)", self.lines.len())]
 pub struct HtpasswdFile {
     lines: Vec<String>,
@@ -76,14 +76,6 @@ pub struct HtpasswdFile {
 impl HtpasswdFile {
     /// The default of Apache's tool.
     pub const DEFAULT_COST: u32 = APACHE_COST;
-
-    /// A file without users.
-    pub fn empty() -> Self {
-        Self {
-            lines: Vec::new(),
-            original: None,
-        }
-    }
 
     /// Reads a file.
     pub fn open(path: &Path) -> Result<Self, EditError> {

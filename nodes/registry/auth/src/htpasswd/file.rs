@@ -1,7 +1,6 @@
 //! Parses an htpasswd file.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::time::SystemTime;
 
 use super::accounts::parse_removal_note;
@@ -23,48 +22,15 @@ pub(crate) struct UserFile {
     pub(super) removed: HashMap<String, SystemTime>,
 }
 
-/// An invalid line. Never contains passwords or hashes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LineMistake {
-    /// Counted from 1.
-    pub line: usize,
-    /// The cause and the remedy.
-    pub reason: String,
-}
-
-/// The errors of a file: the first ten.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileMistakes {
-    /// In the order of their lines.
-    pub mistakes: Vec<LineMistake>,
-    /// Further errors.
-    pub more: usize,
-}
-
-impl std::error::Error for FileMistakes {}
-
-impl fmt::Display for FileMistakes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, mistake) in self.mistakes.iter().enumerate() {
-            let between = if at == 0 { "" } else { "; " };
-            write!(f, "{between}line {}: {}", mistake.line, mistake.reason)?;
-        }
-        match self.more {
-            0 => Ok(()),
-            more => write!(f, "; and {more} more"),
-        }
-    }
-}
+/// The first ten invalid lines of a file, each with cause and remedy. Never contains passwords or hashes.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.join("; "))]
+pub(crate) struct FileMistakes(Vec<String>);
 
 impl UserFile {
     pub(crate) fn parse(content: &[u8]) -> Result<Self, FileMistakes> {
-        let text = roadstead_pem::text(content).map_err(|fault| FileMistakes {
-            mistakes: vec![LineMistake {
-                line: 1,
-                reason: format!("the file {fault}"),
-            }],
-            more: 0,
-        })?;
+        let text = roadstead_pem::text(content)
+            .map_err(|fault| FileMistakes(vec![format!("line 1: the file {fault}")]))?;
         let (mut file, mut mistakes) = (Self::default(), Vec::new());
         let mut is_damaged = false;
         for (line, text) in lines(&text) {
@@ -83,21 +49,19 @@ impl UserFile {
                 Entry::WithoutHash(user, reason) => {
                     file.users.remove(user);
                     file.without_hash.insert(user.to_owned());
-                    mistakes.push(LineMistake { line, reason });
+                    mistakes.push(format!("line {line}: {reason}"));
                 }
                 Entry::Damaged(reason) => {
                     is_damaged = true;
-                    mistakes.push(LineMistake {
-                        line,
-                        reason: reason.to_owned(),
-                    });
+                    mistakes.push(format!("line {line}: {reason}"));
                 }
             }
         }
         let more = mistakes.len().saturating_sub(NAMED);
         mistakes.truncate(NAMED);
-        let mistakes = FileMistakes { mistakes, more };
-        if mistakes.mistakes.is_empty() {
+        mistakes.extend((more > 0).then(|| format!("and {more} more")));
+        let mistakes = FileMistakes(mistakes);
+        if mistakes.0.is_empty() {
             if file.users.is_empty() {
                 tracing::warn!(
                     "htpasswd: the file has no users, so every login fails; add one with: htpasswd -B FILE USER"
@@ -265,7 +229,7 @@ mod tests {
     #[test]
     fn ten_errors_are_reported() {
         let error = UserFile::parse("x\n".repeat(12).as_bytes()).unwrap_err();
-        assert_eq!((error.mistakes.len(), error.more), (NAMED, 2));
+        assert_eq!(error.to_string().matches("line ").count(), NAMED);
         assert!(error.to_string().ends_with("; and 2 more"));
     }
 

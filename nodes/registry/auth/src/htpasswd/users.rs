@@ -52,36 +52,8 @@ pub(crate) enum LoginRefusal {
     NoKeys,
 }
 
-/// An attempt with a credential that may be wrong.
-#[derive(Debug)]
-pub(crate) struct CountedAttempt<'a> {
-    limiter: &'a Limiter,
-    client: ClientNetwork,
-    credential: CredentialFingerprint,
-}
-
-impl CountedAttempt<'_> {
-    /// The credential was right, so the attempt does not count.
-    pub(crate) fn give_back(self) {
-        self.limiter.give_back(self.client, self.credential);
-    }
-}
-
 impl HtpasswdUsers {
     pub(crate) fn open(
-        path: PathBuf,
-        verify: VerifyLimits,
-        guesses: GuessLimits,
-    ) -> Result<Self, AuthBuildError> {
-        Self::open_with(
-            path,
-            verify,
-            guesses,
-            Arc::new(|password, hash| hash.fits(password)),
-        )
-    }
-
-    pub(crate) fn open_with(
         path: PathBuf,
         verify: VerifyLimits,
         guesses: GuessLimits,
@@ -127,21 +99,14 @@ impl HtpasswdUsers {
         Err(LoginRefusal::Wrong)
     }
 
-    /// Counts an attempt with another credential than a password, identified by `id`.
-    pub(crate) fn admit(
-        &self,
-        client: IpAddr,
-        id: &[u8],
-    ) -> Result<CountedAttempt<'_>, LoginRefusal> {
+    /// Counts an attempt with another credential than a password, identified by `id`. Call the result if the credential
+    /// was right: then the attempt does not count.
+    pub(crate) fn admit(&self, client: IpAddr, id: &[u8]) -> Result<impl FnOnce(), LoginRefusal> {
         let client = ClientNetwork::from(client);
         let credential = Sha256::digest(id).into();
         let admitted = self.limiter.take(client, credential);
         admitted.map_err(too_often)?;
-        Ok(CountedAttempt {
-            limiter: &self.limiter,
-            client,
-            credential,
-        })
+        Ok(move || self.limiter.give_back(client, credential))
     }
 
     /// Delays the answer to wrong credentials.

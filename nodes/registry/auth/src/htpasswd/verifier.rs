@@ -48,7 +48,7 @@ pub(crate) struct Verifier {
     threads: Arc<Semaphore>,
     /// Bounds the verifications that wait or run.
     queue: Arc<Semaphore>,
-    pending: SingleFlight<CredentialFingerprint, Option<bool>>,
+    pub(super) pending: SingleFlight<CredentialFingerprint, Option<bool>>,
     memory: Arc<Mutex<RememberedCredentials>>,
 }
 
@@ -114,14 +114,6 @@ impl Verifier {
         let spawn = |task| drop(tokio::spawn(task));
         let pending = self.pending.join(fingerprint, spawn, work);
         Ok(VerificationOutcome::Pending(pending))
-    }
-}
-
-#[cfg(test)]
-impl Verifier {
-    /// Verifications that have not finished.
-    pub(super) fn under_way(&self) -> usize {
-        self.pending.running()
     }
 }
 

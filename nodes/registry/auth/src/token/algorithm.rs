@@ -2,8 +2,11 @@
 
 use std::str::FromStr;
 
+use serde::Deserialize;
+use serde::de::value::{Error, StrDeserializer};
+
 /// `none` is not supported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub(crate) enum SignatureAlgorithm {
     EdDSA,
     HS256,
@@ -19,26 +22,6 @@ pub(crate) enum SignatureAlgorithm {
     PS384,
     PS512,
 }
-
-pub(crate) const ALGORITHMS: [SignatureAlgorithm; 13] = [
-    SignatureAlgorithm::EdDSA,
-    SignatureAlgorithm::HS256,
-    SignatureAlgorithm::HS384,
-    SignatureAlgorithm::HS512,
-    SignatureAlgorithm::RS256,
-    SignatureAlgorithm::RS384,
-    SignatureAlgorithm::RS512,
-    SignatureAlgorithm::ES256,
-    SignatureAlgorithm::ES384,
-    SignatureAlgorithm::ES512,
-    SignatureAlgorithm::PS256,
-    SignatureAlgorithm::PS384,
-    SignatureAlgorithm::PS512,
-];
-
-/// The name of no supported algorithm.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UnknownAlgorithm;
 
 impl SignatureAlgorithm {
     pub(crate) fn name(self) -> &'static str {
@@ -67,11 +50,9 @@ impl SignatureAlgorithm {
 
 /// Names are case-sensitive (RFC 7515 section 4.1.1).
 impl FromStr for SignatureAlgorithm {
-    type Err = UnknownAlgorithm;
+    type Err = Error;
 
-    fn from_str(name: &str) -> Result<Self, UnknownAlgorithm> {
-        let mut all = ALGORITHMS.into_iter();
-        all.find(|algorithm| algorithm.name() == name)
-            .ok_or(UnknownAlgorithm)
+    fn from_str(name: &str) -> Result<Self, Error> {
+        Self::deserialize(StrDeserializer::new(name))
     }
 }

@@ -1,6 +1,7 @@
 //! The trusted certificates (`rootcertbundle`), and chains that lead to them.
 
-use std::time::{Duration, SystemTime};
+use std::ops::RangeInclusive;
+use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -42,15 +43,9 @@ pub(crate) struct Bundle {
 struct Trusted {
     der: CertificateDer<'static>,
     anchor: TrustAnchor<'static>,
-    valid: Validity,
+    /// Seconds since 1970.
+    valid: RangeInclusive<i64>,
     key: VerificationKey,
-}
-
-/// Seconds since 1970, inclusive.
-#[derive(Debug, Clone, Copy)]
-struct Validity {
-    from: i64,
-    to: i64,
 }
 
 impl Bundle {
@@ -76,11 +71,9 @@ impl Bundle {
         let since = now.duration_since(SystemTime::UNIX_EPOCH);
         let now = since.map_err(|_before| "the clock stands before 1970")?;
         let (leaf, others) = chain.split_first().ok_or("the chain is empty")?;
-        let valid = || {
-            self.certificates
-                .iter()
-                .filter(|trusted| trusted.valid.holds(now))
-        };
+        let seconds = i64::try_from(now.as_secs());
+        let is_valid = |it: &&Trusted| seconds.is_ok_and(|now| it.valid.contains(&now));
+        let valid = || self.certificates.iter().filter(is_valid);
         // A certificate of the bundle itself. Most are self-signed and marked as authorities, which path validation refuses for a
         // leaf.
         if let Some(same) = valid().find(|trusted| trusted.der.as_ref() == leaf.as_slice()) {
@@ -122,24 +115,14 @@ impl Trusted {
         let (key, jwk) = key_of(&parsed).map_err(|reason| BundleMistake::Key(number, reason))?;
         let mut names = vec![libtrust_id(parsed.public_key().raw)];
         names.extend(thumbprint(&jwk));
-        let valid = Validity {
-            from: parsed.validity().not_before.timestamp(),
-            to: parsed.validity().not_after.timestamp(),
-        };
-        let anchor = anchor.to_owned();
+        let validity = parsed.validity();
         let trusted = Self {
             der: der.clone(),
-            anchor,
-            valid,
+            anchor: anchor.to_owned(),
+            valid: validity.not_before.timestamp()..=validity.not_after.timestamp(),
             key,
         };
         Ok((trusted, names))
-    }
-}
-
-impl Validity {
-    fn holds(self, now: Duration) -> bool {
-        i64::try_from(now.as_secs()).is_ok_and(|now| (self.from..=self.to).contains(&now))
     }
 }
 
@@ -147,11 +130,8 @@ impl Validity {
 struct AnyUsage;
 
 impl ExtendedKeyUsageValidator for AnyUsage {
-    fn validate(&self, usages: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        for usage in usages {
-            usage?;
-        }
-        Ok(())
+    fn validate(&self, mut usages: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        usages.try_for_each(|usage| usage.map(drop))
     }
 }
 
@@ -225,13 +205,8 @@ fn libtrust_id(public_key_info: &[u8]) -> String {
             if letter % 4 == 0 && (at, letter) != (0, 0) {
                 id.push(':');
             }
-            let index = bits >> (35 - 5 * letter) & 31;
-            id.extend(
-                usize::try_from(index)
-                    .ok()
-                    .and_then(|i| ALPHABET.get(i))
-                    .map(|b| char::from(*b)),
-            );
+            let index = (bits >> (35 - 5 * letter) & 31) as usize;
+            id.push(char::from(ALPHABET[index]));
         }
     }
     id

@@ -14,6 +14,22 @@ use serde_json::{Value, json};
 
 use super::algorithm::SignatureAlgorithm;
 
+pub(super) const ALGORITHMS: [SignatureAlgorithm; 13] = [
+    SignatureAlgorithm::EdDSA,
+    SignatureAlgorithm::HS256,
+    SignatureAlgorithm::HS384,
+    SignatureAlgorithm::HS512,
+    SignatureAlgorithm::RS256,
+    SignatureAlgorithm::RS384,
+    SignatureAlgorithm::RS512,
+    SignatureAlgorithm::ES256,
+    SignatureAlgorithm::ES384,
+    SignatureAlgorithm::ES512,
+    SignatureAlgorithm::PS256,
+    SignatureAlgorithm::PS384,
+    SignatureAlgorithm::PS512,
+];
+
 /// The time of all tests: 2030.
 pub(super) const NOW: u64 = 1_893_456_000;
 

@@ -117,10 +117,7 @@ impl IdentityRules {
         match RuleBook::of_scopes(scopes).map(Some) {
             Ok(rights) if mistakes.is_empty() => Ok(Self { rules, rights }),
             Ok(_) => Err(mistakes),
-            Err(more) => {
-                mistakes.extend(more);
-                Err(mistakes)
-            }
+            Err(more) => Err([mistakes, more].concat()),
         }
     }
 

@@ -91,7 +91,8 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    use super::super::algorithm::{ALGORITHMS, SignatureAlgorithm};
+    use super::super::algorithm::SignatureAlgorithm;
+    use super::super::forge::ALGORITHMS;
     use super::*;
 
     fn bytes(count: usize) -> String {

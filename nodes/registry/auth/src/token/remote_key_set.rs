@@ -92,25 +92,19 @@ impl RemoteKeySet {
     pub(crate) fn at(url: &str, name: &str, client: IssuerClient) -> Result<Self, TokenMistake> {
         let url = ServerUrl::parse(url).map_err(TokenMistake::Url)?;
         let fetch = move || fetch(client.clone(), url.clone()).boxed();
-        Ok(Self {
-            name: name.into(),
-            ..Self::with(Arc::new(fetch))
-        })
+        Ok(Self::with(name, Arc::new(fetch)))
     }
 
     /// The keys that an issuer names in its metadata at `url` (OIDC Discovery 1.0, section 4).
     pub(crate) fn of_issuer(issuer: &str, url: ServerUrl, client: IssuerClient) -> Self {
         let own = issuer.to_owned();
         let fetch = move || discover(client.clone(), url.clone(), own.clone()).boxed();
-        Self {
-            name: format!("the key set of {issuer}").into(),
-            ..Self::with(Arc::new(fetch))
-        }
+        Self::with(&format!("the key set of {issuer}"), Arc::new(fetch))
     }
 
-    fn with(fetch: FetchKeySet) -> Self {
+    fn with(name: &str, fetch: FetchKeySet) -> Self {
         Self {
-            name: "auth.token.jwks".into(),
+            name: name.into(),
             fetch,
             state: Arc::default(),
         }
@@ -128,8 +122,7 @@ impl RemoteKeySet {
 
     /// The keys with this id after another fetch, unless the last one was a moment ago.
     pub(crate) async fn fetched_again(&self, id: &str) -> Option<Vec<VerificationKey>> {
-        let fetching = self.refresh();
-        if let Some(fetching) = fetching {
+        if let Some(fetching) = self.refresh() {
             fetching.wait().await;
         }
         self.state.lock().keys.as_ref().map(|keys| keys.get(id))
@@ -140,8 +133,7 @@ impl RemoteKeySet {
         if age.is_none_or(|age| age < REFRESH_AFTER) {
             return;
         }
-        let fetching = self.refresh();
-        if let Some(fetching) = fetching
+        if let Some(fetching) = self.refresh()
             && age.is_some_and(|age| age >= WAIT_AFTER)
         {
             fetching.wait().await;

@@ -12,7 +12,9 @@ use jsonwebtoken::EncodingKey;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::forge::{CertificateProperties, NOW, Signer, TestCertificate, claims, now, part, x5c};
+use super::forge::{
+    ALGORITHMS, CertificateProperties, NOW, Signer, TestCertificate, claims, now, part, x5c,
+};
 use super::*;
 use crate::access::RequiredAccess;
 
@@ -126,7 +128,7 @@ async fn every_algorithm_is_verified() {
         let granted = it.ask(&signer.token(&kid("k")), &push("a")).await.unwrap();
         assert_eq!(granted.user(), Some("ann"), "{algorithm:?}");
         assert!(!granted.may(&push("b")) && !granted.may(&RequiredAccess::catalog()));
-        assert!(!granted.lists(&"a".parse().unwrap()));
+        assert!(!granted.shown().has(&"a".parse().unwrap()));
         // The same content, signed by another key of the same type.
         if !format!("{algorithm:?}").contains('S') || format!("{algorithm:?}").starts_with("ES") {
             let other = Signer::new(algorithm);

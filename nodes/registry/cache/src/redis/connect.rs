@@ -9,8 +9,8 @@ use redis::cluster_read_routing::RandomReplicaStrategy;
 use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
 use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind,
-    IntoConnectionInfo as _, ProtocolVersion, RedisConnectionInfo, RedisError, RedisResult,
-    TlsCertificates, TlsMode, Value, cmd, pipe,
+    IntoConnectionInfo as _, ProtocolVersion, RedisConnectionInfo, RedisResult, TlsCertificates,
+    TlsMode, Value, cmd, pipe,
 };
 use roadstead_config::{HostPort, RedisCredentials, RedisIdentity, RedisServers};
 use tokio::time::timeout;
@@ -45,8 +45,12 @@ impl RedisConnection {
         }
     }
 
-    pub(super) async fn ping(&mut self) -> RedisResult<()> {
-        self.run(&[cmd("PING")]).await.map(drop)
+    /// Fails unless the connection answers a `PING` in time.
+    pub(super) async fn ping(&mut self, within: Duration) -> RedisResult<()> {
+        match timeout(within, self.run(&[cmd("PING")])).await {
+            Ok(answered) => answered.map(drop),
+            Err(_late) => Err((ErrorKind::Io, "connected, but slow to answer").into()),
+        }
     }
 }
 
@@ -80,10 +84,7 @@ pub(super) async fn connect(options: &RedisOptions) -> RedisResult<RedisConnecti
     };
     match timeout(options.timeouts.dial, dialing).await {
         Ok(connected) => connected,
-        Err(_late) => Err(RedisError::from((
-            ErrorKind::Io,
-            "no connection within the time-out",
-        ))),
+        Err(_late) => Err((ErrorKind::Io, "no connection within the time-out").into()),
     }
 }
 

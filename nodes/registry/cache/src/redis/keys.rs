@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use redis::{Cmd, FromRedisValue as _, Value, cmd};
+use redis::{Cmd, FromRedisValue as _, ToRedisArgs, Value, cmd};
 
 use crate::content::{CacheKey, CachedDescriptor};
 
@@ -21,12 +21,18 @@ const GENERATION: &str = "roadstead";
 /// No key of the CNCF registry begins like this.
 const MARK: &str = "roadstead::mark";
 
+/// The fields that describe a blob.
+const DESCRIPTION: &[&str] = &["digest", "size", "mediatype"];
+
+fn command(name: &str, key: String, arguments: impl ToRedisArgs) -> Cmd {
+    let mut command = cmd(name);
+    command.arg(key).arg(arguments);
+    command
+}
+
 /// Sets a mark if there is none, and reads the present one.
 pub(crate) fn mark(proposed: &str) -> Vec<Cmd> {
-    let (mut set, mut get) = (cmd("SETNX"), cmd("GET"));
-    set.arg(MARK).arg(proposed);
-    get.arg(MARK);
-    vec![set, get]
+    vec![Cmd::set_nx(MARK, proposed), Cmd::get(MARK)]
 }
 
 pub(crate) fn parse_mark(values: &[Value]) -> Option<String> {
@@ -47,13 +53,11 @@ fn member(key: &CacheKey) -> String {
 }
 
 pub(crate) fn lookup(key: &CacheKey) -> Vec<Cmd> {
-    let (mut is_member, mut describes, mut proves) = (cmd("SISMEMBER"), cmd("HMGET"), cmd("HMGET"));
-    is_member.arg(members(key)).arg(key.digest.to_string());
-    describes
-        .arg(blob(key))
-        .arg(&["digest", "size", "mediatype"]);
-    proves.arg(member(key)).arg(&["mediatype", GENERATION]);
-    vec![is_member, describes, proves]
+    vec![
+        command("SISMEMBER", members(key), key.digest.as_str()),
+        command("HMGET", blob(key), DESCRIPTION),
+        command("HMGET", member(key), ("mediatype", GENERATION)),
+    ]
 }
 
 /// Parses the response to [`lookup`]: the descriptor, and the generation in which the entry proves that the blob
@@ -71,11 +75,7 @@ pub(crate) fn parse(key: &CacheKey, values: &[Value]) -> Option<(CachedDescripto
     let [own_type, generation] = <[_; 2]>::try_from(texts(proves)?).ok()?;
     let is_member = bool::from_redis_value_ref(is_member).ok()?;
     // Complete only with the repository's own media type, as for the CNCF registry.
-    let generation = if is_member && own_type.is_some() {
-        generation
-    } else {
-        None
-    };
+    let generation = generation.filter(|_| is_member && own_type.is_some());
     let generation = generation.and_then(|generation| u64::from_str_radix(&generation, 16).ok());
     let media_type = own_type
         .or(media_type)
@@ -94,36 +94,24 @@ pub(crate) fn insert(
     descriptor: &CachedDescriptor,
     generation: Option<u64>,
 ) -> Vec<Cmd> {
-    let media_type = &*descriptor.media_type;
-    let digest = key.digest.to_string();
-    let (mut describe, mut first_type) = (cmd("HMSET"), cmd("HSETNX"));
-    describe
-        .arg(blob(key))
-        .arg("digest")
-        .arg(&digest)
-        .arg("size")
-        .arg(descriptor.size);
-    first_type.arg(blob(key)).arg("mediatype").arg(media_type);
-    let (mut add, mut prove) = (cmd("SADD"), cmd("HMSET"));
-    add.arg(members(key)).arg(&digest);
-    prove.arg(member(key)).arg("mediatype").arg(media_type);
-    match generation {
-        Some(generation) => prove.arg(GENERATION).arg(format!("{generation:016x}")),
-        // Replaces an earlier generation.
-        None => prove.arg(GENERATION).arg(""),
-    };
-    vec![describe, first_type, add, prove]
+    let media_type = ("mediatype", &*descriptor.media_type);
+    let (digest, size) = (key.digest.as_str(), descriptor.size);
+    // An empty one replaces an earlier generation.
+    let generation = generation.map_or_else(String::new, |it| format!("{it:016x}"));
+    vec![
+        command("HMSET", blob(key), ("digest", digest, "size", size)),
+        command("HSETNX", blob(key), media_type),
+        command("SADD", members(key), digest),
+        command("HMSET", member(key), (media_type, GENERATION, generation)),
+    ]
 }
 
 pub(crate) fn remove(key: &CacheKey) -> Vec<Cmd> {
-    let (mut remove_member, mut remove_proof, mut remove_description) =
-        (cmd("SREM"), cmd("DEL"), cmd("HDEL"));
-    remove_member.arg(members(key)).arg(key.digest.to_string());
-    remove_proof.arg(member(key));
-    remove_description
-        .arg(blob(key))
-        .arg(&["digest", "size", "mediatype"]);
-    vec![remove_member, remove_proof, remove_description]
+    vec![
+        command("SREM", members(key), key.digest.as_str()),
+        Cmd::del(member(key)),
+        command("HDEL", blob(key), DESCRIPTION),
+    ]
 }
 
 #[cfg(test)]

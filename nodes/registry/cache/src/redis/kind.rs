@@ -66,7 +66,7 @@ async fn masters(connection: &mut MultiplexedConnection) -> Vec<String> {
 }
 
 /// The missing setting for a sentinel.
-fn needs_master(masters: &[String]) -> String {
+pub(super) fn needs_master(masters: &[String]) -> String {
     match masters {
         [] => "is a sentinel: set redis.mastername to the name of the master that it watches"
             .to_owned(),
@@ -74,18 +74,6 @@ fn needs_master(masters: &[String]) -> String {
             "is a sentinel: set redis.mastername: {}",
             names.join(" or ")
         ),
-    }
-}
-
-/// Checks a server whose address is configured alone. Returns `false` for a node of a cluster.
-pub(super) fn check_single(kind: &ServerKind, addr: &HostPort) -> Result<bool, RedisUnusable> {
-    match kind {
-        ServerKind::Server => Ok(true),
-        ServerKind::ClusterNode => Ok(false),
-        ServerKind::Sentinel(masters) => Err(RedisUnusable::WrongKind(
-            addr.clone(),
-            needs_master(masters),
-        )),
     }
 }
 

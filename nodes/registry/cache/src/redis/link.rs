@@ -10,13 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use redis::{Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, Value};
+use redis::{Cmd, ErrorKind, RedisError, ServerErrorKind, Value};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::connect::RedisConnection;
-use crate::options::RedisTimeLimits;
 
 /// Time-outs in a row that open the circuit breaker.
 const TIMEOUTS: u32 = 3;
@@ -41,8 +40,7 @@ pub(crate) struct RedisLink {
     /// no entry proves that content exists.
     proves_existence: AtomicBool,
     pub(super) lost: Notify,
-    timeouts: RedisTimeLimits,
-    metrics: Option<Metrics>,
+    pub(super) metrics: Option<Metrics>,
 }
 
 #[derive(Clone)]
@@ -55,17 +53,12 @@ struct LiveConnection {
 }
 
 impl RedisLink {
-    pub(crate) fn new(
-        timeouts: RedisTimeLimits,
-        metrics: Option<Metrics>,
-        is_cluster: bool,
-    ) -> Self {
+    pub(crate) fn new(metrics: Option<Metrics>, is_cluster: bool) -> Self {
         Self {
             live: Mutex::new(None),
             timeouts_in_a_row: AtomicU32::new(0),
             proves_existence: AtomicBool::new(!is_cluster),
             lost: Notify::new(),
-            timeouts,
             metrics,
         }
     }
@@ -74,7 +67,7 @@ impl RedisLink {
         self.live.lock().is_some()
     }
 
-    pub(super) fn proves_existence(&self) -> bool {
+    pub(crate) fn proves_existence(&self) -> bool {
         self.proves_existence.load(Ordering::Acquire)
     }
 
@@ -102,44 +95,26 @@ impl RedisLink {
         commands: &[Cmd],
         within: Duration,
     ) -> Result<Vec<Value>, RedisFault> {
-        let Some(LiveConnection {
-            mut connection,
-            number,
-            ..
-        }) = self.live.lock().clone()
-        else {
-            return Err(RedisFault::Down);
-        };
-        match timeout(within, connection.run(commands)).await {
+        let mut live = self.live.lock().clone().ok_or(RedisFault::Down)?;
+        match timeout(within, live.connection.run(commands)).await {
             Ok(Ok(values)) => {
                 self.timeouts_in_a_row.store(0, Ordering::Relaxed);
                 Ok(values)
             }
             Ok(Err(error)) if is_refusal(&error) => {
-                self.log_refusal(number, &error);
+                self.log_refusal(live.number, &error);
                 Err(RedisFault::Refused)
             }
             Ok(Err(error)) => {
-                self.disconnect(number, &error);
+                self.disconnect(live.number, &error);
                 Err(RedisFault::Unknown)
             }
             Err(_late) => {
                 if self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed) + 1 >= TIMEOUTS {
-                    self.disconnect(number, &format_args!("no response within {within:?}"));
+                    self.disconnect(live.number, &format_args!("no response within {within:?}"));
                 }
                 Err(RedisFault::Unknown)
             }
-        }
-    }
-
-    /// Fails unless the connection answers a `PING` in time.
-    pub(super) async fn ping(&self, connection: &mut RedisConnection) -> RedisResult<()> {
-        match timeout(self.timeouts.read, connection.ping()).await {
-            Ok(answered) => answered,
-            Err(_late) => Err(RedisError::from((
-                ErrorKind::Io,
-                "connected, but slow to answer",
-            ))),
         }
     }
 
@@ -159,11 +134,8 @@ impl RedisLink {
     }
 
     fn log_refusal(&self, number: u64, error: &RedisError) {
-        if let Some(live) = self
-            .live
-            .lock()
-            .as_mut()
-            .filter(|live| live.number == number)
+        if let Some(live) = &mut *self.live.lock()
+            && live.number == number
             && !std::mem::replace(&mut live.has_logged_refusal, true)
         {
             tracing::warn!(%error, "redis refused a command; reading the storage instead");

@@ -87,7 +87,6 @@ pub(super) async fn connect_checked(
     link: &RedisLink,
 ) -> Result<RedisConnection, RedisUnusable> {
     let mut connection = connect_or_explain(options).await?;
-    link.ping(&mut connection).await?;
     let (RedisConnection::One(server), RedisServers::Single(addr)) =
         (&mut connection, &options.settings.servers)
     else {
@@ -95,21 +94,25 @@ pub(super) async fn connect_checked(
     };
     let addr = addr.clone();
     let detected = timeout(options.timeouts.dial, kind::detect(server)).await;
-    let found = detected.unwrap_or(Ok(ServerKind::Server))?;
-    if kind::check_single(&found, &addr)? {
-        return Ok(connection);
+    match detected.unwrap_or(Ok(ServerKind::Server))? {
+        ServerKind::Server => return Ok(connection),
+        ServerKind::Sentinel(masters) => {
+            return Err(RedisUnusable::WrongKind(addr, kind::needs_master(&masters)));
+        }
+        ServerKind::ClusterNode => {}
     }
     tracing::info!("redis: {addr} is a node of a cluster; using its other nodes, too");
     link.set_cluster();
     options.settings.servers = RedisServers::Cluster(vec![addr]);
-    let mut connection = connect_or_explain(options).await?;
-    link.ping(&mut connection).await?;
-    Ok(connection)
+    connect_or_explain(options).await
 }
 
 async fn connect_or_explain(options: &RedisOptions) -> Result<RedisConnection, RedisUnusable> {
     match connect::connect(options).await {
-        Ok(connection) => Ok(connection),
+        Ok(mut connection) => {
+            connection.ping(options.timeouts.read).await?;
+            Ok(connection)
+        }
         Err(error) => {
             let kept = error.clone();
             let explained = timeout(options.timeouts.dial, kind::explain(options, error)).await;

@@ -38,7 +38,7 @@ impl RedisTrial {
 
     /// Connects, logs in, and checks the kind of the server.
     pub async fn connect(mut options: RedisOptions) -> Result<Self, String> {
-        let link = RedisLink::new(options.timeouts, None, false);
+        let link = RedisLink::new(None, false);
         let connected = Box::pin(reconnect::connect_checked(&mut options, &link)).await;
         connected.map(Self).map_err(|error| error.to_string())
     }

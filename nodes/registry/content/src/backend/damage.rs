@@ -68,11 +68,12 @@ impl Backend {
         attempt: PublishAttempt,
     ) -> Result<(), RegistryError> {
         self.damage.catch_up().await;
-        match self
-            .store
-            .publish(staged, &layout::blob_data(digest), attempt)
-            .await?
-        {
+        let path = layout::blob_data(digest);
+        let published = self.store.publish(staged, &path, attempt).await;
+        let published = published.map_err(RegistryError::from);
+        let outcome = published.inspect_err(|it| self.write_failed(it))?;
+        self.problems.write_succeeded();
+        match outcome {
             PublishOutcome::New => self.damage.remove_record(digest).await,
             PublishOutcome::Replaced => {
                 tracing::warn!(%digest, "an upload has replaced stored content of the wrong size");

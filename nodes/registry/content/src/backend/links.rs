@@ -154,7 +154,9 @@ impl Backend {
             drop(entered);
             written
         }));
-        Ok(writing.await.map_err(Unavailable::because)??)
+        let written = writing.await.map_err(Unavailable::because)?;
+        let written = written.map_err(RegistryError::from);
+        written.inspect_err(|it| self.write_failed(it))
     }
 
     /// The digest that a link contains. The link is durable afterwards, even if another request has just written it.

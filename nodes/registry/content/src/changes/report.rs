@@ -13,7 +13,7 @@ impl TagUpdate<'_> {
         let action = match self.origin.cause {
             C::Push | C::Import | C::TagReferrers | C::Replica | C::Restore => EventKind::Push,
             C::Deletion | C::WebDeletion | C::PeerDeletion | C::Retention => EventKind::Delete,
-            C::Repair | C::Mirror | C::Eviction => return,
+            C::Repair | C::Mirror | C::Eviction | C::Outside => return,
         };
         let Some(notifier) = notifier.filter(|_| !self.origin.is_quiet) else {
             return;
@@ -64,7 +64,7 @@ impl TagUpdate<'_> {
                 tracing::info!(audit = "retention", %repository, tag, digest = previous_digest, reason = change.reason.as_deref(), previous_digest, "retention: removed a tag");
             }
             Some(Cause::Restore) => {
-                tracing::info!(audit = "restore", %repository, tag, digest, "retention: restored a tag");
+                tracing::info!(audit = "restore", %repository, tag, digest, previous_digest, "image restored");
             }
             Some(Cause::PeerDeletion) => {
                 let image = format!("{repository}{separator}{reference}");
@@ -83,7 +83,7 @@ impl TagUpdate<'_> {
             Some(Cause::Eviction) if tag.is_some() => {
                 tracing::info!(audit = "mirror", %repository, tag, previous_digest, "mirror: evicted a tag");
             }
-            Some(Cause::Mirror | Cause::Eviction | Cause::Replica) | None => {
+            Some(Cause::Mirror | Cause::Eviction | Cause::Replica | Cause::Outside) | None => {
                 tracing::debug!(?cause, %repository, %reference, digest, previous_digest, "link changed");
             }
         }

@@ -2,6 +2,7 @@
 //! no late write of it appears.
 
 use roadstead_metadata_client::{SINGLE_NODE_EPOCH, Unavailable};
+use roadstead_storage_driver::Optional as _;
 
 use super::CollectionTracker;
 use crate::error::RegistryError;
@@ -24,7 +25,8 @@ impl CollectionTracker {
 
     pub(super) async fn begin_in_store(&self, epoch: u64) -> Result<(), Unavailable> {
         let begun = self.0.store.begin_epoch(self.store_epoch(epoch)).await;
-        begun.map_err(Unavailable::because)?;
+        // On a full disk, the first push that has room begins it again, or takes another.
+        begun.unless_full().map_err(Unavailable::because)?;
         if epoch == SINGLE_NODE_EPOCH {
             return Ok(());
         }

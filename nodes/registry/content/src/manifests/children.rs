@@ -78,11 +78,7 @@ impl Manifests {
         rules: &ValidationSettings,
     ) -> Result<ChildLookup, RegistryError> {
         let found = match child {
-            Child::Foreign(layer) if layer.urls.as_ref().is_some_and(|it| !it.is_empty()) => {
-                check_urls(layer, rules)?;
-                return Ok(ChildLookup::NotAsked);
-            }
-            _ if !must_be_present(child, rules) => return Ok(ChildLookup::NotAsked),
+            _ if !is_required(child, rules)? => return Ok(ChildLookup::NotAsked),
             Child::Blob(blob) | Child::Foreign(blob) => {
                 self.backend.settle_blob(name, &blob.digest).await?
             }
@@ -112,6 +108,19 @@ enum ChildLookup {
     Damaged,
     /// The reference need not be in the repository.
     NotAsked,
+}
+
+/// Whether the repository must contain the reference. Fails for a URL that is not allowed.
+pub(super) fn is_required(
+    child: Child<'_>,
+    rules: &ValidationSettings,
+) -> Result<bool, RegistryError> {
+    match child {
+        Child::Foreign(layer) if layer.urls.as_ref().is_some_and(|it| !it.is_empty()) => {
+            check_urls(layer, rules).map(|()| false)
+        }
+        _ => Ok(must_be_present(child, rules)),
+    }
 }
 
 fn must_be_present(child: Child<'_>, rules: &ValidationSettings) -> bool {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use roadstead_cache::CacheKey;
-use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_oci::{Child, Digest, Manifest, Name, Reference, Tag};
 use roadstead_repository::{TagEntry, read_tags};
 use roadstead_storage_driver::layout;
 
@@ -115,9 +115,15 @@ impl Manifests {
                         ));
                     }
                 }
+                let own = tags.iter().filter(|it| it.target.as_ref() == Some(digest));
+                let lost = own.map(TagEntry::tag).chain([None]);
+                let lost = lost.map(|it| (it, digest.clone())).collect();
+                self.tags.keep_undoable(name, lost).await?;
+                let has_layers = self.has_layers(name, digest).await;
                 let removed = self.delete_links(editor, &under_way, tags).await;
                 let mut change = LinkChange::new(Reference::Digest(digest.clone()), None, None);
                 change.is_confirmed = removed.is_ok();
+                change.is_complete = has_layers == Some(true);
                 match (&removed, origin.cause) {
                     (Ok(None), _) => {}
                     // As in the CNCF registry, the event of the manifest comes before those of its tags.
@@ -128,6 +134,22 @@ impl Manifests {
             })
         });
         self.tags.apply(update, vec![edit]).await
+    }
+
+    /// The proof that lets a restoration link the layers again, also of an image from before the journal.
+    async fn has_layers(&self, name: &Name, digest: &Digest) -> Option<bool> {
+        if self.backend.mirrored.contains(name) {
+            return None;
+        }
+        let manifest = Manifest::parse(&self.reader.peek(digest).await.ok()??, None).ok()?;
+        let mut links = Vec::new();
+        for child in manifest.children() {
+            if let Child::Blob(layer) = child {
+                links.push(layout::layer_link(name, &layer.digest));
+            }
+        }
+        let exist = self.backend.store.which_exist(&links).await.ok()?;
+        Some(!exist.contains(&false))
     }
 
     /// `None` if the manifest does not exist.

@@ -187,7 +187,12 @@ impl Manifests {
             Err(RegistryError::Store(_) | RegistryError::Metadata(_))
         );
         if is_confirmed || (has_failed && pushed.tags.is_empty()) {
+            let is_complete = stored.is_ok()
+                && pushed.origin.cause != Cause::Mirror
+                && !moves.is_retagging
+                && !self.backend.config.validation.allows_missing_layers;
             for change in &mut changes {
+                change.is_complete = is_complete;
                 let at = change
                     .tag()
                     .and_then(|it| pushed.tags.binary_search(&it).ok());
@@ -217,11 +222,12 @@ impl Manifests {
     ) -> Result<(), RegistryError> {
         let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
         // A mirror fetches the references later, and a stored manifest has kept them.
-        let needs_references = pushed.origin.cause != Cause::Mirror && !moves.is_retagging;
-        let mut guard = self.backend.register_write(if needs_references {
-            push_objects(name, digest, manifest)
-        } else {
+        let is_fetched = pushed.origin.cause == Cause::Mirror;
+        let needs_references = !is_fetched && !moves.is_retagging;
+        let mut guard = self.backend.register_write(if is_fetched {
             manifest_objects(name, digest)
+        } else {
+            push_objects(name, digest, manifest)
         });
         for attempt in 0..GUARD_ATTEMPTS {
             let gone = self.backend.admit(&mut guard).await?;
@@ -296,8 +302,9 @@ impl Manifests {
         } = pushed;
         let _no_deletion = self.deletions.locks.of(name).read().await;
         let storing = self.store_manifest(pushed, guard);
-        let (stored, ()) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
+        let (stored, read) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
         stored?;
+        read?;
         if !self.backend.is_valid(guard)? {
             return Ok(false);
         }
@@ -344,7 +351,8 @@ impl Manifests {
             ))
             .await
         };
-        tokio::try_join!(data, link)?;
+        tokio::try_join!(data, link).inspect_err(|it| self.backend.write_failed(it))?;
+        self.backend.problems.write_succeeded();
         let indexed = self.referrers.stored(name, digest, pushed.manifest, bytes);
         indexed.await?;
         self.backend.damage.remove_record(digest).await;

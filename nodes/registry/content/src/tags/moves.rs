@@ -73,15 +73,27 @@ impl Tags {
         }
     }
 
-    /// Reads the digests that a push replaces, once. A link that cannot be read refuses no push: the push repairs it.
-    pub(crate) async fn read_old(&self, moves: &mut TagMoves, name: &Name, tags: &[Tag]) {
+    /// Reads the digests that a push replaces, once. A link that cannot be read refuses the push only if its image must
+    /// stay for an undo: the push repairs it.
+    pub(crate) async fn read_old(
+        &self,
+        moves: &mut TagMoves,
+        name: &Name,
+        tags: &[Tag],
+    ) -> Result<(), StoreError> {
         if !moves.old.is_empty() || tags.is_empty() {
-            return;
+            return Ok(());
         }
         let (store, links) = (&self.backend.store, currents(name, tags));
         let contents = store.get_each(&links, layout::LINK_LIMIT).await;
-        let contents = contents.unwrap_or_default().into_iter();
-        moves.old = contents.map(|it| layout::link_target(&it.ok()?)).collect();
+        for content in contents.unwrap_or_else(|error| vec![Err(error)]) {
+            moves.old.push(match content {
+                Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => None,
+                Err(error) if self.undo_period(name).is_some() => return Err(error),
+                content => content.ok().and_then(|it| layout::link_target(&it)),
+            });
+        }
+        Ok(())
     }
 
     /// Points tags to a manifest. May be repeated: a tag that already points there stays.
@@ -98,6 +110,10 @@ impl Tags {
             // After the versions were read: the store detects what the client pushes elsewhere from then on.
             refuse_abandoned(&self.backend, origin.client).await?;
         }
+        let old = tags.iter().cloned().zip(moves.old.clone());
+        let lost = old.filter_map(|(tag, old)| Some((Some(tag), old.filter(|it| it != digest)?)));
+        let lost = lost.collect();
+        Box::pin(self.keep_undoable(name, lost)).await?;
         editor.are_new = moves.are_new();
         let (mut created, mut replaced) = (Vec::new(), Vec::new());
         for (at, tag) in tags.iter().cloned().enumerate() {

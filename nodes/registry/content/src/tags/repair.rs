@@ -1,7 +1,7 @@
 //! Rewriting the damaged link of a tag.
 
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_storage_driver::Existing;
+use roadstead_storage_driver::{Existing, layout};
 use roadstead_verify::intended_target;
 
 use super::Tags;
@@ -30,7 +30,15 @@ impl Tags {
         };
         let mut guard = backend.register_write(manifest_objects(name, &intended));
         backend.admit_upload(&mut guard).await?;
-        let (digest, origin) = (&intended, Origin::of(Cause::Repair));
+        let (digest, mut origin) = (&intended, Origin::of(Cause::Repair));
+        let history = Box::pin(backend.journal.push_times(name, Some(tag))).await;
+        let file = backend
+            .store
+            .modified(&layout::tag_current(name, tag))
+            .await?;
+        origin.pushed = history
+            .last_push(tag, digest)
+            .or_else(|| file.map(Into::into));
         let change = LinkChange::new(Reference::Tag(tag.clone()), current, Some(digest.clone()));
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {

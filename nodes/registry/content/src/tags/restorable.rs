@@ -1,4 +1,5 @@
-//! An immutable tag that retention removed takes no other image while it can be restored.
+//! The undo lists in pushes and deletions: these list the images that they displace, and an immutable tag that retention
+//! removed takes no other image while it can be restored.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -7,13 +8,14 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_repository::{CollectError, RemovedTag, RemovedTagList, store_time};
+use roadstead_repository::{CollectError, ListKind, RemovedTag, RemovedTagList, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::Age;
 use tokio::sync::Mutex;
 
 use super::Tags;
 use crate::error::RegistryError;
+use crate::mirror_scope::hold_periods;
 
 /// Lists that are read at a time.
 const AT_ONCE: usize = 16;
@@ -25,6 +27,37 @@ pub(super) struct RestorableTags(Arc<Mutex<TagsByList>>);
 type TagsByList = HashMap<StorePath, HashSet<(Name, Tag)>>;
 
 impl Tags {
+    /// `history.undo`, where it applies: a mirror can fetch its images again.
+    pub(crate) fn undo_period(&self, name: &Name) -> Option<Duration> {
+        let period = self.backend.config.history.undo;
+        period.filter(|it| !it.is_zero() && !self.backend.mirrored.contains(name))
+    }
+
+    /// Lists images before their tags or, without a tag, their links change.
+    pub(crate) async fn keep_undoable(
+        &self,
+        name: &Name,
+        lost: Vec<(Option<Tag>, Digest)>,
+    ) -> Result<(), RegistryError> {
+        let Some(period) = self.undo_period(name).filter(|_| !lost.is_empty()) else {
+            return Ok(());
+        };
+        let (store, mut entries) = (&*self.backend.store, Vec::<RemovedTag>::new());
+        let now = Timestamp::from(store_time(store).await?);
+        for (tag, digest) in lost {
+            let link = layout::revision_link(name, &digest);
+            let pushed = match entries.last().filter(|it| it.digest == digest) {
+                Some(same) => same.pushed,
+                None => store.modified(&link).await?.map_or(now, Timestamp::from),
+            };
+            if let Some(mut entry) = RemovedTag::new(name, tag, &digest, now) {
+                (entry.pushed, entry.until) = (pushed, now.plus(period));
+                entries.push(entry);
+            }
+        }
+        Ok(ListKind::Undo.record(store, &entries).await?)
+    }
+
     /// Fails if this absent tag can be restored with another image.
     pub(super) async fn refuse_restorable(
         &self,
@@ -62,6 +95,7 @@ impl Tags {
     async fn lists_with(&self, name: &Name, tag: &Tag) -> Result<Vec<StorePath>, RegistryError> {
         let listed = RemovedTagList::paths(&*self.backend.store).await?;
         let mut listed: HashSet<StorePath> = listed.into_iter().collect();
+        listed.retain(|it| ListKind::of(it) == ListKind::Retention);
         let mut known = self.restorable.0.lock().await;
         known.retain(|path, _| listed.remove(path));
         let new: Vec<StorePath> = listed.into_iter().collect();
@@ -81,7 +115,8 @@ impl Tags {
 
     /// No tag of a damaged list can be restored.
     async fn read_list(&self, path: &StorePath) -> Result<Vec<RemovedTag>, RegistryError> {
-        match RemovedTagList::read(&*self.backend.store, path.clone()).await {
+        let periods = hold_periods(&self.backend.config);
+        match RemovedTagList::read(&*self.backend.store, path.clone(), periods).await {
             Ok(Some(list)) => Ok(list.tags),
             Ok(None) | Err(CollectError::Refused { .. }) => Ok(Vec::new()),
             Err(CollectError::Store(error)) => Err(error.into()),

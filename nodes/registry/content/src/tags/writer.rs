@@ -1,13 +1,13 @@
 //! The only writer and remover of tags.
 //!
 //! [`Tags::apply`] lends a [`TagEditor`] to edits. Nothing else can create one, and the editor records each link that it
-//! touches: so no change misses a cache, a listener, a webhook or the audit log.
+//! touches: so no change misses a cache, the journal, a listener, a webhook or the audit log.
 
 use futures::future::{BoxFuture, join_all};
 use roadstead_cache::TagChange;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
-use roadstead_repository::record_removed_tags;
+use roadstead_repository::ListKind;
 use roadstead_storage_driver::{
     Existing, Expected, FencedPut, FileVersion, StoreError, StorePath, layout,
 };
@@ -20,6 +20,7 @@ use crate::backend::removal::end_announced_removal;
 use crate::cache_invalidation::AnnouncedRemoval;
 use crate::changes::{Cause, ContentChange, LinkChange, TagUpdate};
 use crate::error::RegistryError;
+use crate::journal::now;
 
 type Editing<'e> = BoxFuture<'e, Result<(), RegistryError>>;
 
@@ -46,7 +47,9 @@ impl Tags {
     ) -> Result<Vec<LinkChange>, RegistryError> {
         let (backend, name) = (&self.backend, update.name);
         // 1. The undo list. A collection reads it after the tags, so it finds each image in one of them.
-        record_removed_tags(&*backend.store, update.undo).await?;
+        ListKind::Retention
+            .record(&*backend.store, update.undo)
+            .await?;
         // 2. The announcement of a removal. No node trusts these tags from here on, so a push that finds one missing
         //    waits for no node.
         let announced = match &update.announced {
@@ -63,19 +66,26 @@ impl Tags {
         let (mut confirmed, mut result) = (Vec::new(), Ok(()));
         for TagEdit(edit) in edits {
             // 3. The links.
+            let began = now();
             result = edit(&mut editor).await;
             let mut changes = std::mem::take(&mut editor.changes);
             // 4. The caches. Afterwards no node answers with the former digests.
             Box::pin(self.invalidate(name, &changes, editor.are_new)).await;
-            // 5. The listeners: replication, last-known content, the web UI.
+            // 5. The journal, and the listeners: last-known content, the web UI.
             let change = ContentChange::Tags(&update, &changes);
-            backend.listeners.notify(change).await;
+            let is_mirrored = backend.mirrored.contains(name);
+            let has_entry = |it: &LinkChange| self.has_entry(&update, it);
+            let saving = backend
+                .journal
+                .record((&update, &changes), began, is_mirrored, has_entry);
+            tokio::join!(Box::pin(saving), backend.listeners.notify(change));
             // 6. The webhooks. A receiver that pulls at once sees the change at each node.
             changes.retain(|it| it.is_confirmed);
             Box::pin(update.send_webhooks(backend.notifier.as_ref(), &changes)).await;
             // 7. The audit log.
             confirmed.extend(changes.into_iter().inspect(|it| update.audit(it)));
-            if result.is_err() {
+            if let Err(error) = &result {
+                backend.write_failed(error);
                 break;
             }
         }
@@ -85,6 +95,14 @@ impl Tags {
         }
         Box::pin(end_announced_removal(editor.announced, result)).await?;
         Ok(confirmed)
+    }
+
+    /// A repeated push renews the push time, unless the tag is immutable. Of a mirror, only moved tags count.
+    fn has_entry(&self, update: &TagUpdate<'_>, change: &LinkChange) -> bool {
+        let is_own = !matches!(update.origin.cause, Cause::Mirror | Cause::Eviction);
+        let counts =
+            |tag| change.old != change.new || (is_own && !self.is_immutable(update.name, &tag));
+        change.is_confirmed && change.tag().map_or(is_own, counts)
     }
 
     /// Also for tags that seemed to need no write: an earlier attempt may have ended before this step.

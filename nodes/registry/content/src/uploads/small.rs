@@ -153,7 +153,8 @@ impl Uploads {
         let storing = self.store_small(blob).map_ok(|()| stored.cancel());
         let sealing = self.backend.metadata.propose_by(seal, &stored).map(Ok);
         let ((), sealed) = try_join(storing, sealing).await?;
-        Ok(sealed?)
+        let sealed = sealed.map_err(RegistryError::from);
+        sealed.inspect_err(|it| self.backend.write_failed(it))
     }
 
     /// Sound bytes are not replaced: a bucket would fail their readers.
@@ -163,7 +164,12 @@ impl Uploads {
             path: path.clone(),
             content: blob.bytes.clone(),
         };
-        let is_stored = store.put_new(put).await?
+        let created = store.put_new(put).await.map_err(RegistryError::from);
+        let is_new = created.inspect_err(|it| self.backend.write_failed(it))?;
+        if is_new {
+            self.backend.problems.write_succeeded();
+        }
+        let is_stored = is_new
             || store
                 .get_settled(&path, blob.bytes.len())
                 .await

@@ -58,7 +58,8 @@ impl Uploads {
         if let (Err(_), Some(segment)) = (&proposed, segment) {
             self.unresolved.add(segment.staging_key.clone());
         }
-        Ok(proposed?)
+        let proposed = proposed.map_err(RegistryError::from);
+        proposed.inspect_err(|it| self.backend.write_failed(it))
     }
 
     /// Returns the number of discarded segments.

@@ -1,5 +1,6 @@
 //! Admits pushes within the quotas.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,14 +11,16 @@ use roadstead_config::QuotaSettings;
 use roadstead_oci::{Digest, Manifest, Name};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
-use roadstead_util::{Reading, Refreshed};
+use roadstead_util::{Reading, Refreshed, format_size};
 use tokio::time::{Instant, sleep};
 
+use super::breakdown::{HeldBytes, KeptContent};
 use super::counter::{UsageCounter, children, stored_sizes};
 use crate::backend::Backend;
 use crate::catalog::RepositoryFilter as _;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
+use crate::images::RepositoryImages;
 use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal, UsageReport};
 
 /// Without counting again, a node admits this part of the free space: other nodes admit pushes, too.
@@ -54,6 +57,8 @@ struct Quota {
     started: OnceLock<Instant>,
     /// Pushes of this node that the latest count may lack.
     admitted: Mutex<Vec<Arc<QuotaPush>>>,
+    /// The new bytes of the last image, if it was refused.
+    refused: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -98,6 +103,7 @@ impl Quotas {
             cache: backend.cache.clone(),
             started: OnceLock::new(),
             admitted: Mutex::default(),
+            refused: AtomicU64::new(0),
         });
         Self(quotas.collect())
     }
@@ -106,9 +112,26 @@ impl Quotas {
         self.0.iter().filter(|it| it.counter.has(name)).collect()
     }
 
+    /// By the sizes that a quota of the repository has read.
+    pub async fn untagged_bytes(&self, images: &RepositoryImages) -> Option<HeldBytes> {
+        let quota = self.of(images.view.name.as_ref()?).pop()?;
+        let total = &mut KeptContent::default();
+        quota.counter.add_holds(images, total).await.ok()
+    }
+
     pub async fn status(&self, wait: Duration) -> Vec<QuotaStatus> {
         let rows = self.0.iter().map(|quota| quota.status(wait));
         join_all(rows).await
+    }
+
+    /// A sentence for each quota that still has no room for the last image at this node.
+    pub fn refusals(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|quota| {
+            let needed = Some(quota.refused.load(Ordering::Relaxed)).filter(|it| *it > 0)?;
+            let free = quota.settings.limit.saturating_sub(quota.used()?);
+            let (prefix, size) = (quota.settings.label(), format_size(needed));
+            (needed > free).then(|| format!("The quota of {prefix} has refused an image of {size}"))
+        })
     }
 
     /// Admits a manifest of this length, whose references exist. `None` without a quota.
@@ -283,12 +306,14 @@ impl Quota {
             let used = self.certainly_used(&count, asked);
             let free = self.settings.limit.saturating_sub(used);
             if needed > 0 && total(&uncounted, needed) > free / shares {
+                self.refused.store(needed, Ordering::Relaxed);
                 return Err(self.refusal(&count.value, total(&uncounted, used), needed));
             }
         } else {
             admitted.truncate(UNCOUNTED_PUSHES);
         }
         admitted.push(Arc::clone(push));
+        self.refused.store(0, Ordering::Relaxed);
         Ok(())
     }
 

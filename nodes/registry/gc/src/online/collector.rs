@@ -1,41 +1,41 @@
 //! Every node's part in garbage collection and eviction.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
-use roadstead_admin::{Output, PostedCommand, StopReason};
-use roadstead_config::{DriverKind, GcSettings};
-use roadstead_content::{Backend, CollectionTracker};
+use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason, is_posted};
+use roadstead_config::GcSettings;
+use roadstead_content::{Backend, CollectionTracker, hold_periods};
 use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
 use roadstead_mirror::{Evictor, Mirrors};
+use roadstead_repository::{CollectEvent, HoldPeriods};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
-use roadstead_webhooks::Notifier;
 use tokio::sync::{MutexGuard, Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::requests::{CollectRequest, RequestRecord};
-
-/// Each has its scope in memory. Enough for a daily request, which takes up to five days by default.
-const OPEN_REQUESTS: usize = 8;
+use super::open_pushes;
+use super::requests::{CollectRequest, RequestRecord, ResultSender};
 
 /// Collects garbage while the registry serves. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Collector {
+    pub(super) backend: Arc<Backend>,
+    /// Held during a dry run: each reads the whole store.
+    pub(super) preview: Arc<tokio::sync::Mutex<()>>,
     pub(super) store: Arc<dyn Driver>,
     pub(super) metadata: Arc<dyn Metadata>,
     pub(super) state: CollectionTracker,
     pub(super) lease: Lease,
     pub evictor: Evictor,
+    pub(super) periods: HoldPeriods,
     pub(super) settings: GcSettings,
     /// The doubtful settings that have switched collections off.
     pub(super) refusal: Option<String>,
     pub(super) metrics: CollectionMetrics,
-    /// Sends an event for each removed manifest and link.
-    pub(super) notifier: Option<Notifier>,
     /// Cancels the present collection.
     pub(super) cancellation: Arc<Mutex<CancellationToken>>,
     pub(super) record: Arc<tokio::sync::Mutex<RequestRecord>>,
@@ -43,30 +43,26 @@ pub struct Collector {
     pub(super) requested: Arc<Notify>,
     /// The configuration is read-only: this node collects only on request.
     pub(super) is_read_only: bool,
-    /// Of a store in a directory.
-    pub(super) root: Option<PathBuf>,
 }
 
 impl Collector {
     pub fn new(backend: &Backend, mirrors: &Mirrors, metrics: CollectionMetrics) -> Self {
         Self {
+            backend: Arc::new(backend.clone()),
+            preview: Arc::default(),
             store: Arc::clone(&backend.store),
             metadata: Arc::clone(&backend.metadata),
             state: backend.collection.clone(),
             lease: backend.lease.clone(),
             evictor: mirrors.evictor(),
+            periods: hold_periods(&backend.config),
             settings: backend.config.gc,
             refusal: backend.config.suspects.collection(),
             metrics,
-            notifier: backend.notifier.clone(),
             cancellation: Arc::default(),
             record: Arc::default(),
             requested: Arc::default(),
             is_read_only: backend.config.storage.read_only,
-            root: match &backend.config.storage.driver {
-                DriverKind::Filesystem { root, .. } => Some(root.clone()),
-                _ => None,
-            },
         }
     }
 
@@ -102,7 +98,7 @@ impl Collector {
             record.is_unsaved = true;
             return Err(StopReason::NotLeading);
         }
-        Ok(record.save(&*self.store, self.root.clone()).await?)
+        Ok(record.save(&*self.store).await?)
     }
 
     /// Continues the requests of the former leader. For a node that may lead.
@@ -111,9 +107,10 @@ impl Collector {
     }
 
     /// Requests a collection, and waits for its end. A command that is known already gets the rest of its output.
-    pub async fn collect(
+    pub(super) async fn collect(
         &self,
         untagged: bool,
+        timing: CollectTiming,
         posted: Option<PostedCommand>,
         output: &Output,
     ) -> Result<(), StopReason> {
@@ -130,35 +127,38 @@ impl Collector {
             if let Some(error) = requests.answered.get(&id) {
                 return error.clone().map(StopReason::Other).map_or(Ok(()), Err);
             }
-            // The mailbox holds one collection.
-            requests.answered.clear();
+            for id in requests.answered.clone().into_keys() {
+                if !is_posted(&*self.store, id).await? {
+                    requests.answered.remove(&id);
+                }
+            }
         }
-        let (result, ended) = oneshot::channel();
-        let (result, output) = (Some(result), Some(output.downgrade()));
         let known = requests
             .open
-            .iter_mut()
-            .find(|it| id.is_some() && it.id == id);
-        if let Some(known) = known {
-            (known.result, known.output) = (result, output);
-        } else if requests.open.len() < OPEN_REQUESTS {
-            requests.open.push(CollectRequest {
-                id,
+            .iter()
+            .position(|it| id.is_some() && it.id == id);
+        if known.is_none() {
+            requests.add(CollectRequest {
+                id: id.filter(|_| !timing.no_wait),
                 at,
                 untagged,
-                scope: None,
-                is_new: true,
-                output,
-                result,
-            });
+                now: timing.now,
+                is_new: !timing.no_wait,
+                ..CollectRequest::default()
+            })?;
             let _logged = self.save(&mut requests).await;
-        } else {
-            return Err(StopReason::Other(
-                "another collection is already waiting".to_owned(),
-            ));
         }
-        drop(requests);
         self.requested.notify_one();
+        // A command whose request could not be saved waits for the end.
+        if timing.no_wait && !requests.is_unsaved {
+            let _reader_gone = output.send(AdminReply::Collect(CollectEvent::Requested));
+            return Ok(());
+        }
+        let (result, ended) = oneshot::channel();
+        let at = known.unwrap_or(requests.open.len() - 1);
+        requests.open[at].result = Some(result);
+        requests.open[at].output = Some(output.downgrade());
+        drop(requests);
         ended.await.unwrap_or(Err(StopReason::NotLeading))
     }
 
@@ -178,6 +178,14 @@ impl Collector {
         saved
     }
 
+    /// Saves the end of requests before their commands learn of it.
+    pub(super) async fn succeed(&self, record: &mut RequestRecord, results: Vec<ResultSender>) {
+        let _logged = self.save(record).await;
+        for result in results {
+            let _requester_gone = result.send(Ok(()));
+        }
+    }
+
     /// Reports a failure to the commands that wait. Requests that have begun are tried again; new ones end.
     pub(super) async fn fail(&self, reason: &StopReason) {
         let mut requests = self.record.lock().await;
@@ -195,8 +203,9 @@ impl Collector {
     /// cancelled. Saves when mirrored images were last used.
     pub async fn follow(self, cancelled: CancellationToken) {
         let (lease, metrics) = (self.lease.clone(), self.metrics.clone());
+        let pushes = |view| open_pushes::vetoes(&self.backend, view).boxed();
         let collections =
-            cancelled.run_until_cancelled(Box::pin(self.state.follow(lease, metrics)));
+            cancelled.run_until_cancelled(Box::pin(self.state.follow(lease, metrics, &pushes)));
         tokio::join!(collections, self.evictor.keep_reporting(&cancelled));
     }
 }

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_admin::{Output, StopReason};
+use roadstead_admin::StopReason;
 use roadstead_config::GcSettings;
 use roadstead_content::exists;
 use roadstead_metadata_client::{
-    CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
-    MAX_GC_OBJECTS,
+    CollectCommand, CollectOutcome, CollectionStamp, CollectionState, GcObject, MAX_GC_OBJECTS,
+    Timestamp,
 };
 use roadstead_mirror::EvictionSchedule;
 use roadstead_repository::{CollectError, CollectRefusal, DamagedEntry, Inventory};
@@ -25,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::collector::Collector;
 use super::report::CollectReport;
-use crate::{MarkExtent, MarkPolicy, MarkResult, TagIndexEntries, UnneededObject, object_key};
+use crate::{MarkExtent, MarkPolicy, MarkResult, TagIndexEntries, UnneededObject};
 
 /// Interval of the check whether all nodes have acknowledged.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval of the check whether this node still leads, during the wait for the push window.
 const LEAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,7 +81,11 @@ impl Coordinator {
             } => Arc::new(RateLimitedDriver::new(store, RateLimit { requests, bytes })),
         };
         Self {
-            report: CollectReport::new(collector.metrics.clone(), collector.notifier.clone()),
+            report: CollectReport::new(
+                collector.metrics.clone(),
+                collector.backend.notifier.clone(),
+                Arc::clone(&collector.backend.problems),
+            ),
             collector,
             store,
             settings,
@@ -91,28 +95,7 @@ impl Coordinator {
         }
     }
 
-    /// Reports the objects that a collection would remove in all its runs, if it were requested now.
-    pub async fn preview(mut self, untagged: bool, output: &Output) -> Result<(), StopReason> {
-        self.settings.untagged |= untagged;
-        self.report.copy_to(vec![output.downgrade()]);
-        let until = self.collector.metadata.now().await?;
-        let mut marked = Box::pin(self.mark(None, MarkExtent::Survey { until })).await?;
-        // A request ends if its first run finds nothing. After that run's wait, no object is too young.
-        if !marked.unneeded.is_empty() {
-            let first = Box::pin(self.mark(None, MarkExtent::Within(&marked.keys))).await?;
-            if first.unneeded.is_empty() {
-                marked = first;
-            }
-        }
-        if marked.has_more {
-            let text = format!("only the first {CONDEMNED} objects of each kind are listed");
-            let _reader_gone = output.send(roadstead_admin::AdminReply::Warning(text));
-        }
-        self.report.marked(&marked);
-        Ok(())
-    }
-
-    /// Runs until there is nothing more to collect: a run may leave content unreferenced that the next one finds. If no
+    /// Runs until there is nothing more to collect: content may become unneeded while a run waits. If no
     /// collection is due, only the open run and the requests are finished.
     pub(super) async fn lead(&mut self, is_due: bool) -> Result<(), StopReason> {
         let term = self.collector.take_lead().await?;
@@ -171,6 +154,10 @@ impl Coordinator {
             return Err(StopReason::Cancelled);
         }
         self.survey(term).await?;
+        if self.is_immediate_due(term).await? {
+            Box::pin(self.collect_now(term)).await?;
+            return Ok(NextStep::Continue);
+        }
         if self.is_eviction_due() {
             Box::pin(self.evict(term)).await?;
             return Ok(NextStep::Continue);
@@ -195,7 +182,15 @@ impl Coordinator {
                 self.wait(left, collection.stamp()).await?;
                 Ok(NextStep::Continue)
             }
-            Some(_ripe) => self.reap(&collection, run).await,
+            Some(_ripe) => {
+                let requests = self.collector.requests(term).await?;
+                let always = self.collector.settings.untagged;
+                let untagged = requests.open.iter().filter(|it| it.untagged || always);
+                let (scope, until) = (requests.scope(), untagged.map(|it| it.at).max());
+                drop(requests);
+                self.reap(&collection, scope.as_ref(), until).await?;
+                Ok(NextStep::Continue)
+            }
         }
     }
 
@@ -210,7 +205,8 @@ impl Coordinator {
         let deadline = Instant::now() + time;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.is_eviction_due() {
+            if left.is_zero() || self.is_eviction_due() || self.is_immediate_due(stamp.term).await?
+            {
                 return Ok(());
             }
             let pause = sleep(left.min(LEAD_CHECK_INTERVAL));
@@ -235,18 +231,14 @@ impl Coordinator {
             // The option of a request never applies beyond its scope.
             self.settings.untagged = self.collector.settings.untagged;
         }
-        let extent = scope.as_ref().map_or(MarkExtent::All, MarkExtent::Within);
-        let marked = self.mark(None, extent).await?;
+        let marked = self.mark_trees(scope.as_ref()).await?;
         self.report.marked(&marked);
         self.repair(&marked.damaged).await?;
         let version = self
-            .propose_condemned(collection, &objects_of(&marked.unneeded))
+            .propose_condemned(collection, &objects_of(&marked.unneeded), Duration::MAX)
             .await?;
         if scope.is_some() {
-            let keys = marked
-                .unneeded
-                .iter()
-                .map(|it| object_key(&it.object, it.modified));
+            let keys = marked.unneeded.iter().map(UnneededObject::key);
             let run = (version, keys.collect());
             self.record_run(collection.term(), run, marked.has_more)
                 .await?;
@@ -256,17 +248,36 @@ impl Coordinator {
         Ok(NextStep::Continue)
     }
 
+    /// A request begins a run only for garbage above the grace age. The run then covers its whole scope: after the wait,
+    /// nothing is too young.
+    pub(super) async fn mark_trees(
+        &mut self,
+        scope: Option<&BTreeSet<u64>>,
+    ) -> Result<MarkResult, StopReason> {
+        let old = self.mark(None, MarkExtent::Trees(scope), false).await?;
+        if old.unneeded.is_empty() || scope.is_none_or(|it| it.len() == old.unneeded.len()) {
+            return Ok(old);
+        }
+        self.mark(None, MarkExtent::Trees(scope), true).await
+    }
+
     /// Returns the version of the collection afterwards.
-    async fn propose_condemned(
+    pub(super) async fn propose_condemned(
         &mut self,
         collection: &CollectionState,
         objects: &[GcObject],
+        longest_wait: Duration,
     ) -> Result<u64, StopReason> {
         if objects.is_empty() {
             self.report.nothing_to_collect();
             return Ok(collection.version());
         }
-        let wait = self.settings.window.max(self.settings.grace) + RESPONSE_TIME;
+        let wait = self
+            .settings
+            .window
+            .max(self.settings.grace)
+            .min(longest_wait)
+            + RESPONSE_TIME;
         let mut after = collection.version();
         for objects in objects.chunks(MAX_GC_OBJECTS) {
             let condemn = CollectCommand::Condemn {
@@ -305,9 +316,14 @@ impl Coordinator {
                 Ok(_) | Err(StoreError::NotFound(_)) => continue,
                 Err(error) => return Err(error.into()),
             }
-            self.store
+            match self
+                .store
                 .put_fenced(token, vec![repair.clone().into()])
-                .await?;
+                .await
+            {
+                Err(StoreError::Full(_)) => break,
+                written => written?,
+            }
             tracing::warn!(link = %repair.path, "garbage collection: repaired a torn link");
         }
         Ok(())
@@ -317,15 +333,21 @@ impl Coordinator {
         &mut self,
         only: Option<&BTreeSet<GcObject>>,
         extent: MarkExtent<'_>,
+        any_age: bool,
     ) -> Result<MarkResult, StopReason> {
         let evictor = self.collector.evictor.clone();
         let policy = MarkPolicy {
             untagged: self.settings.untagged,
-            grace: self.settings.grace,
+            grace: if any_age {
+                Duration::ZERO
+            } else {
+                self.settings.grace
+            },
             now: SystemTime::from(self.collector.metadata.now().await?),
             only,
             limit: CONDEMNED,
             mirrors: evictor.repositories(),
+            periods: self.collector.periods,
             may_be_empty: !evictor.is_directory(),
         };
         // A request would end without the garbage of a repository that this mark skips.
@@ -353,28 +375,56 @@ impl Coordinator {
         let marking = crate::mark(&*self.store, &mut self.inventory, policy, extent);
         let marking = Box::pin(marking);
         if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
-            return Ok(marked?);
+            // A full bucket saves no pulls.
+            let (mut marked, pulls) = (marked?, &self.collector.evictor.content.pulls);
+            marked.unneeded.retain(|it| match &it.object {
+                GcObject::Revision { repository, digest } => {
+                    !pulls.has_unsaved_use(repository, digest)
+                }
+                _ => true,
+            });
+            return Ok(marked);
         }
         // An interrupted mark leaves an incomplete inventory.
         self.inventory = Inventory::default();
         Err(StopReason::Cancelled)
     }
 
-    /// Removes the condemned objects that are still unneeded. From the command `Reap` on, requests count them as
-    /// missing.
-    async fn reap(
+    /// Removes the condemned objects that are still unneeded, from the top: each mark finds what the last removals have
+    /// left, so a rescued manifest keeps all below it. `until` is the time of the last request for untagged manifests.
+    pub(super) async fn reap(
         &mut self,
         collection: &CollectionState,
-        run: &CollectionRun,
-    ) -> Result<NextStep, StopReason> {
-        let state = self.collector.state.clone();
-        self.surveying_during(collection.term(), state.end_epochs())
-            .await??;
+        scope: Option<&BTreeSet<u64>>,
+        until: Option<Timestamp>,
+    ) -> Result<(), StopReason> {
+        let (state, term) = (self.collector.state.clone(), collection.term());
+        self.surveying_during(term, state.end_epochs()).await??;
+        if let Some((run, until)) = collection.run().zip(until) {
+            self.spare_untagged_since((collection.version(), run), until)
+                .await?;
+        }
         // Another program may have pushed an object again, without rescuing it.
-        let scope = self.collector.requests(collection.term()).await?.scope();
-        let extent = scope.as_ref().map_or(MarkExtent::All, MarkExtent::Within);
-        let marked = self.mark(Some(run.condemned()), extent).await?;
-        self.report.marked_again(run.condemned().len(), &marked);
+        let extent = scope.map_or(MarkExtent::All, MarkExtent::Within);
+        while let Some(run) = self.collection(term).await?.run() {
+            let marked = self
+                .mark(Some(run.condemned()), extent, scope.is_some())
+                .await?;
+            self.report.marked_again(run.condemned().len(), &marked);
+            self.reap_level(collection, &marked).await?;
+            if marked.unneeded.is_empty() || marked.unneeded.len() == run.condemned().len() {
+                break;
+            }
+        }
+        self.finish(collection).await
+    }
+
+    /// From the command `Reap` on, requests count the objects as missing.
+    async fn reap_level(
+        &mut self,
+        collection: &CollectionState,
+        marked: &MarkResult,
+    ) -> Result<(), StopReason> {
         let objects = marked.unneeded.iter().map(|one| &one.object);
         // Before the first `Reap`, since pushes of its objects wait for the removal.
         let mut entries = TagIndexEntries::of_objects(&*self.store, objects).await?;
@@ -388,25 +438,26 @@ impl Coordinator {
             };
             let reaped = match self.collector.state.propose(reap).await? {
                 CollectOutcome::Reaping { objects } => objects,
-                CollectOutcome::Early => return Ok(NextStep::Wait(POLL_INTERVAL)),
-                _fenced => return Err(StopReason::NotLeading),
+                _early_or_fenced => return Err(StopReason::NotLeading),
             };
             self.remove(&reaped, &mut entries, collection).await?;
             self.report.removed(&reaped, unneeded);
         }
-        self.finish(collection).await
+        Ok(())
     }
 
-    async fn finish(&mut self, collection: &CollectionState) -> Result<NextStep, StopReason> {
-        let finish = CollectCommand::Finish {
-            term: collection.term(),
-            version: collection.version(),
-        };
+    async fn finish(&self, collection: &CollectionState) -> Result<(), StopReason> {
+        self.end_run(collection).await?;
+        self.report.finished();
+        Ok(())
+    }
+
+    /// The objects that are still condemned stay.
+    pub(super) async fn end_run(&self, collection: &CollectionState) -> Result<(), StopReason> {
+        let (term, version) = (collection.term(), collection.version());
+        let finish = CollectCommand::Finish { term, version };
         match self.collector.state.propose(finish).await? {
-            CollectOutcome::Finished => {
-                self.report.finished();
-                Ok(NextStep::Continue)
-            }
+            CollectOutcome::Finished => Ok(()),
             _fenced => Err(StopReason::NotLeading),
         }
     }

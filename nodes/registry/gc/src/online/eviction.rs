@@ -35,6 +35,13 @@ impl Coordinator {
                 has_leftover = true;
             }
         }
+        let unlisted = std::mem::take(&mut *evictor.unlisted.lock());
+        for digests in unlisted.chunks(evicted_data::LISTED) {
+            if !self.remove_unlinked(term, digests.to_vec()).await? {
+                evictor.unlisted.lock().extend_from_slice(digests);
+                has_leftover = true;
+            }
+        }
         evictor.end_pass(&pass, has_leftover, &mut self.schedule);
         Ok(())
     }

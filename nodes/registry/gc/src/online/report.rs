@@ -1,9 +1,11 @@
 //! Reports the progress of a collection: log lines, metrics, events, and the output of `garbage-collect`.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::AdminReply::{self, Collect};
+use roadstead_content::Problems;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
 use roadstead_repository::{CollectEvent, DamagedEntry};
@@ -23,10 +25,11 @@ const REMEMBERED: usize = 10_000;
 pub(super) struct CollectReport {
     metrics: CollectionMetrics,
     notifier: Option<Notifier>,
+    problems: Arc<Problems>,
     /// Objects of the present run, and the bytes that it freed.
     condemned: usize,
-    removed: usize,
-    freed: u64,
+    pub(super) removed: usize,
+    pub(super) freed: u64,
     /// The paths of the damaged entries in the last mark.
     damaged: HashSet<String>,
     /// Of the requests that are being carried out. Weak, since a command ends when its output is closed.
@@ -40,10 +43,15 @@ fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
 }
 
 impl CollectReport {
-    pub(super) fn new(metrics: CollectionMetrics, notifier: Option<Notifier>) -> Self {
+    pub(super) fn new(
+        metrics: CollectionMetrics,
+        notifier: Option<Notifier>,
+        problems: Arc<Problems>,
+    ) -> Self {
         Self {
             metrics,
             notifier,
+            problems,
             condemned: 0,
             removed: 0,
             freed: 0,
@@ -54,6 +62,10 @@ impl CollectReport {
 
     pub(super) fn copy_to(&mut self, outputs: Vec<WeakUnboundedSender<AdminReply>>) {
         self.outputs = outputs;
+    }
+
+    pub(super) fn event(&self, event: &CollectEvent) {
+        self.print(|| Collect(event.clone()));
     }
 
     fn print(&self, reply: impl Fn() -> AdminReply) {
@@ -75,7 +87,12 @@ impl CollectReport {
         tracing::debug!(unneeded, needed, "garbage collection: marked");
     }
 
-    fn log_damaged(&mut self, damaged: &[DamagedEntry]) {
+    pub(super) fn log_damaged(&mut self, damaged: &[DamagedEntry]) {
+        let count = damaged.iter().filter(|it| it.repair.is_none()).count();
+        let sentence = format!(
+            "The last garbage collection kept content because of damaged entries ({count}), which `roadstead garbage-collect --dry-run` names"
+        );
+        self.problems.set("damaged entries", count, sentence);
         let is_new = |entry: &&DamagedEntry| !self.damaged.contains(&entry.path);
         let new: Vec<&DamagedEntry> = damaged.iter().filter(is_new).collect();
         for entry in new.iter().take(LOGGED) {
@@ -112,14 +129,14 @@ impl CollectReport {
                     CollectEvent::UnneededBlob(digest, reason)
                 }
             };
-            self.print(|| Collect(event.clone()));
+            self.event(&event);
         }
-        let event = CollectEvent::Marked {
+        self.event(&CollectEvent::Marked {
             needed: marked.needed,
             blobs,
             manifests,
-        };
-        self.print(|| Collect(event.clone()));
+            bytes: Some(marked.bytes()),
+        });
     }
 
     pub(super) fn condemned(&mut self, objects: usize, wait: Duration) {
@@ -139,7 +156,10 @@ impl CollectReport {
         // A node that took over the run knows only the objects that are still condemned.
         let before = self.condemned.max(condemned);
         let unneeded = marked.unneeded.len();
-        let spared = before.saturating_sub(unneeded);
+        // The parts below these objects are left for the next mark.
+        let left = if unneeded == 0 { 0 } else { condemned };
+        let spared = before - left;
+        self.condemned = left;
         self.metrics.spared(spared);
         self.metrics.set_phase(Phase::Removing);
         self.print(|| Collect(CollectEvent::Removing { unneeded, spared }));
@@ -167,6 +187,7 @@ impl CollectReport {
     pub(super) fn removed(&mut self, objects: &[GcObject], unneeded: &[UnneededObject]) {
         let freed = freed_by(objects, unneeded);
         self.removed += objects.len();
+        self.condemned = self.condemned.saturating_sub(objects.len());
         self.freed += freed;
         self.metrics.reaped(objects.len(), freed);
     }

@@ -5,12 +5,10 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::PathBuf;
 
-use roadstead_admin::{AdminReply, StopReason};
+use roadstead_admin::{AdminReply, StopReason, is_posted};
 use roadstead_metadata_client::Timestamp;
-use roadstead_storage_driver::layout::own::{COLLECT_REQUEST, COLLECTION};
+use roadstead_storage_driver::layout::own::COLLECTION;
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -20,11 +18,10 @@ use uuid::Uuid;
 const LIMIT: usize = 256 << 20;
 const RECORD: JsonRecord<RequestRecord> = JsonRecord::new(COLLECTION, LIMIT);
 
-/// Disk space that the record leaves to the log and the replies of a run: in all, and for each object.
-const SPARE_BYTES: u64 = 128 << 10;
-const SPARE_BYTES_EACH: u64 = 256;
+/// Each has its scope in memory. Enough for a daily request, which takes up to two days by default.
+const OPEN_REQUESTS: usize = 8;
 
-type ResultSender = oneshot::Sender<Result<(), StopReason>>;
+pub(super) type ResultSender = oneshot::Sender<Result<(), StopReason>>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct CollectRequest {
@@ -32,6 +29,9 @@ pub(super) struct CollectRequest {
     pub(super) id: Option<Uuid>,
     pub(super) at: Timestamp,
     pub(super) untagged: bool,
+    /// For an earlier leader, this is an ordinary request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) now: bool,
     /// Keys of the objects that are left to remove. `None` until the store has been surveyed.
     pub(super) scope: Option<BTreeSet<u64>>,
     /// This process has taken it, and it waits for no run yet.
@@ -59,37 +59,28 @@ pub(super) struct RequestRecord {
 
 impl RequestRecord {
     pub(super) async fn load(store: &dyn Driver, term: u64) -> Result<Self, StoreError> {
-        #[derive(Deserialize)]
-        struct PostedId {
-            id: Uuid,
-        }
         let mut record = RECORD.load_lenient(store).await?.unwrap_or_default();
-        if !record.open.is_empty() {
-            // A leader of 1.0.0 ends a command without changing the record.
-            let posted = JsonRecord::<PostedId>::new(COLLECT_REQUEST, LIMIT);
-            let posted = posted.load_lenient(store).await?.map(|it| it.id);
-            record.open.retain(|it| it.id.is_none() || it.id == posted);
+        for request in std::mem::take(&mut record.open) {
+            match request.id {
+                // A leader of 1.0.0 ends a command without changing the record.
+                Some(id) if !is_posted(store, id).await? => {}
+                _ => record.open.push(request),
+            }
         }
         record.term = Some(term);
         Ok(record)
     }
 
-    /// `root` is that of a store in a directory. If it cannot be written, a record without a request that has begun is
+    /// If it cannot be written, a record without a request that has begun is
     /// removed instead, so that the next leader does not act on it.
-    pub(super) async fn save(
-        &mut self,
-        store: &dyn Driver,
-        root: Option<PathBuf>,
-    ) -> Result<(), StoreError> {
+    pub(super) async fn save(&mut self, store: &dyn Driver) -> Result<(), StoreError> {
         if self.open.is_empty() {
             self.condemned = None;
         }
         let saved = if self.open.is_empty() && self.answered.is_empty() {
             store.remove_if_exists(&COLLECTION).await
-        } else if self.has_room(root).await {
-            RECORD.save(store, self).await
         } else {
-            Err(StoreError::Full(io::ErrorKind::StorageFull.into()))
+            RECORD.save(store, self).await
         };
         let was_unsaved = std::mem::replace(&mut self.is_unsaved, saved.is_err());
         let Err(error) = saved else { return Ok(()) };
@@ -100,18 +91,6 @@ impl RequestRecord {
             return store.remove_if_exists(&COLLECTION).await;
         }
         Err(error)
-    }
-
-    /// True also if the free space is unknown.
-    async fn has_room(&self, root: Option<PathBuf>) -> bool {
-        let Some(root) = root else { return true };
-        let needed = SPARE_BYTES + SPARE_BYTES_EACH * self.keys().count() as u64;
-        match tokio::task::spawn_blocking(move || rustix::fs::statvfs(&root)).await {
-            Ok(Ok(disk)) if disk.f_blocks > 0 => {
-                disk.f_bavail.saturating_mul(disk.f_frsize) >= needed
-            }
-            _ => true,
-        }
     }
 
     fn keys(&self) -> impl Iterator<Item = u64> {
@@ -131,6 +110,26 @@ impl RequestRecord {
             }
         }
         self.scope()
+    }
+
+    /// Beyond the limit, a request replaces the last equal one that has no command, whose garbage it covers.
+    pub(super) fn add(&mut self, new: CollectRequest) -> Result<(), StopReason> {
+        if self.open.len() >= OPEN_REQUESTS {
+            let is_covered = |it: &CollectRequest| {
+                it.id.is_none()
+                    && it.result.is_none()
+                    && (it.untagged, it.now) == (new.untagged, new.now)
+            };
+            if let Some(at) = self.open.iter().rposition(is_covered) {
+                self.open.remove(at);
+            } else if !new.now {
+                return Err(StopReason::Other(
+                    "another collection is already waiting".to_owned(),
+                ));
+            }
+        }
+        self.open.push(new);
+        Ok(())
     }
 
     /// The objects that the open requests cover.
@@ -175,6 +174,24 @@ mod tests {
     use super::*;
 
     const GOLDEN: &str = include_str!("../../tests/golden/collection-1.json");
+
+    #[test]
+    fn frequent_and_immediate_requests_are_taken() {
+        let golden = include_str!("../../tests/golden/collection-2.json");
+        let mut record: RequestRecord = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), golden.trim_end());
+        let request = |untagged, now| CollectRequest {
+            untagged,
+            now,
+            ..CollectRequest::default()
+        };
+        for _ in 0..20 {
+            record.add(request(false, false)).unwrap();
+        }
+        assert_eq!(record.open.len(), OPEN_REQUESTS);
+        record.add(request(true, false)).unwrap_err();
+        record.add(request(true, true)).unwrap();
+    }
 
     #[test]
     fn the_record_and_its_keys_are_frozen() {

@@ -60,6 +60,9 @@ impl Job for Coordinator {
 
     fn stand_by(&mut self) {
         self.schedule.postpone();
+        // The leader reports these.
+        self.report.log_damaged(&[]);
+        self.collector.backend.problems.set("damaged pins", 0, "");
         self.forget_cancellation();
         // Or at the next check. The leader answers the commands that wait here.
         if let Ok(mut record) = self.collector.record.try_lock() {

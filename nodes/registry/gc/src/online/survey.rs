@@ -1,11 +1,15 @@
 //! The leading node fixes what a requested collection covers, and ends it when nothing of that is left.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::coordinator::Coordinator;
 use super::requests::CollectRequest;
-use roadstead_admin::StopReason;
+use roadstead_admin::{AdminReply, StopReason};
+use roadstead_metadata_client::{CollectionRun, GcObject, Timestamp};
+use roadstead_util::{Age, format_size};
+use tokio::sync::mpsc::WeakUnboundedSender;
 
 use crate::MarkExtent;
 
@@ -16,7 +20,7 @@ impl Coordinator {
         loop {
             let mut requests = collector.requests(term).await?;
             let new = requests.open.iter().find(|it| it.scope.is_none());
-            let Some((at, untagged)) = new.map(|it| (it.at, it.untagged)) else {
+            let Some((at, untagged, now)) = new.map(|it| (it.at, it.untagged, it.now)) else {
                 let is_requested = requests.open.iter().any(|it| it.untagged);
                 self.settings.untagged = collector.settings.untagged || is_requested;
                 let outputs = requests.open.iter().filter_map(|it| it.output.clone());
@@ -29,16 +33,70 @@ impl Coordinator {
             drop(requests);
             self.settings.untagged = collector.settings.untagged || untagged;
             let extent = MarkExtent::Survey { until: at };
-            let scope = Box::pin(self.mark(None, extent)).await?.keys;
+            let marked = Box::pin(self.mark(None, extent, now)).await?;
+            let delay = self.delay(term, marked.bytes()).await?.filter(|_| !now);
             let mut requests = collector.requests(term).await?;
             // It may have been cancelled meanwhile.
             let new = requests.open.iter_mut().find(|it| it.scope.is_none());
             if let Some(request) = new.filter(|it| (it.at, it.untagged) == (at, untagged)) {
-                request.scope = Some(scope);
+                request.scope = Some(marked.keys);
+                if let Some((output, text)) = request
+                    .output
+                    .as_ref()
+                    .and_then(WeakUnboundedSender::upgrade)
+                    .zip(delay)
+                {
+                    let _reader_gone = output.send(AdminReply::Warning(text));
+                }
                 request.is_new &= collector.state.view().stamp.is_over;
                 let _logged = collector.save(&mut requests).await;
             }
         }
+    }
+
+    /// The plan of a request that has to wait for the present run.
+    async fn delay(&self, term: u64, bytes: u64) -> Result<Option<String>, StopReason> {
+        let now = self.collector.metadata.now().await?;
+        let collection = self.collection(term).await?;
+        let Some(run) = collection.run() else {
+            return Ok(None);
+        };
+        let wait = self.settings.window.max(self.settings.grace);
+        let end = run.reap_after().unwrap_or_else(|| now.plus(wait));
+        let left = Duration::from_millis(end.0.saturating_sub(now.0));
+        let (size, wait) = (format_size(bytes), Age(left.saturating_add(wait)));
+        let text = format!("another run comes first: up to {size} will be freed after {wait}");
+        Ok(Some(text))
+    }
+
+    /// Spares the condemned manifests that have lost a tag after `until`: a survey may have come too late to see the tag.
+    pub(super) async fn spare_untagged_since(
+        &self,
+        (version, run): (u64, &CollectionRun),
+        until: Timestamp,
+    ) -> Result<(), StopReason> {
+        let (mut lost, mut spared) = (HashMap::new(), Vec::new());
+        for object in run.condemned() {
+            let GcObject::Revision { repository, digest } = object else {
+                continue;
+            };
+            if !lost.contains_key(repository) {
+                let history = self
+                    .collector
+                    .backend
+                    .journal
+                    .read(repository, None)
+                    .await?;
+                let later = history.entries.into_iter().filter(|it| it.at > until);
+                lost.insert(
+                    repository,
+                    later.filter_map(|it| it.old).collect::<BTreeSet<_>>(),
+                );
+            }
+            spared.extend(lost[repository].contains(digest).then(|| object.clone()));
+        }
+        self.collector.state.rescue(version, &spared).await?;
+        Ok(())
     }
 
     /// A request does not wait for its survey: it would cover what becomes unneeded meanwhile.
@@ -67,6 +125,7 @@ impl Coordinator {
         let mut requests = self.collector.requests(term).await?;
         let is_done = |request: &CollectRequest| {
             !has_more
+                && !request.now
                 && request
                     .scope
                     .as_ref()
@@ -76,11 +135,9 @@ impl Coordinator {
         for request in &mut requests.open {
             request.is_new &= request.scope.is_none();
         }
-        requests.condemned = Some((version, keys));
-        let _logged = self.collector.save(&mut requests).await;
-        for result in results {
-            let _requester_gone = result.send(Ok(()));
-        }
+        // Beyond the limit, a manifest may be condemned without its index, and needs another run.
+        requests.condemned = (!has_more).then_some((version, keys));
+        self.collector.succeed(&mut requests, results).await;
         Ok(())
     }
 }

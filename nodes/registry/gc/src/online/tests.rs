@@ -26,6 +26,7 @@ async fn collector(content: &Arc<Content>) -> Collector {
 /// Collects and evicts by these settings, until the drain.
 async fn collect(collector: Collector, settings: GcSettings, drain: CancellationToken) {
     let scheduler = Scheduler {
+        problems: Arc::default(),
         lease: collector.lease.clone(),
         collection: collector.state.clone(),
         drain,

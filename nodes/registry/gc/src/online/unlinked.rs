@@ -75,6 +75,7 @@ impl Coordinator {
             only: Some(only),
             limit: CONDEMNED,
             mirrors: evictor.repositories(),
+            periods: self.collector.periods,
             may_be_empty: !evictor.is_directory(),
         };
         Ok(self.mark_by(&policy, MarkExtent::All).await?.unneeded)
@@ -129,11 +130,7 @@ impl Coordinator {
         };
         let version = collection.version();
         if run.condemned().is_subset(data) {
-            let finish = CollectCommand::Finish { term, version };
-            return match self.collector.state.propose(finish).await? {
-                CollectOutcome::Finished => Ok(()),
-                _fenced => Err(StopReason::NotLeading),
-            };
+            return self.end_run(&collection).await;
         }
         let needed: Vec<GcObject> = run.condemned().intersection(data).cloned().collect();
         self.collector.state.rescue(version, &needed).await?;

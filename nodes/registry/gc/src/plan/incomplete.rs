@@ -45,11 +45,15 @@ impl Planner<'_> {
         let unlinked: HashSet<DigestId> = blobs.filter(|id| !links.contains(id)).collect();
         let unlinked = unlinked.into_iter().map(|id| (at, id));
         self.parts.unlinked.extend(unlinked);
-        for id in repository
-            .implied
-            .all
-            .difference(&repository.implied.tagged)
-        {
+        // A deleted manifest that only waits for an undo is no damage.
+        let indexes = repository
+            .revisions
+            .iter()
+            .map(|it| self.inventory.refs(it.content));
+        let named: HashSet<_> = indexes.flat_map(ManifestRefs::manifests).collect();
+        let (implied, undoable) = (&repository.implied, &repository.roots.undoable);
+        let lacking = implied.all.difference(&implied.tagged);
+        for id in lacking.filter(|id| named.contains(id) || !undoable.contains_key(*id)) {
             // Clients delete a referrer without updating the lists that name it.
             let refs = self.inventory.refs(*id);
             if refs.subjects().is_empty() && refs.blobs().iter().any(|blob| links.contains(blob)) {

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use roadstead_oci::Digest;
 use roadstead_repository::links::{LinkListing, LinkTarget, RepositoryLink};
 use roadstead_repository::walk::{self, LAYERS, below, digest_path};
-use roadstead_repository::{CollectError, DamagedEntry, DigestId};
+use roadstead_repository::{CollectError, DamagedEntry, Depth, DigestId};
 use roadstead_storage_driver::{Put, layout};
 
 use super::{Candidate, GarbageReason, Planner};
@@ -64,7 +64,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The digests that the manifests of the repository reference, and those that are kept. While clients push,
+    /// The digests that the manifests of the repository reference, and those that are kept. For a removal from the top,
     /// manifests that are about to go count as well. Implied manifests count like the tag or index that names them.
     fn referenced_in(&self, repository: usize, only_pushed: bool) -> HashSet<DigestId> {
         let (content, kept) = (
@@ -73,6 +73,7 @@ impl Planner<'_> {
         );
         let children = |id: &DigestId| self.inventory.refs(*id).children();
         let mut referenced = HashSet::<DigestId>::new();
+        referenced.extend(content.roots.undoable.keys());
         if !only_pushed {
             referenced.extend(&content.implied.tagged);
         }
@@ -80,7 +81,7 @@ impl Planner<'_> {
         for (revision, is_kept) in
             revisions.filter(|(revision, _)| !(only_pushed && revision.is_fetched))
         {
-            if *is_kept || self.is_online() {
+            if *is_kept || self.rules.depth == Depth::TopOnly {
                 referenced.extend(children(&revision.content));
             }
             if *is_kept {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use roadstead_oci::Digest;
-use roadstead_repository::CollectOptions;
+use roadstead_repository::{CollectOptions, HoldPeriods};
 use roadstead_storage_driver::layout;
 
 use crate::tests::mark::{TestStore, name, refers};
@@ -32,7 +32,14 @@ async fn keeps_all(store: &mut TestStore, warning: &str) {
             dry_run: true,
             delete_untagged,
         };
-        let collected = collect(&*store.driver, options, &store.mirrors, &mut |_| {}).await;
+        let collected = collect(
+            &*store.driver,
+            options,
+            &store.mirrors,
+            HoldPeriods::default(),
+            &mut |_| {},
+        )
+        .await;
         let CollectSummary {
             blobs,
             manifests,
@@ -137,7 +144,14 @@ async fn no_wrong_byte_in_a_name_costs_a_blob() {
             dry_run: true,
             delete_untagged: true,
         };
-        let collected = collect(&*store.driver, options, &store.mirrors, &mut |_| {}).await;
+        let collected = collect(
+            &*store.driver,
+            options,
+            &store.mirrors,
+            HoldPeriods::default(),
+            &mut |_| {},
+        )
+        .await;
         assert_eq!(collected.map_or(0, |it| it.blobs), 0, "{other}");
         std::fs::rename(&other, &path).unwrap();
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use roadstead_machine::GcObject;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_repository::{CollectError, CollectRefusal, Inventory, MirrorScope};
+use roadstead_repository::{CollectError, CollectRefusal, HoldPeriods, Inventory, MirrorScope};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, StorePath, layout};
 
 use crate::*;
@@ -164,6 +164,7 @@ impl TestStore {
             only: None,
             limit: usize::MAX,
             mirrors: &self.mirrors,
+            periods: HoldPeriods::default(),
             may_be_empty: false,
         };
         let marked = mark(&*self.driver, &mut self.inventory, &policy, MarkExtent::All);
@@ -296,6 +297,7 @@ async fn a_mark_can_be_restricted_to_given_objects() {
             only: Some(&asked),
             limit: 1000,
             mirrors: &MirrorScope::None,
+            periods: HoldPeriods::default(),
             may_be_empty: false,
         };
         let marked = mark(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use roadstead_machine::GcObject;
-use roadstead_repository::{CollectOptions, DigestId, FetchRecord, MirrorScope};
+use roadstead_repository::{CollectOptions, DigestId, FetchRecord, HoldPeriods, MirrorScope};
 use roadstead_storage_driver::layout;
 
 use crate::tests::mark::{HOUR, TestStore, data, digest_of, layer, name};
@@ -78,7 +78,14 @@ async fn missing_content_of_a_mirror_ends_no_collection() {
             dry_run: false,
             delete_untagged: true,
         };
-        let collected = collect(&*store.driver, options, &store.mirrors, &mut |_| {}).await;
+        let collected = collect(
+            &*store.driver,
+            options,
+            &store.mirrors,
+            HoldPeriods::default(),
+            &mut |_| {},
+        )
+        .await;
         let collected = collected.unwrap();
         assert_eq!((collected.manifests, collected.blobs), (0, 1));
         for digest in [&untagged, &cached, &layers] {
@@ -112,6 +119,7 @@ async fn data_stays_for_links_and_for_references_of_pushed_images() {
             only: Some(&asked),
             limit: 1000,
             mirrors: &store.mirrors,
+            periods: HoldPeriods::default(),
             may_be_empty: false,
         };
         let marked = mark(

@@ -9,7 +9,7 @@ use roadstead_content::{Cause, Content, ManifestPush, Origin};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_repository::{CollectOptions, MirrorScope};
+use roadstead_repository::{CollectOptions, HoldPeriods, MirrorScope};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, layout};
 use roadstead_util::system_clock;
 
@@ -97,7 +97,13 @@ impl TestStore {
         let output = &mut self.output;
         let mut print = |it: roadstead_repository::CollectEvent| output.push(it.to_string());
         let mirrors = &MirrorScope::None;
-        let collected = collect(&self.store, options, mirrors, &mut print);
+        let collected = collect(
+            &self.store,
+            options,
+            mirrors,
+            HoldPeriods::default(),
+            &mut print,
+        );
         collected.await.unwrap()
     }
 

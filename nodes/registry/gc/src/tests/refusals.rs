@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_repository::{CollectError, CollectOptions, MirrorScope};
+use roadstead_repository::{CollectError, CollectOptions, HoldPeriods, MirrorScope};
 use roadstead_storage_driver::{FilesystemDriver, layout};
 
 use crate::*;
@@ -130,7 +130,14 @@ impl Store {
 
     async fn collect(&self, options: CollectOptions) -> Result<CollectSummary, CollectError> {
         let driver = FilesystemDriver::open(self.root.path()).unwrap();
-        collect(&driver, options, &MirrorScope::None, &mut |_| {}).await
+        collect(
+            &driver,
+            options,
+            &MirrorScope::None,
+            HoldPeriods::default(),
+            &mut |_| {},
+        )
+        .await
     }
 
     /// Expects an error that contains these texts, and no removal.

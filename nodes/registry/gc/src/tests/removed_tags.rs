@@ -5,7 +5,7 @@ use std::time::Duration;
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::{
-    CollectOptions, ManifestKey, ManifestUse, PullTimes, RemovedTag, record_removed_tags,
+    CollectOptions, HoldPeriods, ListKind, ManifestKey, ManifestUse, PullTimes, RemovedTag,
     removed_tags, store_time,
 };
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, layout};
@@ -42,7 +42,10 @@ impl TestStore {
     /// Removes the tag as retention does.
     async fn remove_tag(&self, listed: RemovedTag) {
         let tag = layout::tag(&listed.repository, &listed.tag);
-        record_removed_tags(&*self.driver, &[listed]).await.unwrap();
+        ListKind::Retention
+            .record(&*self.driver, &[listed])
+            .await
+            .unwrap();
         self.driver.remove(&tag).await.unwrap();
     }
 
@@ -60,7 +63,13 @@ impl TestStore {
             delete_untagged,
         };
         let mut print = |_event| {};
-        let collected = collect(&*self.driver, options, &self.mirrors, &mut print);
+        let collected = collect(
+            &*self.driver,
+            options,
+            &self.mirrors,
+            HoldPeriods::default(),
+            &mut print,
+        );
         collected.await.unwrap()
     }
 }
@@ -145,7 +154,8 @@ async fn an_image_that_was_pushed_again_is_not_released() {
         assert_eq!(store.removable(false).await, []);
         let other = store.image("a", Some("u"), &layer, " ").await;
         let listed = removed(&store, &other, -1, &[&other]).await;
-        record_removed_tags(&*store.driver, &[listed])
+        ListKind::Retention
+            .record(&*store.driver, &[listed])
             .await
             .unwrap();
         assert_eq!(store.removable(false).await, [], "another tag has it");
@@ -184,8 +194,8 @@ async fn lists_have_a_frozen_format() {
         released: released.iter().map(|text| digest_of(text)).collect(),
     };
     let tags = vec![tag("v1", &["one", "two"]), tag("v1.0", &[])];
-    record_removed_tags(&store, &tags).await.unwrap();
-    let mut lists = removed_tags(&store).await.unwrap();
+    ListKind::Retention.record(&store, &tags).await.unwrap();
+    let mut lists = removed_tags(&store, HoldPeriods::default()).await.unwrap();
     let [list] = lists.as_mut_slice() else {
         panic!("one list: {lists:?}");
     };
@@ -197,10 +207,16 @@ async fn lists_have_a_frozen_format() {
     assert_eq!(store.get(&path, 1 << 20).await.unwrap(), golden);
     list.tags.pop();
     list.save(&store).await.unwrap();
-    assert_eq!(removed_tags(&store).await.unwrap(), lists);
+    assert_eq!(
+        removed_tags(&store, HoldPeriods::default()).await.unwrap(),
+        lists
+    );
     lists[0].tags.clear();
     lists[0].save(&store).await.unwrap();
-    assert_eq!(removed_tags(&store).await.unwrap(), []);
+    assert_eq!(
+        removed_tags(&store, HoldPeriods::default()).await.unwrap(),
+        []
+    );
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_repository::{Inventory, MirrorScope};
+use roadstead_repository::{HoldPeriods, Inventory, MirrorScope};
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
@@ -341,6 +341,7 @@ async fn a_mark_costs_listings_and_later_ones_nothing_else() {
             only: None,
             limit,
             mirrors: &MirrorScope::None,
+            periods: HoldPeriods::default(),
             may_be_empty: false,
         };
         let marked = mark(&store, &mut inventory, &policy, MarkExtent::All)

@@ -102,7 +102,7 @@ impl LastKnownState {
             if self
                 .table
                 .get(name, &link)
-                .is_some_and(|entry| entry.confirmed < stamp.at())
+                .is_some_and(|entry| entry.confirmed < stamp.at)
             {
                 self.table.deny(stamp, name, &link);
             }

@@ -52,16 +52,13 @@ impl MirrorAdmin {
         holdings: &MirrorHoldings,
         inventory: &Inventory,
     ) -> Result<HashSet<DigestId>, OperatorError> {
+        let manifests = holdings.content.manifests.iter().map(|it| it.link.name);
+        let layers = holdings.content.layers.iter().map(|it| it.name);
         let digest = match &image.reference {
             Some(Reference::Tag(tag)) => self.backend().tagged(&image.repository, tag).await?,
             Some(Reference::Digest(digest)) => Some(digest.clone()),
-            None => None,
+            None => return Ok(manifests.chain(layers).collect()),
         };
-        let manifests = holdings.content.manifests.iter().map(|it| it.link.name);
-        if image.reference.is_none() {
-            let layers = holdings.content.layers.iter().map(|it| it.name);
-            return Ok(manifests.chain(layers).collect());
-        }
         Ok(holdings.below(manifests.filter(|id| Some(inventory.digest(*id)) == digest)))
     }
 }

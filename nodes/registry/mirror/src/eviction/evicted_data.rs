@@ -15,7 +15,7 @@ use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 const HEADER: &str = "roadstead evicted 1\n";
 
 /// Digests in one list: below the number of objects that a collection condemns at once.
-const LISTED: usize = 20_000;
+pub const LISTED: usize = 20_000;
 
 /// A digest of SHA-512 has 135 characters.
 const FILE_LIMIT: usize = HEADER.len() + 136 * LISTED;

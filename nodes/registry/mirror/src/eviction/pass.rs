@@ -9,7 +9,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_repository::{
     CachedContent, CachedLink, CachedRepository, CollectError, Inventory, ManifestKey, MirrorScope,
 };
-use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::{Driver, Optional as _};
 
 use super::pins::PinnedImages;
 use super::plan::{MirrorPlan, UsedRepository};
@@ -82,11 +82,17 @@ impl Evictor {
         pass.planned_at = self.content.backend.metadata.now().await?;
         let _removal = self.caches.removals.lock().await;
         let pins = PinnedImages::read(store).await?;
+        let sentence = "Mirrors evict nothing, since a pin is damaged; the log names its file";
+        let problems = &self.content.backend.problems;
+        problems.set("damaged pins", pins.unreadable, sentence);
         let content = std::mem::take(&mut pass.content);
         pass.plans = self.plan(content, &pins, inventory, pass.planned_at).await;
         let unlinked = pass.plans.iter().flat_map(|plan| &plan.unlinked);
         let unlinked: Vec<_> = unlinked.map(|id| inventory.digest(*id)).collect();
-        evicted_data::write(store, &unlinked).await?;
+        let listed = evicted_data::write(store, &unlinked).await;
+        if listed.unless_full()?.is_none() {
+            self.unlisted.lock().extend(unlinked);
+        }
         for (mirror, plan) in self.caches.mirrors.iter().zip(&pass.plans) {
             for links in &plan.evicted {
                 tracing::info!(

@@ -38,7 +38,7 @@ pub(crate) struct PinnedImages {
     pub(crate) names: Vec<ImageName>,
     repositories: HashMap<Name, RepositoryPins>,
     /// A pin that cannot be read may be of any image.
-    has_unreadable: bool,
+    pub(crate) unreadable: usize,
 }
 
 impl PinnedImages {
@@ -54,7 +54,7 @@ impl PinnedImages {
                 StoredPin::Of(name, digest) => (name, digest),
                 StoredPin::Removed => continue,
                 StoredPin::Unreadable => {
-                    pinned.has_unreadable = true;
+                    pinned.unreadable += 1;
                     continue;
                 }
             };
@@ -72,7 +72,7 @@ impl PinnedImages {
 
     pub(crate) fn has_all_of(&self, repository: &Name) -> bool {
         let pins = self.repositories.get(repository);
-        self.has_unreadable || pins.is_some_and(|pins| pins.has_all)
+        self.unreadable > 0 || pins.is_some_and(|pins| pins.has_all)
     }
 
     /// The pinned ones of these manifests.

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Reference, Tag};
 use roadstead_repository::{CachedRepository, DigestId, Inventory, MirrorScope};
+use roadstead_storage_driver::Optional as _;
 use serde::{Deserialize, Serialize};
 
 use super::image_graph::{ImageGraph, UsedSpace};
@@ -220,7 +221,10 @@ impl Evictor {
             plan => plan,
         }?;
         let unlinked: Vec<_> = unlinked.iter().map(|id| inventory.digest(*id)).collect();
-        evicted_data::write(store, &unlinked).await?;
+        let listed = evicted_data::write(store, &unlinked).await;
+        if listed.unless_full()?.is_none() {
+            self.unlisted.lock().extend(unlinked);
+        }
         self.remove_links(&links, &inventory).await?;
         if let Some(mirror) = caches.mirror(repository) {
             mirror.count_evicted(result.evicted);

@@ -71,15 +71,15 @@ impl BlobSource for MirroredRepository {
     }
 
     async fn open(&self, digest: &Digest, from: u64) -> Result<BlobDownload, PullError> {
-        let upstream = &self.mirror.upstream;
-        let opened = upstream.blob(&self.upstream, digest, from).await;
+        let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
+        let opened = Box::pin(upstream.blob(identity, &self.upstream, digest, from)).await;
         self.record_result(digest, &opened);
         opened
     }
 
     async fn size(&self, digest: &Digest) -> Result<u64, PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
-        let size = upstream.find_blob(identity, &self.upstream, digest).await;
+        let size = Box::pin(upstream.find_blob(identity, &self.upstream, digest)).await;
         self.record_result(digest, &size);
         size
     }

@@ -34,7 +34,7 @@ const NO_NODE: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(super) struct FetchClaims {
-    backend: Backend,
+    pub(super) backend: Backend,
 }
 
 /// The upload session of a blob that a node downloads.
@@ -81,10 +81,6 @@ pub(super) enum ClaimOutcome {
 }
 
 impl FetchClaims {
-    pub(super) fn new(backend: Backend) -> Self {
-        Self { backend }
-    }
-
     /// Whether other nodes may ask the mirrored registry.
     pub(super) fn are_needed(&self) -> bool {
         !self.backend.lease.is_unlimited()
@@ -152,8 +148,7 @@ impl FetchClaims {
             if found == claim.content {
                 return Ok(ClaimOutcome::Taken(claim));
             }
-            let known = FetchClaim::parse(&claim.path, found.clone());
-            if let Some(known) = known {
+            if let Some(known) = FetchClaim::parse(&claim.path, found.clone()) {
                 if self.is_live(&known).await? {
                     return Ok(ClaimOutcome::Held(known));
                 }

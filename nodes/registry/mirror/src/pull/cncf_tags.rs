@@ -41,15 +41,11 @@ impl MirroredRepository {
             return Ok(Some(was_pulled));
         }
         let (upstream, reference) = (&self.mirror.upstream, Reference::Digest(digest.clone()));
-        Ok(
-            match upstream
-                .resolve(PullIdentity::Configured, &self.upstream, &reference)
-                .await
-            {
-                Ok(_) => Some(true),
-                Err(error) => error.is_answer().then_some(false),
-            },
-        )
+        let resolved = upstream.resolve(PullIdentity::Configured, &self.upstream, &reference);
+        Ok(match Box::pin(resolved).await {
+            Ok(_) => Some(true),
+            Err(error) => error.is_answer().then_some(false),
+        })
     }
 
     /// A push stores all parts before the manifest. A pull stores the configuration or platform after it, or no part at all.

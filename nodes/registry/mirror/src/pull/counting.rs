@@ -28,7 +28,7 @@ impl MirroredRepository {
     pub(super) fn count_request(&self, result: UpstreamResult) {
         let metrics = &self.mirror.upstream_metrics;
         metrics.requested(result);
-        let remaining = self.mirror.upstream.remaining_pulls();
+        let remaining = self.mirror.upstream.allowance();
         if let Some(pulls) = remaining {
             metrics.set_remaining(pulls);
         }

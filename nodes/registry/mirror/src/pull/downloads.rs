@@ -11,16 +11,19 @@ use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_storage_driver::{Driver, Optional as _, layout};
 use roadstead_upstream::{BlobDownload, PullError};
 use roadstead_util::Supervisor;
+use tokio::time::Instant;
 
 use super::WAIT_WITHOUT_CACHED;
 use super::claims::FetchClaims;
-use super::store_gate::StoreGate;
 use super::transfer::{ArrivingBlob, Transfers};
 use super::unstored::UnstoredBlob;
 use super::upstream_blob::UpstreamBlob;
 
 /// Attempts to read a blob whose size is known only once it is stored: it may be evicted right after that.
 const ATTEMPTS: usize = 3;
+
+/// The pause after the storage refused a write, for example because it is full.
+const PAUSE: Duration = Duration::from_secs(30);
 
 /// A repository of another registry, and the terms of its downloads.
 #[async_trait]
@@ -70,7 +73,8 @@ pub struct Downloads {
     pub(super) kind: &'static str,
     pub(super) tasks: Supervisor,
     pub(super) transfers: Arc<Transfers>,
-    pub(super) gate: StoreGate,
+    /// The end of the pause after a refused write.
+    paused_until: Mutex<Option<Instant>>,
     pub(super) claims: FetchClaims,
 }
 
@@ -83,8 +87,10 @@ impl Downloads {
             kind,
             tasks: Supervisor::default().tracked_by(backend.background.clone()),
             transfers: Arc::default(),
-            gate: StoreGate::new(backend.clone(), kind),
-            claims: FetchClaims::new(backend.clone()),
+            paused_until: Mutex::default(),
+            claims: FetchClaims {
+                backend: backend.clone(),
+            },
         })
     }
 
@@ -94,6 +100,24 @@ impl Downloads {
             downloads: Arc::clone(self),
             name: name.clone(),
             source,
+        }
+    }
+
+    /// Whether this node can store what it fetches. If not, clients get it all the same.
+    pub(super) fn can_store(&self) -> bool {
+        let paused_until = *self.paused_until.lock();
+        !self.content.backend.is_read_only()
+            && self.content.backend.lease.is_held()
+            && paused_until.is_none_or(|until| until <= Instant::now())
+    }
+
+    /// Logs why content could not be stored, and pauses if the storage refuses writes.
+    pub(super) fn record_failure(&self, error: &RegistryError) {
+        tracing::warn!(%error, "{} content could not be stored: clients get it directly", self.kind);
+        self.content.backend.write_failed(error);
+        if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
+            let until = Instant::now() + PAUSE;
+            *self.paused_until.lock() = Some(until);
         }
     }
 
@@ -182,7 +206,7 @@ impl RemoteBlobs {
     }
 
     fn may_store(&self) -> bool {
-        self.source.has_room(0) && self.downloads.gate.is_open()
+        self.source.has_room(0) && self.downloads.can_store()
     }
 
     /// A blob that the store has, but not this repository. The other registry decides whether the repository has it.
@@ -203,7 +227,7 @@ impl RemoteBlobs {
         if self.confirm_blob(digest).await? != opened.size {
             return Ok(None);
         }
-        if self.downloads.gate.is_open() {
+        if self.downloads.can_store() {
             self.link_blob(digest).await;
             // Found through the link, it stays until the client has it.
             if let Some(found) = self.cached_blob(digest).await {
@@ -217,7 +241,7 @@ impl RemoteBlobs {
     pub(super) async fn link_blob(&self, digest: &Digest) {
         let blobs = &self.content().blobs;
         if let Err(error) = blobs.mount(&self.name, digest, None).await {
-            self.downloads.gate.record_failure(&error);
+            self.downloads.record_failure(&error);
         }
     }
 
@@ -244,7 +268,7 @@ impl RemoteBlobs {
     async fn unstored_blob(&self, digest: &Digest) -> Result<FoundBlob, PullError> {
         let opening = UpstreamBlob::open(self, digest, 0);
         let download = self.in_time(digest, opening).await?;
-        let size = match download.size() {
+        let size = match download.size {
             Some(size) => size,
             None => self.confirm_blob(digest).await?,
         };

@@ -122,11 +122,7 @@ impl FormerLogins {
         let prefixes = self.names(&MIRROR_LOGINS, "").await?;
         let mut left = HashSet::new();
         for former in &prefixes {
-            let name = if former.is_empty() {
-                "proxy"
-            } else {
-                former.as_str()
-            };
+            let name = if former.is_empty() { "proxy" } else { former };
             let present = self.mirrors().find(|mirror| prefix(mirror) == former);
             if let Some(mirror) = present {
                 if mirror.credentials == MirrorCredentials::Anonymous

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_content::{Page, ReferrersQuery};
 use roadstead_oci::{Descriptor, Name, Tag};
-use roadstead_upstream::PullError;
+use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::SingleFlight;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -145,7 +145,7 @@ impl MirroredRepository {
         match error {
             PullError::Unavailable(_) => true,
             PullError::Failed(_) | PullError::RateLimited { .. } => {
-                let asked = timeout(WAIT_FOR_ROOT, self.mirror.upstream.is_down()).await;
+                let asked = timeout(WAIT_FOR_ROOT, Box::pin(self.mirror.upstream.is_down())).await;
                 asked.unwrap_or_else(|_elapsed| !self.mirror.health.is_slow())
             }
             _ => false,
@@ -166,7 +166,7 @@ impl MirroredRepository {
         let (lists, began) = (&self.mirror.tag_lists, Instant::now());
         let listing = async {
             let _slot = lists.slots.acquire().await;
-            let listed = self.mirror.upstream.tags(&self.upstream).await;
+            let listed = Box::pin(self.mirror.upstream.tags(&self.upstream)).await;
             self.record_result(&"list of tags", &listed);
             listed
         };
@@ -186,8 +186,9 @@ impl MirroredRepository {
         let has_referrers = &self.mirror.has_referrers;
         let key = (self.name.clone(), query.subject.clone());
         let listing = async {
-            let upstream = &self.mirror.upstream;
-            let listed = match upstream.referrers(&self.upstream, query.subject).await {
+            let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
+            let listed = upstream.referrers(identity, &self.upstream, query.subject);
+            let listed = match Box::pin(listed).await {
                 Err(PullError::Denied(why)) if has_referrers.get(&key) == Some(true) => {
                     Err(PullError::Failed(format!(
                         "it refuses the referrers that it listed before: {why}"

@@ -135,7 +135,7 @@ impl MirroredRepository {
         bytes: Bytes,
     ) -> Result<FetchedManifest, PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
-        let confirmed = upstream.resolve(identity, &self.upstream, reference).await;
+        let confirmed = Box::pin(upstream.resolve(identity, &self.upstream, reference)).await;
         self.record_result(reference, &confirmed);
         confirmed.map(|confirmed| FetchedManifest {
             media_type: Manifest::content_type(&bytes).into_owned(),
@@ -148,11 +148,10 @@ impl MirroredRepository {
         &self,
         reference: &Reference,
     ) -> Result<FetchedManifest, PullError> {
-        let mirror = &self.mirror;
+        let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
         let limit = self.content().backend.config.limits.manifest_size;
-        let _slot = mirror.manifest_slots.acquire().await;
-        let fetched = mirror.upstream.manifest(&self.upstream, reference, limit);
-        let fetched = fetched.await;
+        let _slot = self.mirror.manifest_slots.acquire().await;
+        let fetched = Box::pin(upstream.manifest(identity, &self.upstream, reference, limit)).await;
         self.record_result(reference, &fetched);
         if let Ok(fetched) = &fetched {
             self.count_fetched_manifest(fetched);
@@ -189,9 +188,9 @@ impl MirroredRepository {
         bytes: &Bytes,
         tag: Option<(&Tag, TagMoves)>,
     ) -> bool {
-        let gate = &self.mirror.shared.downloads.gate;
+        let downloads = &self.mirror.shared.downloads;
         // Manifests of unknown formats are only passed on, as pushes of them are refused.
-        if !gate.is_open() || Manifest::parse(bytes, None).is_err() {
+        if !downloads.can_store() || Manifest::parse(bytes, None).is_err() {
             return false;
         }
         let ((tag, moves), origin) = (tag.unzip(), &Origin::of(Cause::Mirror));
@@ -200,7 +199,7 @@ impl MirroredRepository {
             .push_digest(image, bytes.clone(), origin, moves)
             .await;
         if let Err(error) = &stored {
-            gate.record_failure(error);
+            downloads.record_failure(error);
         }
         stored.is_ok()
     }

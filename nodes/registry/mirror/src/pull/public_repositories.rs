@@ -82,7 +82,7 @@ impl MirroredRepository {
         } else {
             WAIT_WITHOUT_CACHED
         };
-        let Ok(answer) = timeout(limit, self.request_without_login(content)).await else {
+        let Ok(answer) = timeout(limit, Box::pin(self.request_without_login(content))).await else {
             if !is_known() {
                 return Err(self.too_late(limit).into());
             }
@@ -143,8 +143,8 @@ impl MirroredRepository {
 
     /// Writes the time to the repository's file, or removes that.
     async fn record(&self, is_public: bool) {
-        let gate = &self.mirror.shared.downloads.gate;
-        let Some(path) = self.record_path().filter(|_| gate.is_open()) else {
+        let downloads = &self.mirror.shared.downloads;
+        let Some(path) = self.record_path().filter(|_| downloads.can_store()) else {
             return;
         };
         let written = if is_public {
@@ -154,7 +154,7 @@ impl MirroredRepository {
             self.store().remove_if_exists(&path).await
         };
         if let Err(error) = written {
-            gate.record_failure(&error.into());
+            downloads.record_failure(&error.into());
         }
     }
 }

@@ -229,16 +229,12 @@ fn address(settings: &MirrorSettings) -> (String, String) {
     (authority.to_owned(), path.to_owned())
 }
 
-fn host(settings: &MirrorSettings) -> String {
-    let (authority, _) = address(settings);
-    authority.split(':').next().unwrap_or_default().to_owned()
-}
-
 /// The mirrored registry in the names of its images.
 fn registry_name(settings: &MirrorSettings) -> String {
     if is_docker_hub(settings) {
         DOCKER_HUB.to_owned()
     } else {
-        host(settings)
+        let (authority, _) = address(settings);
+        authority.split(':').next().unwrap_or_default().to_owned()
     }
 }

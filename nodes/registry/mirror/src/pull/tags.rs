@@ -205,7 +205,7 @@ impl MirroredRepository {
     async fn resolve_tag(&self, tag: &Reference) -> Result<PulledManifest, PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
         let began = Instant::now();
-        let resolved = upstream.resolve(identity, &self.upstream, tag).await;
+        let resolved = Box::pin(upstream.resolve(identity, &self.upstream, tag)).await;
         let took = resolved.is_ok().then(|| began.elapsed());
         self.mirror.health.record_time(took);
         self.record_result(tag, &resolved);

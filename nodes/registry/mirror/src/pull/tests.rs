@@ -2,7 +2,7 @@
 
 mod blobs;
 mod cluster;
-mod fake_upstream;
+pub(super) mod fake_upstream;
 mod manifests;
 mod names;
 mod operators;
@@ -44,7 +44,7 @@ impl TestMirror {
         let config = Config::load(&text, []).unwrap().config;
         Self::over(
             Arc::new(MemoryDriver::new()),
-            Arc::new(FakeUpstream::new()),
+            Arc::new(FakeUpstream::empty()),
             config,
         )
         .await
@@ -69,7 +69,7 @@ impl TestMirror {
         let config = &registry.backend.config;
         let metrics = Metrics::new("test", SystemTime::UNIX_EPOCH);
         let registries = config.proxy.iter().chain(&config.mirrors).map(|settings| {
-            let upstream: Arc<dyn Upstream> = Arc::<FakeUpstream>::clone(&upstream);
+            let upstream = Arc::clone(&upstream);
             (MirrorSettings::clone(settings), upstream, metrics.clone())
         });
         let upstreams = Upstreams {

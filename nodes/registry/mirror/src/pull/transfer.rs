@@ -194,6 +194,14 @@ impl TransferState {
         Self::Failed(PullError::Unavailable(reason.to_owned()))
     }
 
+    /// Whether the store has the blob, unless the download has failed.
+    fn outcome(&self) -> Result<bool, PullError> {
+        match self {
+            Self::Failed(error) => Err(error.clone()),
+            other => Ok(matches!(other, Self::Complete)),
+        }
+    }
+
     fn has_bytes_or_ended(&self) -> bool {
         !matches!(self, Self::Arriving { readable: 0 })
     }
@@ -326,10 +334,7 @@ impl Transfer {
     /// the blob.
     pub(super) async fn complete(self: Arc<Self>) -> Result<bool, PullError> {
         let reader = ReaderGuard::new(self);
-        match reader.0.wait_for(TransferState::is_final).await {
-            TransferState::Failed(error) => Err(error),
-            ended => Ok(matches!(ended, TransferState::Complete)),
-        }
+        reader.0.wait_for(TransferState::is_final).await.outcome()
     }
 
     /// Waits for the end of the download. Returns whether the store has the blob.

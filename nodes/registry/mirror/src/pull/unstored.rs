@@ -45,7 +45,13 @@ impl FileContent for UnstoredBlob {
                     .map_err(read_failed)?,
             };
             Ok::<_, StoreError>(if is_whole {
-                let verified = VerifiedDownload::new(download, self.digest, self.hasher);
+                let verified = VerifiedDownload {
+                    download,
+                    digest: self.digest,
+                    hasher: Some(self.hasher),
+                    held: VecDeque::new(),
+                    held_bytes: 0,
+                };
                 stream::try_unfold(verified, VerifiedDownload::next).boxed()
             } else {
                 let left = range.end - range.start;
@@ -81,16 +87,6 @@ struct VerifiedDownload {
 }
 
 impl VerifiedDownload {
-    fn new(download: UpstreamBlob, digest: Digest, hasher: Hasher) -> Self {
-        Self {
-            download,
-            digest,
-            hasher: Some(hasher),
-            held: VecDeque::new(),
-            held_bytes: 0,
-        }
-    }
-
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, StoreError> {
         loop {
             let kept = if self.hasher.is_some() { HELD_BACK } else { 0 };

@@ -27,14 +27,16 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::MAX)
 pub(super) struct UpstreamBlob {
     repository: RemoteBlobs,
     digest: Digest,
-    size: Option<u64>,
+    /// The size of the whole blob, if the registry has reported it.
+    pub(super) size: Option<u64>,
     /// `None` after a failure.
     body: Option<BoxStream<'static, Result<Bytes, PullError>>>,
     /// Offset behind the last received byte.
     received: u64,
     /// Pieces that no reader has taken yet.
     queue: VecDeque<Bytes>,
-    queued: usize,
+    /// Their bytes.
+    pub(super) queued: usize,
     failures: u32,
     /// Offset of the last failure that counts.
     failed_at: u64,
@@ -58,16 +60,6 @@ impl UpstreamBlob {
             failures: 0,
             failed_at: from,
         })
-    }
-
-    /// The size of the whole blob, if the registry has reported it.
-    pub(super) fn size(&self) -> Option<u64> {
-        self.size
-    }
-
-    /// The number of received bytes that no reader has taken yet.
-    pub(super) fn queued(&self) -> usize {
-        self.queued
     }
 
     /// The next bytes, a limited number of them; `None` at the end of the blob. Dropping the future loses nothing.

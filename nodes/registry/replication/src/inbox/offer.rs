@@ -169,6 +169,10 @@ impl Offer {
             subject: self.subject().filter(|_| self.key.tag().is_none()),
             peer: Some(peer.name.clone()),
             listed,
+            pushed: match &self.change {
+                Offered::Recorded(record) if record.state.change == state.change => record.pushed,
+                _ => local.pushed.filter(|_| local.state.change == state.change),
+            },
             ..local.successor(state)
         }
     }

@@ -146,13 +146,18 @@ impl ReplicationWriter {
         &self,
         inbox: &Inbox,
         work: &Work,
-        LinkWrite { image, loser, .. }: &LinkWrite,
+        LinkWrite {
+            image,
+            record,
+            loser,
+        }: &LinkWrite,
         (seen, link): &(FileVersion, Option<Digest>),
     ) -> Result<(), RegistryError> {
         let (name, tag) = (&work.image.0, work.image.1.tag());
         let origin = self.site.copier.origin(Cause::Replica, &inbox.peer);
         let mut origin = origin.quiet_if(tag.is_none() && image.was_here);
         origin.has_own_audit = loser.is_some();
+        origin.pushed = Some(record.push_time().min(now())).filter(|_| record.listed.is_none());
         let moves = tag.map(|_| TagMoves::from_version(seen.clone()).replacing(link.clone()));
         let (manifests, bytes) = (&self.site.content.manifests, image.bytes.clone());
         manifests

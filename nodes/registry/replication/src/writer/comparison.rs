@@ -29,6 +29,8 @@ struct Difference {
     image: ImageKey,
     link: Option<Digest>,
     time: Timestamp,
+    /// By the journal.
+    pushed: Option<Timestamp>,
     subject: Option<Digest>,
     /// See [`ReplicationWriter::seeded_history`].
     history: usize,
@@ -112,6 +114,7 @@ impl ReplicationWriter {
                     image: (name.clone(), key),
                     link,
                     time,
+                    pushed: None,
                     subject: None,
                     history: 0,
                     serial,
@@ -119,6 +122,14 @@ impl ReplicationWriter {
             }
             if at % LINES == 0 {
                 tokio::task::yield_now().await;
+            }
+        }
+        if !differences.is_empty() {
+            let history = Box::pin(self.site.journal.push_times(&name, None)).await;
+            for it in &mut differences {
+                let tag = it.image.1.tag().zip(it.link.as_ref());
+                let entry = tag.and_then(|(tag, link)| history.entry_of(tag, link, it.time.into()));
+                it.pushed = entry.map(|entry| entry.pushed.unwrap_or(entry.at));
             }
         }
         for together in differences.chunks_mut(AT_ONCE) {
@@ -192,6 +203,9 @@ impl ReplicationWriter {
                 has_lost |= record.state.target == Target::Lost;
                 if difference.subject.is_some() {
                     record.subject.clone_from(&difference.subject);
+                    step.set(image, record);
+                } else if difference.pushed.is_some_and(|it| it < record.push_time()) {
+                    record.pushed = difference.pushed;
                     step.set(image, record);
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{RegistryError, hold_periods};
 use roadstead_oci::Name;
 use roadstead_repository::{ManifestKey, PullTimes};
 
@@ -18,7 +18,8 @@ impl ReplicationWriter {
         if names.is_empty() || self.backend().config.retention.is_none() {
             return Ok(());
         }
-        let pulls = match PullTimes::load(&*self.backend().store).await {
+        let in_use = hold_periods(&self.backend().config).in_use;
+        let pulls = match PullTimes::load(&*self.backend().store, in_use).await {
             Ok(pulls) => pulls,
             Err(error) => {
                 tracing::warn!(%error, "replication: could not read which images are in use; peers get those without a tag after the next comparison");

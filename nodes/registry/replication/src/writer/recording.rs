@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{
+    Batch, Journal, PendingAction as Action, PendingChange, RegistryError, changes_in,
+};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 
 use super::{ReplicationWriter, Step, report_loss};
-use crate::pending::{Action, PAGE, PendingChange, PendingFile};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::version::{State, Target};
 
@@ -17,11 +18,11 @@ type Actions<'a> = Vec<(&'a Action, Timestamp)>;
 type Loss = (String, Option<Digest>, Digest);
 
 impl ReplicationWriter {
-    /// Records all pending changes, and carries out the commands among them.
+    /// Records all pending changes, carries out the commands among them, and compacts their batches.
     pub(crate) async fn record_pending(&self) -> Result<(), RegistryError> {
         let _recording = self.recording.lock().await;
         loop {
-            let files = self.site.pending.waiting().await?;
+            let files = self.site.journal.batches(None).await?;
             if files.is_empty() {
                 return Ok(());
             }
@@ -36,21 +37,25 @@ impl ReplicationWriter {
                     continue;
                 };
                 for change in pending.iter() {
-                    if let PendingChange::Request(request) = change {
-                        Box::pin(self.answer(file, request)).await?;
+                    if let PendingChange::Request(request) = change
+                        && let Ok(request) = serde_json::from_value(request.clone())
+                    {
+                        Box::pin(self.answer(file, &request)).await?;
                     }
                 }
             }
-            let is_last = files.len() < PAGE;
-            self.site.pending.remove(files).await?;
-            if is_last {
+            let is_last = files.len() < Journal::PAGE;
+            if !Box::pin(self.site.journal.compact(files)).await? || is_last {
                 return Ok(());
             }
         }
     }
 
-    async fn record_changes(&self, files: &[PendingFile]) -> Result<(), RegistryError> {
+    async fn record_changes(&self, files: &[Batch]) -> Result<(), RegistryError> {
         let mut changed = by_image(files);
+        if changed.is_empty() {
+            return Ok(());
+        }
         let mut step = self.step().await;
         let links = self.read_links(&changed.keys().collect::<Vec<_>>()).await?;
         let mut losses = Vec::new();
@@ -86,24 +91,12 @@ impl ReplicationWriter {
     }
 }
 
-fn by_image(files: &[PendingFile]) -> BTreeMap<ImageKey, Actions<'_>> {
+fn by_image(files: &[Batch]) -> BTreeMap<ImageKey, Actions<'_>> {
     let mut changed: BTreeMap<ImageKey, Actions<'_>> = BTreeMap::new();
-    for change in files
-        .iter()
-        .flat_map(|file| &file.1)
-        .flat_map(|it| it.iter())
-    {
-        if let PendingChange::Change {
-            repository,
-            keys,
-            action,
-            at,
-        } = change
-        {
-            for key in keys {
-                let image = (repository.clone(), key.clone());
-                changed.entry(image).or_default().push((action, *at));
-            }
+    for edit in changes_in(files) {
+        for key in edit.keys.iter().filter_map(|it| it.parse().ok()) {
+            let actions = changed.entry((edit.repository.clone(), key)).or_default();
+            actions.push((&edit.action, edit.at));
         }
     }
     changed
@@ -139,17 +132,20 @@ impl Step<'_> {
         };
         let manifest = |digest: &Digest| (image.0.clone(), Key::Manifest(digest.clone()));
         match action {
-            Action::Pushed { digest, subject } => {
+            Action::Pushed {
+                digest,
+                subject,
+                pushed,
+            } => {
                 let mut record = changed(&before, Target::Image(digest.clone()));
+                record.pushed = *pushed;
                 record.subject = subject.clone().filter(|_| image.1.tag().is_none());
                 self.set(image, record);
                 // A push with a tag revives its manifest, too.
                 let earlier = self.get(&manifest(digest));
                 if matches!(earlier.state.target, Target::Deleted | Target::Removed) {
-                    self.set(
-                        &manifest(digest),
-                        changed(&earlier, Target::Image(digest.clone())),
-                    );
+                    let revived = changed(&earlier, Target::Image(digest.clone()));
+                    self.set(&manifest(digest), revived);
                 }
             }
             Action::Deleted => {

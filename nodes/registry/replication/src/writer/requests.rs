@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use roadstead_content::{Cause, Origin, RegistryError};
+use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_util::counted;
 
@@ -129,17 +129,18 @@ impl ReplicationWriter {
             )));
         }
         let manifests = &self.site.content.manifests;
-        let reference = &Reference::Digest(loser.clone());
-        let bytes = manifests.find(name, reference).await?.content.bytes;
+        manifests
+            .find(name, &Reference::Digest(loser.clone()))
+            .await?;
         step.add_loser(&image, &mut record, &present, time);
         step.set(&image, record);
         step.save().await?;
         // The command has an audit line of its own.
-        let origin = &Origin::of(Cause::Push).quiet_if(true);
+        let mut restorer =
+            ImageRestorer::new(manifests, name, Origin::of(Cause::Restore).quiet_if(true));
+        restorer.overwrites = true;
         *previous = present.digest().map(Digest::to_string);
-        manifests
-            .push_digest((name, &loser, Some(tag)), bytes, origin, None)
-            .await?;
+        Box::pin(restorer.restore(&loser, Some(tag))).await?;
         for inbox in &self.inboxes {
             inbox.report(|status| status.remove_conflict(name, tag));
         }

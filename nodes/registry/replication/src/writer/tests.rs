@@ -4,7 +4,7 @@ mod races;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_content::{Cause, Content, ManifestPush, Origin, TagMoves};
+use roadstead_content::{Cause, Content, ManifestPush, Origin, PendingChange, TagMoves};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Manifest, Reference};
 use roadstead_repository::removed_tags;
@@ -18,7 +18,7 @@ use crate::copy::CopiedImage;
 use crate::feed::{FeedChange, FeedPage};
 use crate::inbox::{Offer, Offered, Stage};
 use crate::peer::Peer;
-use crate::pending::{PendingChange, Request};
+use crate::pending::Request;
 use crate::records::{Leading, LogFile, Records};
 
 /// No test sends a request to the peer.
@@ -200,7 +200,14 @@ async fn a_push_that_replication_overwrote_is_restorable_also_after_a_crash() {
     let (writer, _leading) = leader(&store).await;
     let lost = image("client").digest;
     assert_eq!(record(&writer).losers[0].digest, lost);
-    assert_eq!(removed_tags(&*store).await.unwrap()[0].tags[0].digest, lost);
+    assert_eq!(
+        removed_tags(&*store, roadstead_repository::HoldPeriods::default())
+            .await
+            .unwrap()[0]
+            .tags[0]
+            .digest,
+        lost
+    );
 
     // The status of a killed leader may lack the conflict.
     let (writer, _leading) = leader(&store).await;
@@ -306,6 +313,14 @@ async fn a_confirmation_holds_once_and_not_for_far_more_deletions() {
 
 #[test]
 fn a_change_that_would_swell_the_log_or_has_no_date_is_implausible() {
+    let golden = include_str!("../../tests/golden/replication-record-2.json");
+    let record: Record = serde_json::from_str(golden).unwrap();
+    assert_eq!(serde_json::to_string(&record).unwrap(), golden.trim_end());
+
+    let golden = include_str!("../../tests/golden/replication-feed-2.json");
+    let page: FeedPage = serde_json::from_str(golden).unwrap();
+    assert_eq!(serde_json::to_string(&page).unwrap(), golden.trim_end());
+
     let golden = include_str!("../../tests/golden/replication-feed-1.json");
     let changes = serde_json::from_str::<FeedPage>(golden).unwrap().changes;
     assert!(changes.iter().all(FeedChange::is_plausible));
@@ -397,7 +412,7 @@ async fn a_read_at_another_node_knows_a_deletion_before_the_leader_does() {
     let (other, (name, key)) = (site(&store, "").await, latest());
     let deletions = crate::deleted::Deletions {
         records: other.records.clone(),
-        pending: Arc::clone(&other.pending),
+        journal: Arc::clone(&other.journal),
     };
     let reference: Reference = key.reference();
     write(&writer, "a", true).await;
@@ -450,7 +465,20 @@ fn the_log_the_pending_changes_and_the_feed_have_frozen_formats() {
 
     let golden = include_str!("../../tests/golden/replication-notes-1.json");
     let pending: Vec<PendingChange> = serde_json::from_str(golden).unwrap();
-    assert_eq!(serde_json::to_string(&pending).unwrap(), golden.trim_end());
+    let written = pending.into_iter().map(|it| match it {
+        PendingChange::Request(request) => {
+            let request: Request = serde_json::from_value(request).unwrap();
+            format!(
+                r#"{{"request":{}}}"#,
+                serde_json::to_string(&request).unwrap()
+            )
+        }
+        PendingChange::Change(_) => serde_json::to_string(&it).unwrap(),
+    });
+    assert_eq!(
+        format!("[{}]", written.collect::<Vec<_>>().join(",")),
+        golden.trim_end()
+    );
 
     let golden = include_str!("../../tests/golden/replication-feed-1.json");
     let page: FeedPage = serde_json::from_str(golden).unwrap();

@@ -37,7 +37,7 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
     };
     times.add([(key, used)]);
     times.save(&store, Timestamp(NOW.0 + 1)).await.unwrap();
-    assert_eq!(PullTimes::load(&store).await.unwrap(), times);
+    assert_eq!(PullTimes::load(&store, None).await.unwrap(), times);
     let path = files_in(&store, &DIRECTORY.parse().unwrap())
         .await
         .unwrap()
@@ -53,7 +53,7 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
 
     let content = stored.slice(..stored.len() - 8);
     store.put(vec![Put { path, content }]).await.unwrap();
-    let refused = PullTimes::load(&store).await.unwrap_err().to_string();
+    let refused = PullTimes::load(&store, None).await.unwrap_err().to_string();
     assert!(refused.contains("not a file with pull times"), "{refused}");
 }
 
@@ -61,13 +61,13 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
 async fn a_paused_node_loses_no_pull_of_another() {
     let store = MemoryDriver::new();
     PullTimes::default().save(&store, NOW).await.unwrap();
-    let mut paused = PullTimes::load(&store).await.unwrap();
+    let mut paused = PullTimes::load(&store, None).await.unwrap();
     let mut other = paused.clone();
     other.add([pulled(1, 9), pulled(2, 2)]);
     other.save(&store, NOW).await.unwrap();
     paused.add([pulled(1, 1), pulled(3, 3)]);
     paused.save(&store, NOW).await.unwrap();
-    let mut all = PullTimes::load(&store).await.unwrap();
+    let mut all = PullTimes::load(&store, None).await.unwrap();
     for (key, used) in [pulled(1, 9), pulled(2, 2), pulled(3, 3)] {
         assert_eq!(all.find(key), used);
     }
@@ -106,4 +106,35 @@ async fn the_pulls_of_mirrors_are_bounded_and_the_oldest_are_forgotten() {
     read.merge(&store).await.unwrap();
     let pulled = [0, 1, last].map(|key| read.find(ManifestKey(key)).pulled);
     assert_eq!(pulled, [None, Some(Timestamp(1)), Some(Timestamp(last))]);
+}
+
+#[tokio::test]
+async fn the_ends_follow_the_present_period() {
+    let (store, at) = (MemoryDriver::new(), |hours: u32| NOW.plus(hours * HOUR));
+    let used = |pinned, marked| ManifestUse {
+        pulled: Some(at(3)),
+        pinned_until: Some(at(pinned)),
+        marked_until: Some(at(marked)),
+    };
+    let load = async |hours: Option<u32>| {
+        PullTimes::load(&store, hours.map(|it| it * HOUR))
+            .await
+            .unwrap()
+    };
+    let (key, mut times) = (ManifestKey(1), load(Some(10)).await);
+    times.add([(key, used(11, 12))]);
+    times.save(&store, at(4)).await.unwrap();
+    let name = include_str!("../../tests/golden/pull-times-name-2.txt").trim_end();
+    assert!(
+        times.files[0]
+            .as_str()
+            .ends_with(name.trim_start_matches("<id>"))
+    );
+    for hours in [1, 0, 100] {
+        load(Some(hours)).await.save(&store, at(4)).await.unwrap();
+        assert_eq!(load(None).await.find(key), used(1 + hours, 2 + hours));
+    }
+    // Release 1.0.0 saves without the period.
+    load(None).await.save(&store, at(4)).await.unwrap();
+    assert_eq!(load(Some(1)).await.find(key), used(4, 5));
 }

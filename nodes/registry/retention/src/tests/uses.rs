@@ -12,7 +12,7 @@ use roadstead_gc::collect;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Reference};
-use roadstead_repository::{CollectOptions, MirrorScope};
+use roadstead_repository::{CollectOptions, HoldPeriods, MirrorScope};
 use roadstead_storage_driver::{MemoryDriver, layout};
 use roadstead_util::system_clock;
 use serde_json::{Value, json};
@@ -121,9 +121,15 @@ async fn check(images: Vec<RandomImage>, has_undo: bool, delete_untagged: bool) 
         dry_run: false,
         delete_untagged,
     };
-    collect(store, options, &MirrorScope::None, &mut |_line| {})
-        .await
-        .unwrap();
+    collect(
+        store,
+        options,
+        &MirrorScope::None,
+        HoldPeriods::default(),
+        &mut |_line| {},
+    )
+    .await
+    .unwrap();
     let kept = tagged(&registry).await;
     for (tag, image, digests) in pushed {
         assert!(

@@ -144,7 +144,7 @@ pub struct AccessTokenAdmin {
     log: Box<dyn AccessTokenLog>,
     files: Option<TokenFiles>,
     /// Whether another process follows the log, and stores what this one cannot.
-    has_registry: bool,
+    pub has_registry: bool,
 }
 
 impl AccessTokenAdmin {
@@ -154,15 +154,6 @@ impl AccessTokenAdmin {
             log: Box::new(log),
             files,
             has_registry: false,
-        }
-    }
-
-    /// Asks a running registry to store the changes, if this process cannot.
-    #[must_use]
-    pub fn beside_registry(self, has_registry: bool) -> Self {
-        Self {
-            has_registry,
-            ..self
         }
     }
 
@@ -278,7 +269,7 @@ impl AccessTokenAdmin {
                 list.revoke(*id, revocation);
             }
         }
-        Ok(files.save(&list).await?)
+        Ok(files.save(&list, &[]).await?)
     }
 
     /// Returns whether the storage has the revocations.
@@ -327,30 +318,25 @@ impl AccessTokenAdmin {
         now: SystemTime,
     ) -> Result<RevokedAccessToken, AccessTokenError> {
         let tokens = self.list().await?;
-        let valid = tokens
-            .valid(now.into())
-            .filter(|(_, record)| owner.is_none_or(|owner| owner.owns(record)));
-        let valid: Vec<_> = valid.collect();
-        let with_id = valid.iter().find(|(id, _)| id.to_string() == token);
-        let named: Vec<AccessTokenId> = if let Some((id, _)) = with_id {
-            vec![*id]
+        let valid = tokens.valid(now.into());
+        let mut named: Vec<_> = valid
+            .filter(|(_, it)| owner.is_none_or(|owner| owner.owns(it)))
+            .collect();
+        if let Some(&with_id) = named.iter().find(|(id, _)| id.to_string() == token) {
+            named = vec![with_id];
         } else {
-            let named = valid
-                .iter()
-                .filter(|(_, it)| it.token.name == token || first_name(&it.token.name) == token);
-            named.map(|(id, _)| *id).collect()
-        };
-        let id = match *named.as_slice() {
+            named.retain(|(_, it)| it.token.name == token || first_name(&it.token.name) == token);
+        }
+        let (id, name) = match named[..] {
             [] => return Err(AccessTokenError::Unknown(token.to_owned())),
-            [id] => id,
+            [(id, record)] => (id, record.token.name.clone()),
             _ => {
-                let ids: Vec<String> = named.iter().map(ToString::to_string).collect();
+                let ids: Vec<String> = named.iter().map(|(id, _)| id.to_string()).collect();
                 let (name, ids) = (token.to_owned(), ids.join(", "));
                 return Err(AccessTokenError::Ambiguous { name, ids });
             }
         };
         let is_stored = self.revoke_ids(&[id], by, now).await?;
-        let name = tokens.get(id).map_or(token, |it| &it.token.name).to_owned();
         Ok(RevokedAccessToken {
             id,
             name,

@@ -182,13 +182,8 @@ impl TokenFiles {
         Ok(content.unwrap_or_default())
     }
 
-    /// Writes the tokens and revocations that the storage lacks.
-    pub(super) async fn save(&self, list: &TokenList) -> Result<(), StoreError> {
-        self.save_with(list, &[]).await
-    }
-
-    /// The same, and revocations of tokens that the list lacks.
-    pub(super) async fn save_with(
+    /// Writes the tokens and revocations that the storage lacks, and the revocations of tokens that the list lacks.
+    pub(super) async fn save(
         &self,
         list: &TokenList,
         unlisted: &[(AccessTokenId, Revocation)],
@@ -203,14 +198,13 @@ impl TokenFiles {
             .iter()
             .filter(|(_, token)| !is_over(token.token.expires, now))
         {
-            let entry = stored.tokens.get(&id);
             if let Some(revoked) = &token.revoked
-                && !entry.is_some_and(|entry| entry.has(REVOKED))
+                && !list.has_fact(id, REVOKED)
             {
                 let content = serde_json::to_vec(revoked).unwrap_or_default();
                 revocations.push((path_of(id, REVOKED)?, content));
             }
-            let found = entry.and_then(|entry| entry.record.as_ref());
+            let found = list.entry(id).and_then(|entry| entry.record.as_ref());
             if !is_over(token.end(), now)
                 && !found.is_some_and(|found| record::is_same(id, found, token))
             {

@@ -85,6 +85,10 @@ impl TokenList {
         self.stored.tokens.get(&id)
     }
 
+    pub(super) fn has_fact(&self, id: AccessTokenId, fact: &str) -> bool {
+        self.entry(id).is_some_and(|entry| entry.has(fact))
+    }
+
     /// Whether the storage has a token with this id, whose file it did not deliver.
     pub(super) fn is_unread(&self, id: AccessTokenId) -> bool {
         self.storage_failure.is_some() && self.entry(id).is_some()

@@ -16,7 +16,6 @@ use roadstead_config::OIDC_PREFIX;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
 use tokio::time::Instant;
 
-use super::files::TokenEntry;
 use super::list::TokenList;
 
 const PASSWORD: &str = "password-";
@@ -134,11 +133,10 @@ impl OwnerWatch {
         if accounts.removed_at(owner) >= Some(SystemTime::from(record.created)) {
             return Ownership::Ended;
         }
-        let entry = list.entry(id);
-        let has = |fact: &str| entry.is_some_and(|entry| entry.has(fact));
+        let has = |fact: &str| list.has_fact(id, fact);
         let seen = self.sightings.entry(id).or_default();
         let Some(fingerprint) = accounts.fingerprint(owner) else {
-            let is_known = seen.password.is_some() || passwords(entry).next().is_some();
+            let is_known = seen.password.is_some() || passwords(list, id).next().is_some();
             let is_expected = seen.password.is_some() || seen.is_older;
             // Operators do not remove several users at once and leave none.
             let had_several = seen.file.as_ref().is_some_and(|file| file.count() > 1);
@@ -190,12 +188,8 @@ impl OwnerWatch {
             match (ownership, self.sightings.get_mut(id)) {
                 (_, None) => {}
                 (Ownership::Ended, Some(_)) => changes.ended.push(*id),
-                (Ownership::Absent, Some(seen)) => {
-                    seen.report_absent(*id, list.entry(*id), &mut changes);
-                }
-                (Ownership::Holds, Some(seen)) => {
-                    seen.report_present(*id, list.entry(*id), &mut changes);
-                }
+                (Ownership::Absent, Some(seen)) => seen.report_absent(*id, list, &mut changes),
+                (Ownership::Holds, Some(seen)) => seen.report_present(*id, list, &mut changes),
             }
         }
         changes
@@ -207,13 +201,8 @@ impl OwnerSighting {
         self.removed_from.is_some_and(|from| from <= Instant::now())
     }
 
-    fn report_absent(
-        &mut self,
-        id: AccessTokenId,
-        entry: Option<&TokenEntry>,
-        changes: &mut OwnerChanges,
-    ) {
-        let lacks = |fact: &&str| !entry.is_some_and(|entry| entry.has(fact));
+    fn report_absent(&mut self, id: AccessTokenId, list: &TokenList, changes: &mut OwnerChanges) {
+        let lacks = |fact: &&str| !list.has_fact(id, fact);
         if !self.is_absent() {
             let soon = Instant::now() + ABSENT_AFTER;
             changes.is_pending |= self.removed_from.is_some_and(|from| from <= soon);
@@ -227,19 +216,14 @@ impl OwnerSighting {
         }
     }
 
-    fn report_present(
-        &mut self,
-        id: AccessTokenId,
-        entry: Option<&TokenEntry>,
-        changes: &mut OwnerChanges,
-    ) {
-        let has = |fact: &str| entry.is_some_and(|entry| entry.has(fact));
+    fn report_present(&mut self, id: AccessTokenId, list: &TokenList, changes: &mut OwnerChanges) {
+        let has = |fact: &str| list.has_fact(id, fact);
         if let Some(password) = self.password.as_ref().filter(|password| !has(password)) {
             changes.added.push((id, password.clone()));
-            if passwords(entry).count() >= PASSWORDS {
+            if passwords(list, id).count() >= PASSWORDS {
                 changes
                     .removed
-                    .extend(passwords(entry).map(|fact| (id, fact.clone())));
+                    .extend(passwords(list, id).map(|fact| (id, fact.clone())));
             }
         }
         if has(MISSING) {
@@ -254,7 +238,7 @@ impl OwnerSighting {
     }
 }
 
-fn passwords(entry: Option<&TokenEntry>) -> impl Iterator<Item = &String> {
-    let facts = entry.into_iter().flat_map(|entry| &entry.facts);
+fn passwords(list: &TokenList, id: AccessTokenId) -> impl Iterator<Item = &String> {
+    let facts = list.entry(id).into_iter().flat_map(|it| &it.facts);
     facts.filter(|fact| fact.starts_with(PASSWORD))
 }

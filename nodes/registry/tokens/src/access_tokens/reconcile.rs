@@ -102,14 +102,10 @@ impl AccessTokenCache {
         if loaded.is_ok() {
             changes = self.owners().changes(&list, &valid, &accounts);
         }
+        let by = OWNER_REMOVED.to_owned();
+        let revocation = Revocation { at: now, by };
         for id in &changes.ended {
-            list.revoke(
-                *id,
-                &Revocation {
-                    at: now,
-                    by: OWNER_REMOVED.to_owned(),
-                },
-            );
+            list.revoke(*id, &revocation);
         }
         let stored = match loaded {
             Ok(()) if self.0.is_writable => self.store(&list, &changes).await,
@@ -131,7 +127,7 @@ impl AccessTokenCache {
 
     async fn store(&self, list: &TokenList, changes: &OwnerChanges) -> Result<(), StoreError> {
         let files = &self.0.files;
-        files.save(list).await?;
+        files.save(list, &[]).await?;
         for (id, fact) in &changes.added {
             files.add_fact(*id, fact).await?;
         }

@@ -39,16 +39,17 @@ impl NewAccessToken {
     }
 }
 
-fn is_related(one: &StoredAccessToken, other: &StoredAccessToken) -> bool {
-    one.owner == other.owner && first_name(&one.name) == first_name(&other.name)
+/// Equal for a token and its renewals.
+fn family(token: &StoredAccessToken) -> (Option<&str>, &str) {
+    (token.owner.as_deref(), first_name(&token.name))
 }
 
 impl TokenList {
     /// The name for a successor of the valid tokens with this owner and name. `None` if there are none.
     pub(super) fn next_name(&self, token: &StoredAccessToken, now: Timestamp) -> Option<String> {
-        self.valid(now)
-            .find(|(_, it)| is_related(&it.token, token))?;
-        let related = self.iter().filter(|(_, it)| is_related(&it.token, token));
+        let is_related = |it: &AccessTokenRecord| family(&it.token) == family(token);
+        self.valid(now).find(|(_, it)| is_related(it))?;
+        let related = self.iter().filter(|(_, it)| is_related(it));
         let last = related.map(|(_, it)| number(&it.token.name)).max()?;
         let (first, next) = (first_name(&token.name), last.saturating_add(1));
         Some(format!("{first}{SEPARATOR}{next}"))
@@ -56,20 +57,14 @@ impl TokenList {
 
     /// The tokens that have a valid successor.
     pub fn renewed(&self, now: Timestamp) -> BTreeSet<AccessTokenId> {
-        fn family(record: &AccessTokenRecord) -> (Option<&str>, &str) {
-            (
-                record.token.owner.as_deref(),
-                first_name(&record.token.name),
-            )
-        }
         let mut newest = BTreeMap::new();
         for (_, record) in self.valid(now) {
-            let created = newest.entry(family(record)).or_insert(record.created);
+            let created = newest.entry(family(&record.token)).or_default();
             *created = record.created.max(*created);
         }
         let older = self
             .iter()
-            .filter(|(_, it)| newest.get(&family(it)) > Some(&it.created));
+            .filter(|(_, it)| newest.get(&family(&it.token)) > Some(&it.created));
         older.map(|(id, _)| id).collect()
     }
 

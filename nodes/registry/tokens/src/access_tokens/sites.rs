@@ -168,7 +168,7 @@ impl AccessTokenCache {
             list.revoke(*id, revocation);
         }
         revocations.retain(|(id, _)| list.get(*id).is_none());
-        self.0.files.save_with(&list, &revocations).await?;
+        self.0.files.save(&list, &revocations).await?;
         receipt::request(&self.0.metadata).await?;
         Ok(self.load().await?)
     }

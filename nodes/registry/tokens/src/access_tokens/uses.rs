@@ -1,20 +1,19 @@
 //! The days on which access tokens are used. Each node reports a token once a day.
 
 use std::collections::HashSet;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenId, Command, Metadata};
-use roadstead_util::{Clock, unix_seconds};
+use roadstead_util::unix_seconds;
 
 /// Tokens in one report at most.
 const AT_ONCE: usize = 1000;
 
 const DAY: u64 = 24 * 60 * 60;
 
-pub(super) struct TokenUses {
-    clock: Clock,
-    today: Mutex<UsesOfDay>,
-}
+#[derive(Default)]
+pub(super) struct TokenUses(Mutex<UsesOfDay>);
 
 #[derive(Default)]
 struct UsesOfDay {
@@ -26,14 +25,9 @@ struct UsesOfDay {
 }
 
 impl TokenUses {
-    pub(super) fn new(clock: Clock) -> Self {
-        let today = Mutex::default();
-        Self { clock, today }
-    }
-
-    pub(super) fn record(&self, id: [u8; 16]) {
-        let day = unix_seconds((self.clock)()) / DAY;
-        let mut today = self.today.lock();
+    pub(super) fn record(&self, id: [u8; 16], now: SystemTime) {
+        let day = unix_seconds(now) / DAY;
+        let mut today = self.0.lock();
         if today.day != day {
             today.day = day;
             today.used.clear();
@@ -46,7 +40,7 @@ impl TokenUses {
     /// Reports new uses. After a failure they are reported the next time.
     pub(super) async fn report(&self, metadata: &dyn Metadata) {
         let ids: Vec<AccessTokenId> = {
-            let mut today = self.today.lock();
+            let mut today = self.0.lock();
             let count = today.unreported.len().min(AT_ONCE);
             today.unreported.drain(..count).collect()
         };
@@ -56,7 +50,7 @@ impl TokenUses {
         let command = AccessTokenCommand::Use { ids: ids.clone() };
         if let Err(error) = metadata.propose(Command::AccessTokens(command)).await {
             tracing::debug!(%error, "could not record the use of access tokens yet");
-            self.today.lock().unreported.extend(ids);
+            self.0.lock().unreported.extend(ids);
         }
     }
 }

@@ -35,7 +35,7 @@ impl AccessSource {
             client,
             root,
             login,
-            login_state: LoginState::new(realms.registry().clone()),
+            login_state: LoginState::new(realms.registry.clone()),
             realms,
         }
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use http_body_util::BodyExt as _;
+use futures::TryStreamExt as _;
+use http_body_util::BodyDataStream;
 use roadstead_http_client::Incoming;
 
 use crate::PullError;
@@ -15,7 +16,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The rest of a download.
 pub(super) struct ResponseDownload {
-    pub(super) body: Incoming,
+    pub(super) body: BodyDataStream<Incoming>,
     /// Bytes that were not asked for, and come first.
     pub(super) skipped: u64,
     /// Bytes that must follow after those. `None` if the registry did not say.
@@ -54,24 +55,11 @@ impl ResponseDownload {
     }
 
     async fn frame(&mut self) -> Result<Option<Bytes>, PullError> {
-        loop {
-            let frame = tokio::time::timeout(IDLE_TIMEOUT, self.body.frame()).await;
-            let frame = frame.map_err(|_elapsed| {
-                PullError::Unavailable(format!("no byte of the download within {IDLE_TIMEOUT:?}"))
-            })?;
-            match frame {
-                None => return Ok(None),
-                Some(Ok(frame)) => {
-                    // Trailers have no bytes.
-                    if let Ok(bytes) = frame.into_data() {
-                        return Ok(Some(bytes));
-                    }
-                }
-                Some(Err(error)) => {
-                    let reason = format!("the download broke off: {error}");
-                    return Err(PullError::Unavailable(reason));
-                }
-            }
-        }
+        let reason = match tokio::time::timeout(IDLE_TIMEOUT, self.body.try_next()).await {
+            Ok(Ok(bytes)) => return Ok(bytes),
+            Ok(Err(error)) => format!("the download broke off: {error}"),
+            Err(_elapsed) => format!("no byte of the download within {IDLE_TIMEOUT:?}"),
+        };
+        Err(PullError::Unavailable(reason))
     }
 }

@@ -119,10 +119,7 @@ async fn ping(
 ) -> Result<Response<Incoming>, PullError> {
     let url = ServerUrl::parse(&format!("{}/v2/", exchange.base));
     let url = url.map_err(|reason| PullError::Invalid(reason.to_owned()))?;
-    let headers: HeaderMap = authorization
-        .map(|it| (AUTHORIZATION, it))
-        .into_iter()
-        .collect();
+    let headers = HeaderMap::from_iter(authorization.map(|it| (AUTHORIZATION, it)));
     let request = url.request(Method::GET, headers, "");
     Ok(exchange.client.send_following_redirects(request).await?)
 }
@@ -141,15 +138,11 @@ async fn bearer(
     }
     let credentials = credentials(settings, &server).await?;
     let client = &exchange.client;
-    let (token, is_password) = match &credentials {
-        Credentials::Password { username, password } => (
-            token::request_with_password(client, &service, username, password).await,
-            true,
-        ),
-        Credentials::IdentityToken(_) => (
-            token::request(client, &service, "", Some(&credentials)).await,
-            false,
-        ),
+    let is_password = matches!(credentials, Credentials::Password { .. });
+    let token = if is_password {
+        token::request_with_password(client, &service, &credentials).await
+    } else {
+        token::request(client, &service, "", Some(&credentials)).await
     };
     let token = match token {
         Ok(token) => token,

@@ -48,18 +48,14 @@ pub(super) async fn run(command: &Path, server: &str) -> Result<Option<Credentia
     let finished =
         finished.map_err(|_elapsed| failed(format!("no response within {TIMEOUT:?}")))?;
     match finished.map_err(|error| failed(error.to_string()))? {
-        HelperResult::Printed(text) => parse(&text).map_err(failed),
-        HelperResult::Failed(text) if text.contains(NOT_FOUND) => Ok(None),
-        HelperResult::Failed(text) => Err(failed(printable(&text))),
+        Ok(text) => parse(&text).map_err(failed),
+        Err(text) if text.contains(NOT_FOUND) => Ok(None),
+        Err(text) => Err(failed(printable(&text))),
     }
 }
 
-enum HelperResult {
-    Printed(Vec<u8>),
-    Failed(String),
-}
-
-async fn finish(mut child: Child, server: &str) -> std::io::Result<HelperResult> {
+/// The output of a helper that succeeds, or else its message.
+async fn finish(mut child: Child, server: &str) -> std::io::Result<Result<Vec<u8>, String>> {
     if let Some(mut input) = child.stdin.take() {
         // A helper for one server may not read the name.
         let _closed = input.write_all(server.as_bytes()).await;
@@ -68,12 +64,12 @@ async fn finish(mut child: Child, server: &str) -> std::io::Result<HelperResult>
     let (output, errors) = tokio::join!(read(output), read(errors));
     let status = child.wait().await?;
     if status.success() {
-        return Ok(HelperResult::Printed(output?));
+        return Ok(Ok(output?));
     }
     // Docker's helpers print their errors to the standard output.
     let text = [output?, errors?].concat();
     let text = String::from_utf8_lossy(&text);
-    Ok(HelperResult::Failed(format!("{status}: {}", text.trim())))
+    Ok(Err(format!("{status}: {}", text.trim())))
 }
 
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<Vec<u8>> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use roadstead_config::RequiredPlatforms;
-use roadstead_oci::{Child, Digest, Manifest, Name, References, Tag};
+use roadstead_oci::{Child, Descriptor, Digest, Manifest, Name, References, Tag};
 use roadstead_repository::StoredRepository;
 use roadstead_repository::links::{LinkListing, LinkTarget, RepositoryLink};
 use roadstead_repository::manifests::{BATCH, READ_LIMIT, contents};
@@ -217,18 +217,15 @@ impl<'a> RepositoryCheck<'a> {
         let validation = &self.verifier.validation;
         let needs_platforms = !validation.disabled && validation.indexes == RequiredPlatforms::All;
         for child in manifest.children() {
-            let (digest, size) = (&child.descriptor().digest, Some(child.descriptor().size));
-            let is_foreign = child
-                .descriptor()
-                .urls
-                .as_ref()
-                .is_some_and(|urls| !urls.is_empty());
+            let entry = child.descriptor();
+            let (digest, size) = (&entry.digest, Some(entry.size));
+            let is_foreign = entry.urls.as_ref().is_some_and(|urls| !urls.is_empty());
             // Clients may push the manifests of an index as blobs.
             let is_manifest = matches!(child, Child::Manifest(_))
                 && (LinkState::of(&self.stored.manifests, digest) != LinkState::Absent
                     || LinkState::of(&self.stored.layers, digest) == LinkState::Absent);
             if is_manifest {
-                if self.is_deleted_referrer(child).await {
+                if self.is_deleted_referrer(entry).await {
                     continue;
                 }
                 self.indexes
@@ -247,8 +244,7 @@ impl<'a> RepositoryCheck<'a> {
     }
 
     /// Clients delete a referrer without updating the lists that name it, and a repair must not bring a signature back.
-    async fn is_deleted_referrer(&self, entry: Child<'_>) -> bool {
-        let entry = entry.descriptor();
+    async fn is_deleted_referrer(&self, entry: &Descriptor) -> bool {
         let link = LinkState::of(&self.stored.manifests, &entry.digest);
         if link != LinkState::Absent || entry.platform.is_some() {
             return false;

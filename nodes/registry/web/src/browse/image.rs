@@ -120,8 +120,10 @@ impl Browser {
         drop(bytes);
         image.pushed = self.backend.store.modified(&link).await?;
         if let Reference::Tag(tag) = reference {
-            let records = self.times.records().await;
-            image.pushed = records.push_time((name, tag, &image.digest), image.pushed);
+            let history = Box::pin(self.backend.journal.push_times(name, Some(tag)));
+            let (records, history) = tokio::join!(self.times.records(), history);
+            image.pushed_by = history.pushed_by(tag, &image.digest);
+            image.pushed = records.push_time(&history, (tag, &image.digest), image.pushed);
         }
         self.content.pulls.reload().await;
         let summary = self.summary(name, &image.digest).await?;

@@ -151,10 +151,11 @@ impl TagTimes {
     /// All tags as they are now, in no order.
     async fn scan(&self, name: &Name) -> Result<Vec<ListedTag>, RegistryError> {
         let entries = read_tags(&*self.content.backend.store, name).await?;
-        let records = self.records().await;
+        let history = Box::pin(self.content.backend.journal.push_times(name, None));
+        let (records, history) = tokio::join!(self.records(), history);
         let tags = entries.into_iter().filter_map(|entry| {
             let (tag, digest, modified) = entry.valid()?;
-            let pushed = records.push_time((name, &tag, &digest), modified);
+            let pushed = records.push_time(&history, (&tag, &digest), modified);
             Some((pushed, tag, digest))
         });
         Ok(tags.collect())

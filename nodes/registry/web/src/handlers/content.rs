@@ -117,6 +117,13 @@ pub(super) fn check_pull(api: &Api, request: &ApiRequest, name: &Name) -> Result
     Err(PageError::not_found())
 }
 
+/// A restoration is a push.
+pub(super) fn may_restore(api: &Api, request: &ApiRequest, name: &Name) -> bool {
+    let backend = &api.registry.content.backend;
+    let is_granted = request.granted.as_ref().is_some_and(|it| it.may_push(name));
+    is_granted && !backend.mirrored.contains(name) && !backend.is_read_only()
+}
+
 /// Whether the page offers to delete. The deletion itself is checked again.
 pub(super) fn may_delete(api: &Api, request: &ApiRequest, name: &Name) -> bool {
     let is_granted = request.granted.as_ref();

@@ -156,22 +156,23 @@ fn named_tags(text: &str) -> Option<Vec<SelectedTag>> {
     each.collect()
 }
 
-/// Runs a deletion that goes on without the visitor. Returns whether it is still running.
-async fn in_background(
+/// Runs a deletion or a restoration that goes on without the visitor. Returns whether it is still running.
+pub(super) async fn in_background(
     api: &Api,
-    deletion: impl Future<Output = Result<(), RegistryError>> + Send + 'static,
+    kind: &'static str,
+    work: impl Future<Output = Result<(), RegistryError>> + Send + 'static,
 ) -> Result<bool, RegistryError> {
     let background = &api.registry.content.backend.background;
-    let deletion = async move {
-        let result = deletion.await;
+    let work = async move {
+        let result = work.await;
         // The visitor may have had an answer already.
         if let Err(error) = &result {
-            tracing::warn!(%error, "a deletion in the web UI did not finish; the repository's page shows what is left");
+            tracing::warn!(%error, "a {kind} in the web UI did not finish; the repository's page shows what is left");
         }
         result
     };
     // The span gives the lines of the audit log their user.
-    match timeout(ANSWER_WITHIN, background.spawn(deletion.in_current_span())).await {
+    match timeout(ANSWER_WITHIN, background.spawn(work.in_current_span())).await {
         Ok(Ok(result)) => result.map(|()| false),
         Ok(Err(_stopping)) => Err(RegistryError::Busy("the registry is stopping")),
         Err(_elapsed) => Ok(true),
@@ -232,6 +233,7 @@ async fn delete_tags(
     web.browser.tags_changed(&name);
     let view = DeletionAnswer {
         frame,
+        may_undo: !deleted.is_empty() && content::may_restore(api, request, &name),
         name,
         deleted,
         failed,
@@ -256,9 +258,10 @@ async fn delete_repository(
         let manifests = &shared.registry.content.manifests;
         manifests.delete_repository(&of, &origin, is_stopping).await
     };
-    let continues = in_background(api, Box::pin(deletion)).await?;
+    let continues = in_background(api, "deletion", Box::pin(deletion)).await?;
     let view = DeletionAnswer {
         frame,
+        may_undo: content::may_restore(api, &request, &name),
         name,
         deleted: Vec::new(),
         failed: Vec::new(),

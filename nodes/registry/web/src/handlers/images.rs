@@ -7,6 +7,7 @@ use roadstead_http_server::responses::set;
 use roadstead_oci::{Digest, Name, Reference};
 
 use super::content::{check_pull, may_delete};
+use super::history::shows_actors;
 use super::{NO_SNIFF, PageError, PageResult, Web};
 use crate::browse::{ROWS, TagQuery};
 use crate::frame::Frame;
@@ -77,6 +78,7 @@ pub(super) async fn image(
     check_pull(api, request, name)?;
     let index = request.query.get("in").and_then(|it| it.parse().ok());
     let mut image = Box::pin(web.browser.image(name, reference, index.as_ref())).await?;
+    image.pushed_by.take_if(|_| !shows_actors(request, name));
     mark_due(
         api,
         web,

@@ -10,7 +10,6 @@ use roadstead_admin::{
     TagSelection,
 };
 use roadstead_api::{Api, ApiRequest, Viewer, error};
-use roadstead_config::RetentionRule;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Unavailable;
@@ -26,9 +25,7 @@ use crate::browse::ROWS;
 use crate::format::plain;
 use crate::frame::Frame;
 use crate::render;
-use crate::views::retention::{
-    RestorableRow, RetentionQuestion, RetentionSchedule, RetentionView, RuleRow,
-};
+use crate::views::retention::{RestorableRow, RetentionQuestion, RetentionSchedule, RetentionView};
 
 /// The preview is shown without the metadata service, too.
 const COMPARED_WITHIN: Duration = Duration::from_secs(1);
@@ -57,7 +54,7 @@ pub(super) async fn preview(
     let is_paused = !differences.is_empty() || api.registry.content.backend.is_read_only();
     let mut view = RetentionView {
         frame,
-        rules: settings.iter().flat_map(|it| &it.rules).map(rule).collect(),
+        rules: settings.map_or(&[], |it| &it.rules),
         problem: api.registry.config().suspects.retention(),
         may_run: may_run(api),
         settings: retention.fingerprint().to_string(),
@@ -65,11 +62,7 @@ pub(super) async fn preview(
         schedule: match retention.scheduled_run().await? {
             _ if is_paused => RetentionSchedule::Paused,
             None => RetentionSchedule::OnRequest,
-            Some(run) => RetentionSchedule::Run {
-                at: run.at,
-                after_dry_run: run.after_dry_run,
-                limit: run.limit,
-            },
+            Some(run) => RetentionSchedule::Run(run),
         },
         undo: settings.map(|it| it.undo).unwrap_or_default(),
         outlook: None,
@@ -93,20 +86,8 @@ pub(super) async fn preview(
     Ok(render(&view))
 }
 
-fn rule(rule: &RetentionRule) -> RuleRow {
-    RuleRow {
-        repositories: rule.repositories.join(", "),
-        tags: rule.tags.join(", "),
-        always: rule.keep.always,
-        newest: rule.keep.newest,
-        pushed_within: rule.keep.pushed_within,
-        pulled_within: rule.keep.pulled_within,
-        removes_untagged: rule.remove_untagged,
-    }
-}
-
 /// A registry without a login has only this setting to keep its visitors from removing tags.
-fn may_run(api: &Api) -> bool {
+pub(super) fn may_run(api: &Api) -> bool {
     api.registry.config().storage.delete_enabled && !api.registry.content.backend.is_read_only()
 }
 
@@ -146,11 +127,11 @@ pub(super) async fn answer(
     let planner = planner.ok_or_else(PageError::not_found)?;
     let counted = Box::pin(count(planner, Viewer::of(api, request))).await?;
     let (all, to_remove) = (counted.all, counted.to_remove);
-    // The visitor is asked again if more tags would go than the page named.
+    // The visitor is asked again if more would go than the page named.
     if !form
         .field("sure")
         .parse()
-        .is_ok_and(|named: usize| to_remove <= named)
+        .is_ok_and(|named: usize| to_remove.total() <= named)
     {
         let settings = api.registry.config().retention.as_ref();
         let undo = settings.map(|it| it.undo).unwrap_or_default();
@@ -178,10 +159,10 @@ async fn run(api: &Api, web: &Web, request: &ApiRequest, frame: &Frame) -> PageR
         }),
     };
     let running = async move {
-        let mut last = String::new();
+        let (mut last, mut untagged) = (String::new(), 0);
         let mut on_reply = |reply| {
             if let AdminReply::Retention(reply) = reply {
-                last = reply.to_string();
+                last = reply.line(&mut untagged);
             }
             Ok(())
         };

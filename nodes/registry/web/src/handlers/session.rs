@@ -150,6 +150,7 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
                 .is_some(),
         shows_status: request.granted.as_ref().is_some_and(Granted::administers),
         form_token: form_token(api, request.user()),
+        has_history: false,
         now: api.options.telemetry.now(),
     }
 }

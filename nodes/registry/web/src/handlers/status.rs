@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use crate::frame::Frame;
 use crate::render;
 use crate::views::status::{CollectionStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView};
+use crate::views::usage::quota_warnings;
 
 /// Without a quorum, the metadata service takes longer to answer than a visitor waits.
 const WITHIN: Duration = Duration::from_secs(3);
@@ -26,7 +27,9 @@ type Reports = Vec<(String, NodeReport)>;
 pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
     let backend = &api.registry.content.backend;
     let metadata = &*backend.metadata;
-    let (uploads, collection, view, now, members, stored, replication) = tokio::join!(
+    let (disk, quotas, uploads, collection, view, now, members, stored, replication) = tokio::join!(
+        timeout(WITHIN, backend.store.disk_space()),
+        api.registry.content.quotas.status(WITHIN),
         answer(metadata.open_sessions()),
         answer(metadata.collection(None, Duration::ZERO)),
         answer(metadata.cluster_view()),
@@ -49,26 +52,23 @@ pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String 
     });
     let clocks = wrong_clocks(&members);
     problems.extend(clocks.iter().map(|it| format!("The {it}")));
-    let reports = reports(api, &view, published);
+    problems.extend(quota_warnings(&quotas));
+    let mut reports = reports(api, &view, published);
+    if is_store_read && !backend.lease.is_unlimited() {
+        Box::pin(add_shared_problems(api, &view, &mut reports)).await;
+    }
     let shared: BTreeSet<&String> = reports.iter().flat_map(|(_, it)| &it.problems).collect();
+    problems.retain(|it| !shared.contains(it));
     problems.extend(shared.into_iter().cloned());
     if let Some((_, own)) = reports.iter().find(|(address, _)| address.is_empty()) {
         let checks = own.failing_checks.iter();
         problems.extend(checks.map(|check| format!("The health check {check} fails")));
     }
-    if is_store_read && !backend.lease.is_unlimited() {
-        let differences = roadstead_retention::retention_differences(&*backend.store, &view.nodes);
-        let differences = answer(Box::pin(differences)).await.unwrap_or_default();
-        problems.extend(
-            differences
-                .iter()
-                .map(|it| format!("Retention removes nothing: the {it}")),
-        );
-    }
     render(&StatusView {
         frame,
         problems,
         replication,
+        disk: disk.ok().flatten(),
         is_read_only: backend.is_read_only(),
         is_degraded,
         refuses_pushes: reports.iter().any(|(_, report)| report.refuses_pushes),
@@ -79,6 +79,26 @@ pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String 
         nodes: nodes(&view, &members, &reports, now),
         members: members.iter().map(member).collect(),
     })
+}
+
+/// Adds the problems that all nodes of a cluster have together.
+async fn add_shared_problems(api: &Api, view: &ClusterView, reports: &mut Reports) {
+    let backend = &api.registry.content.backend;
+    let differences = roadstead_retention::retention_differences(&*backend.store, &view.nodes);
+    let differences = answer(differences).await.unwrap_or_default();
+    let mut shared = NodeReport::default();
+    let sentences = differences
+        .iter()
+        .map(|it| format!("Retention removes nothing: the {it}"));
+    shared.problems.extend(sentences);
+    if !backend.is_read_only()
+        && !reports.iter().any(|(_, it)| it.refuses_pushes)
+        && let Ok(Some(refusal)) = timeout(WITHIN, node_reports::try_writing(&*backend.store)).await
+    {
+        shared.refuses_pushes = true;
+        shared.problems.insert(refusal.sentence());
+    }
+    reports.push((String::new(), shared));
 }
 
 async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
@@ -92,10 +112,9 @@ async fn stored_state(api: &Api) -> Result<(NodeReports, Vec<String>), StoreErro
     backend.damage.catch_up().await;
     let is_damaged = backend.damage.count() + backend.damage.broken_references() > 0;
     let damage = "The storage has damaged or missing content, which `roadstead verify` names";
-    Ok((
-        reports,
-        Vec::from_iter(is_damaged.then(|| damage.to_owned())),
-    ))
+    let mut problems = api.registry.retention.problems().await?;
+    problems.extend(is_damaged.then(|| damage.to_owned()));
+    Ok((reports, problems))
 }
 
 /// This node's own report is the present one.

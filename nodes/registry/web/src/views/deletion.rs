@@ -1,6 +1,8 @@
 //! Deletions: a page that names what will go, and one that says what went.
 
 use askama::Template;
+use roadstead_content::journal_time;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_repository::Hold;
 
@@ -113,6 +115,7 @@ pub(crate) struct DeletionAnswer<'a> {
     pub is_whole: bool,
     /// Whether the deletion continues in the background.
     pub continues: bool,
+    pub may_undo: bool,
 }
 
 impl DeletionQuestion<'_> {
@@ -147,6 +150,12 @@ impl DeletionQuestion<'_> {
 }
 
 impl DeletionAnswer<'_> {
+    /// The beginning and the end of the deletion, by which Undo finds it in the history.
+    fn times(&self) -> (u64, u64) {
+        let ended = (!self.continues).then(|| journal_time().0);
+        (Timestamp::from(self.frame.now).0, ended.unwrap_or(u64::MAX))
+    }
+
     fn title(&self) -> String {
         match (self.is_whole, self.continues, self.deleted.len()) {
             (_, true, _) => format!("Deleting from {}", self.name),

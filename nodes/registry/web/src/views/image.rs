@@ -37,6 +37,7 @@ pub(crate) struct ImageContent {
     pub(crate) media_type: String,
     /// When the tag was moved to this image, or else when the manifest was pushed.
     pub(crate) pushed: Option<SystemTime>,
+    pub(crate) pushed_by: Option<String>,
     pub(crate) pulled: Option<SystemTime>,
     /// `None` for manifests of formats that the page cannot read.
     pub(crate) manifest: Option<PageManifest>,
@@ -105,6 +106,7 @@ impl ImageContent {
             are_tags_known: false,
             media_type,
             pushed: None,
+            pushed_by: None,
             pulled: None,
             manifest: None,
             config: None,

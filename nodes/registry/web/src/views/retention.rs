@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
+use roadstead_config::RetentionRule;
 use roadstead_oci::Digest;
+use roadstead_retention::{Removals, ScheduledRun, TagCount};
 
 use super::query;
 use crate::format;
@@ -30,15 +32,9 @@ pub(crate) struct DecisionList {
 /// The decisions about all repositories.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionOutlook {
-    pub all: usize,
-    pub to_remove: usize,
-    /// Those of `to_remove` whose repository waits for a confirmation.
-    pub waiting: usize,
+    pub count: TagCount,
     /// Tags that stay with their image.
     pub attachments: usize,
-    /// Images without a tag that go.
-    pub untagged: usize,
-    pub warnings: Vec<String>,
     /// The first pages.
     pub going: DecisionList,
     pub going_untagged: DecisionList,
@@ -51,24 +47,7 @@ pub(crate) enum RetentionSchedule {
     OnRequest,
     /// The registry is read-only, or its nodes have different settings.
     Paused,
-    Run {
-        at: SystemTime,
-        /// Set if the rules are new: that run removes nothing, and this is the time of the one after it.
-        after_dry_run: Option<SystemTime>,
-        /// It waits for a confirmation if it would remove more tags.
-        limit: usize,
-    },
-}
-
-#[derive(Debug)]
-pub(crate) struct RuleRow {
-    pub repositories: String,
-    pub tags: String,
-    pub always: bool,
-    pub newest: Option<usize>,
-    pub pushed_within: Option<Duration>,
-    pub pulled_within: Option<Duration>,
-    pub removes_untagged: bool,
+    Run(ScheduledRun),
 }
 
 #[derive(Debug)]
@@ -83,7 +62,7 @@ pub(crate) struct RestorableRow {
 #[template(path = "retention.html")]
 pub(crate) struct RetentionView<'a> {
     pub frame: &'a Frame,
-    pub rules: Vec<RuleRow>,
+    pub rules: &'a [RetentionRule],
     /// The doubtful settings that have switched retention off.
     pub problem: Option<String>,
     pub may_run: bool,
@@ -130,51 +109,39 @@ impl DecisionList {
     }
 }
 
-impl RuleRow {
-    fn keeps(&self) -> String {
-        let newest = self.newest.map(|count| match count {
-            1 => "the newest image".to_owned(),
-            count => format!("the newest {} images", format::number(count)),
-        });
-        let within = |what, period: Option<Duration>| {
-            period.map(|period| format!("tags {what} within {}", format::duration(period)))
-        };
-        let always = self.always.then(|| "all of them, always".to_owned());
-        let criteria = [
-            always,
-            newest,
-            within("pushed", self.pushed_within),
-            within("pulled", self.pulled_within),
-        ];
-        let criteria: Vec<String> = criteria.into_iter().flatten().collect();
-        let untagged = if self.removes_untagged {
-            "; untagged images go"
-        } else {
-            ""
-        };
-        format!("{}{untagged}", criteria.join(", and "))
-    }
+fn keeps(rule: &RetentionRule) -> String {
+    let newest = rule.keep.newest.map(|count| match count {
+        1 => "the newest image".to_owned(),
+        count => format!("the newest {} images", format::number(count)),
+    });
+    let within = |what, period: Option<Duration>| {
+        period.map(|period| format!("tags {what} within {}", format::duration(period)))
+    };
+    let always = rule.keep.always.then(|| "all of them, always".to_owned());
+    let criteria = [
+        always,
+        newest,
+        within("pushed", rule.keep.pushed_within),
+        within("pulled", rule.keep.pulled_within),
+    ];
+    let criteria: Vec<String> = criteria.into_iter().flatten().collect();
+    let untagged = if rule.remove_untagged {
+        "; untagged images go"
+    } else {
+        ""
+    };
+    format!("{}{untagged}", criteria.join(", and "))
 }
 
-impl RetentionOutlook {
-    /// `2 of 25 tags go`, with the verb for one and for several.
-    fn subject(&self, tags: usize, [one, several]: [&str; 2]) -> String {
-        let of_all = format!(
-            "{} of {}",
-            format::number(tags),
-            format::count(self.all, "tag")
-        );
-        let untagged = format::count(self.untagged, "untagged image");
-        let verb = if tags + self.untagged == 1 {
-            one
-        } else {
-            several
-        };
-        match (tags, self.untagged) {
-            (_, 0) => format!("{of_all} {verb}"),
-            (0, _) => format!("{untagged} {verb}"),
-            _ => format!("{of_all} and {untagged} {verb}"),
-        }
+/// `2 tags and 3 untagged images`; with `all`, `2 of 25 tags`.
+fn amount(removals: Removals, all: Option<usize>) -> String {
+    let part = all.map(|_| format!("{} of ", format::number(removals.tags)));
+    let tags = part.unwrap_or_default() + &format::count(all.unwrap_or(removals.tags), "tag");
+    let untagged = format::count(removals.untagged, "untagged image");
+    match (removals.tags, removals.untagged) {
+        (_, 0) => tags,
+        (0, _) => untagged,
+        _ => format!("{tags} and {untagged}"),
     }
 }
 
@@ -183,10 +150,10 @@ impl RetentionView<'_> {
         let stay = "All tags stay.".to_owned();
         let (tone, headline, detail) = match (&self.problem, &self.outlook) {
             (Some(problem), _) => (" bad", stay, problem.clone()),
-            (None, Some(it)) if it.value.to_remove + it.value.untagged == 0 => {
-                return self.all_stay(it.value.all);
+            (None, Some(it)) if it.value.count.to_remove.total() == 0 => {
+                return self.all_stay(it.value.count.all);
             }
-            (None, Some(outlook)) => return self.forecast(&outlook.value),
+            (None, Some(outlook)) => return self.forecast(&outlook.value.count),
             (None, None) if self.rules.is_empty() => (
                 " idle",
                 stay,
@@ -211,7 +178,7 @@ impl RetentionView<'_> {
 
     fn all_stay(&self, tags: usize) -> Answer {
         let next = match self.schedule {
-            RetentionSchedule::Run { at, .. } => {
+            RetentionSchedule::Run(ScheduledRun { at, .. }) => {
                 format!("The next run is {}.", format::when(self.frame.now, at))
             }
             RetentionSchedule::OnRequest => "Runs start only on request.".to_owned(),
@@ -229,49 +196,44 @@ impl RetentionView<'_> {
         }
     }
 
-    fn forecast(&self, outlook: &RetentionOutlook) -> Answer {
+    fn forecast(&self, count: &TagCount) -> Answer {
         const GO: [&str; 2] = ["goes", "go"];
         let when = |at| format::when(self.frame.now, at);
-        let (going, unattended) = (outlook.to_remove, outlook.to_remove - outlook.waiting);
-        let waits = format!(
-            "{} for a confirmation.",
-            outlook.subject(going, ["waits", "wait"])
-        );
-        let mut details = Vec::new();
+        let subject = |removals: Removals, [one, several]: [&str; 2]| {
+            let verb = if removals.total() == 1 { one } else { several };
+            format!("{} {verb}", amount(removals, Some(count.all)))
+        };
+        let (going, mut details) = (count.to_remove, Vec::new());
         let (tone, headline) = match self.schedule {
             RetentionSchedule::Paused => {
                 details.push(self.pause());
-                (
-                    " warn",
-                    format!("{}.", outlook.subject(going, ["would go"; 2])),
-                )
+                (" warn", format!("{}.", subject(going, ["would go"; 2])))
             }
-            RetentionSchedule::OnRequest => (
-                "",
-                format!("{} when you start a run.", outlook.subject(going, GO)),
-            ),
-            RetentionSchedule::Run { limit, .. } if unattended > limit => {
-                let limit = format::count(limit, "tag");
-                details.push(format!("A scheduled run removes at most {limit}."));
-                (" warn", waits)
-            }
-            RetentionSchedule::Run { .. } if unattended == 0 && going > 0 => (" warn", waits),
-            RetentionSchedule::Run {
-                at, after_dry_run, ..
-            } => {
-                let dry = after_dry_run.map(|_| when(at));
-                details.extend(
-                    dry.map(|at| format!("The rules are new, so the run {at} removes nothing.")),
-                );
-                if outlook.waiting > 0 {
-                    let waiting = format::count(outlook.waiting, "more tag");
-                    details.push(format!("A confirmation is needed for {waiting}."));
+            RetentionSchedule::OnRequest => ("", subject(going, GO) + " when you start a run."),
+            RetentionSchedule::Run(run) => {
+                let due = count.within(run.limit);
+                if due.len() < count.unattended.len() {
+                    let limit = format::count(run.limit, "tag") + " and untagged images";
+                    details.push(format!("A scheduled run removes at most {limit}."));
                 }
-                let (subject, at) = (outlook.subject(unattended, GO), after_dry_run.unwrap_or(at));
-                (
-                    if outlook.waiting > 0 { " warn" } else { "" },
-                    format!("{subject} {}.", when(at)),
-                )
+                let due = due.into_values().fold(Removals::default(), Removals::plus);
+                let (tags, untagged) = (going.tags - due.tags, going.untagged - due.untagged);
+                let waits = subject(Removals { tags, untagged }, ["waits", "wait"]);
+                let waits = format!("{waits} for a confirmation.");
+                let tone = if tags + untagged > 0 { " warn" } else { "" };
+                if due.total() == 0 {
+                    (tone, waits)
+                } else {
+                    let dry = run.after_dry_run.map(|_| when(run.at));
+                    let dry = dry
+                        .map(|at| format!("The rules are new, so the run {at} removes nothing."));
+                    details.extend(
+                        dry.into_iter()
+                            .chain((tags + untagged > 0).then_some(waits)),
+                    );
+                    let at = when(run.after_dry_run.unwrap_or(run.at));
+                    (tone, format!("{} {at}.", subject(due, GO)))
+                }
             }
         };
         details.push(restoration(self.undo));
@@ -292,12 +254,12 @@ impl RetentionView<'_> {
     }
 
     fn offers_run(&self) -> bool {
-        let has_tags = |it: &Arc<Count<RetentionOutlook>>| it.value.all + it.value.untagged > 0;
-        self.may_run && self.outlook.as_ref().is_some_and(has_tags)
+        let count = self.outlook.as_ref().map(|it| &it.value.count);
+        self.may_run && count.is_some_and(|it| it.all + it.to_remove.untagged > 0)
     }
 
     fn warnings(&self) -> Vec<&String> {
-        let of_repositories = self.outlook.iter().flat_map(|it| &it.value.warnings);
+        let of_repositories = self.outlook.iter().flat_map(|it| &it.value.count.warnings);
         self.differences.iter().chain(of_repositories).collect()
     }
 
@@ -339,14 +301,8 @@ fn restoration(undo: Duration) -> String {
 pub(crate) struct RetentionQuestion<'a> {
     pub frame: &'a Frame,
     pub all: usize,
-    pub to_remove: usize,
+    pub to_remove: Removals,
     pub undo: Duration,
     pub settings: String,
     pub warnings: Vec<String>,
-}
-
-impl RetentionQuestion<'_> {
-    fn restoration(&self) -> String {
-        restoration(self.undo)
-    }
 }

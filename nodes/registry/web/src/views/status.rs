@@ -5,6 +5,7 @@ use std::time::Duration;
 use askama::Template;
 use roadstead_api::GatewayStatus;
 use roadstead_replication::{PeerReport, SiteReport};
+use roadstead_storage_driver::DiskSpace;
 
 use crate::format;
 use crate::frame::Frame;
@@ -67,6 +68,7 @@ pub(crate) struct StatusView<'a> {
     /// Sentences about problems that the other fields do not show.
     pub problems: Vec<String>,
     pub is_read_only: bool,
+    pub disk: Option<DiskSpace>,
     /// The storage of this process fails.
     pub is_degraded: bool,
     /// At some node, the storage has refused an operation that pushes need.
@@ -111,10 +113,10 @@ impl StatusView<'_> {
             );
         }
         all.extend(self.nodes.iter().filter_map(NodeStatus::problem));
-        if self.refuses_pushes && !self.nodes.iter().any(|node| node.refuses_pushes) {
-            all.push(
-                "The storage refuses an operation that pushes need; the log names it".to_owned(),
-            );
+        if let Some(disk) = self.disk.filter(DiskSpace::is_low) {
+            all.push(format!(
+                "The storage has little free space: {disk}. `roadstead usage` shows what holds it"
+            ));
         }
         let failed = self.members.iter().filter(|member| member.has_failed);
         all.extend(
@@ -126,10 +128,10 @@ impl StatusView<'_> {
                 "The status of replication cannot be read: {reason}"
             ));
         }
-        all.extend(self.peers().iter().filter_map(|peer| {
-            let problem = peer.problems.first()?;
-            Some(format!("Replication from {}: {problem}", peer.status.name))
-        }));
+        for peer in self.peers() {
+            let (name, problems) = (&peer.status.name, peer.problems.iter());
+            all.extend(problems.map(|it| format!("Replication from {name}: {it}")));
+        }
         let failing = self.mirrors.iter().filter(|it| !it.failing_at.is_empty());
         all.extend(failing.map(|it| {
             format!(
@@ -160,7 +162,7 @@ impl NodeStatus {
             ))
         } else if self.refuses_pushes {
             Some(format!(
-                "The storage refuses node {address} an operation that pushes need; its log names it"
+                "The storage refuses node {address} an operation that pushes need"
             ))
         } else {
             let checks = self.failing_checks.join(", ");

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use askama::Template;
-use roadstead_content::{QuotaStatus, UntaggedBytes, UntaggedReport, UsageReport};
+use roadstead_content::{HeldBytes, QuotaStatus, SpaceReport, UsageReport};
 use roadstead_oci::Name;
+use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
 
 use crate::format;
@@ -17,19 +18,31 @@ const BAR: u64 = 1000;
 /// A quota is nearly full from this share on.
 const NEARLY_FULL_PERCENT: u64 = 90;
 
+/// The style and the explanation of each of [`HeldBytes::parts`].
+const LEGEND: [(&str, &str); 6] = [
+    ("tagged", "Images with a tag, and their signatures."),
+    ("in-use", "No tag, but pulled by digest or marked lately."),
+    ("restorable", "Removed, and kept for undo."),
+    (
+        "untagged",
+        "Still pullable by digest, until they are deleted or gc.untagged frees them.",
+    ),
+    ("garbage", "A garbage collection frees it."),
+    ("uploads", "In progress, or abandoned and not yet purged."),
+];
+
 /// A count, reduced to what the view shows.
 #[derive(Debug)]
 pub(crate) struct SpaceSummary {
-    total: Space,
+    total: HeldBytes,
+    storage: Space,
+    failure: Option<String>,
     repositories: usize,
     largest: Vec<(Name, Space)>,
 }
 
 #[derive(Debug)]
-struct Space {
-    tagged: u64,
-    others: UntaggedBytes,
-}
+struct Space(HeldBytes);
 
 struct SpacePart {
     class: &'static str,
@@ -51,7 +64,21 @@ pub(crate) struct UsageView<'a> {
     /// `None` until the registry has counted it.
     pub space: Option<Arc<Count<SpaceSummary>>>,
     pub quotas: Vec<QuotaStatus>,
+    pub disk: Option<DiskSpace>,
+    pub may_collect: bool,
+    pub collects_untagged: bool,
 }
+
+/// The progress of a collection takes the place of its empty paragraph.
+#[derive(Debug, Template)]
+#[template(path = "collection.html")]
+pub(crate) struct CollectionPage<'a> {
+    pub frame: &'a Frame,
+}
+
+#[derive(Debug, Template)]
+#[template(source = "<p>{{ self.0 }}.</p>", ext = "html")]
+pub(crate) struct ProgressLine(pub String);
 
 fn share(part: u64, whole: u64, of: u64) -> u64 {
     let share = u128::from(part) * u128::from(of) / u128::from(whole.max(1));
@@ -61,18 +88,20 @@ fn share(part: u64, whole: u64, of: u64) -> u64 {
 impl SpaceSummary {
     pub(crate) fn of(
         usage: &UsageReport,
-        untagged: &UntaggedReport,
+        untagged: &SpaceReport,
         rows: usize,
         is_shown: impl Fn(&Name) -> bool,
     ) -> Self {
         let largest = usage.largest_first().into_iter();
         let largest = largest.filter(|(name, _)| is_shown(name)).take(rows);
-        let largest = largest.map(|(name, own)| {
-            let others = untagged.repositories.get(name).copied().unwrap_or_default();
-            (name.clone(), Space::of(own.bytes, others))
+        let largest = largest.map(|(name, _)| {
+            let held = untagged.repositories.get(name).copied().unwrap_or_default();
+            (name.clone(), Space(held))
         });
         Self {
-            total: Space::of(usage.total.bytes, untagged.total),
+            total: untagged.total,
+            storage: Space(untagged.storage),
+            failure: untagged.failure.clone(),
             repositories: usage.repositories.len(),
             largest: largest.collect(),
         }
@@ -80,12 +109,12 @@ impl SpaceSummary {
 
     fn headline(&self) -> String {
         let repositories = match self.repositories {
-            0 => return "The registry is empty.".to_owned(),
+            0 => return "The registry has no images.".to_owned(),
             1 => "1 repository takes".to_owned(),
             count => format!("{} repositories take", format::number(count)),
         };
-        let all = format_size(self.total.bytes());
-        match self.total.others.untagged {
+        let all = format_size(self.total.sum());
+        match self.total.untagged + self.total.garbage {
             0 => format!("{repositories} {all}."),
             free => format!(
                 "{repositories} {all}, of which {} are in untagged images.",
@@ -100,58 +129,23 @@ impl SpaceSummary {
 }
 
 impl Space {
-    fn of(bytes: u64, others: UntaggedBytes) -> Self {
-        let without_tag = Self { tagged: 0, others }.without_tag();
-        let tagged = bytes.saturating_sub(without_tag);
-        Self { tagged, others }
-    }
-
     fn without_tag(&self) -> u64 {
-        self.others.in_use + self.others.restorable + self.others.untagged
+        self.bytes() - self.0.tagged
     }
 
     fn bytes(&self) -> u64 {
-        self.tagged + self.without_tag()
+        self.0.sum()
     }
 
     fn parts(&self) -> Vec<SpacePart> {
-        let part = |class, label, advice, bytes| SpacePart {
+        let parts = self.0.parts().into_iter().zip(LEGEND);
+        let parts = parts.map(|((label, bytes), (class, advice))| SpacePart {
             class,
             label,
             advice,
             bytes,
-        };
-        let UntaggedBytes {
-            restorable,
-            in_use,
-            untagged,
-        } = self.others;
-        vec![
-            part(
-                "tagged",
-                "Tagged",
-                "Images with a tag, and their signatures.",
-                self.tagged,
-            ),
-            part(
-                "in-use",
-                "In use",
-                "No tag, but pulled by digest or marked lately.",
-                in_use,
-            ),
-            part(
-                "restorable",
-                "Restorable",
-                "Removed by retention, and freed once that is final.",
-                restorable,
-            ),
-            part(
-                "untagged",
-                "Untagged",
-                "Still pullable by digest, until they are deleted or gc.untagged frees them.",
-                untagged,
-            ),
-        ]
+        });
+        parts.collect()
     }
 
     /// A whole bar stands for `scale` bytes.
@@ -176,23 +170,24 @@ fn percent(quota: &QuotaStatus) -> u64 {
     share(quota.used.unwrap_or(0), quota.limit, 100)
 }
 
-impl UsageView<'_> {
-    fn quota_warnings(&self) -> Vec<String> {
-        let warnings = self.quotas.iter().filter_map(|quota| match percent(quota) {
-            ..NEARLY_FULL_PERCENT => None,
-            used @ NEARLY_FULL_PERCENT..100 => {
-                Some(format!("{} has used {used}% of its quota", quota.prefix))
-            }
-            _ => Some(format!(
-                "{} has reached its quota: pushes are refused",
-                quota.prefix
-            )),
-        });
-        warnings.collect()
-    }
+pub(crate) fn quota_warnings(quotas: &[QuotaStatus]) -> Vec<String> {
+    let warnings = quotas.iter().filter_map(|quota| match percent(quota) {
+        ..NEARLY_FULL_PERCENT => None,
+        used @ NEARLY_FULL_PERCENT..100 => {
+            Some(format!("{} has used {used}% of its quota", quota.prefix))
+        }
+        _ => Some(format!(
+            "{} has reached its quota: pushes are refused",
+            quota.prefix
+        )),
+    });
+    warnings.collect()
+}
 
+impl UsageView<'_> {
     fn tone(&self) -> &'static str {
         match self.quotas.iter().map(percent).max().unwrap_or(0) {
+            _ if self.disk.is_some_and(|it| it.is_low()) => " bad",
             ..NEARLY_FULL_PERCENT => "",
             NEARLY_FULL_PERCENT..100 => " warn",
             _ => " bad",

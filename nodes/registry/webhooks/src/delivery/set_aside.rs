@@ -23,7 +23,7 @@ impl Deliverer {
             return false;
         }
         tracing::warn!(
-            endpoint = self.tally.name(), event = %summary(event), %reason,
+            endpoint = self.tally.name, event = %summary(event), %reason,
             "notifications: set an event aside, since the endpoint refuses it but accepts later ones; it is retried for 7 days"
         );
         true
@@ -54,7 +54,7 @@ impl Deliverer {
         while from.sequence < extent.end && failures < FAILURES_OF_A_ROUND {
             let event = self.outbox.read(self.aside, from, 0).await?.pop()?;
             from = event.position.after();
-            let (endpoint, summary) = (self.tally.name(), summary(&event));
+            let (endpoint, summary) = (&self.tally.name, summary(&event));
             match self.attempt(&event, drain).await? {
                 Ok(()) => tracing::info!(
                     endpoint, event = %summary,

@@ -3,7 +3,6 @@
 mod settle;
 
 use std::collections::HashMap;
-use std::path::Path;
 
 use bytes::Bytes;
 use redb::backends::InMemoryBackend;
@@ -11,7 +10,7 @@ use redb::{
     Database, Durability, ReadableDatabase as _, ReadableTable as _, Table, TableDefinition,
     WriteTransaction,
 };
-use roadstead_util::open_private;
+use roadstead_util::{is_disk_full, open_database};
 
 use crate::options::{EventQueueLimits, QueueLocation};
 use settle::settle;
@@ -51,6 +50,8 @@ pub(crate) enum QueueStoreError {
     Database(Box<redb::Error>),
     #[error("another process has the file open")]
     InUse,
+    #[error("I/O error: {0}")]
+    Full(std::io::Error),
     #[error("the file is closed after a failure")]
     Closed,
     #[error("the file has the unknown format {0}")]
@@ -59,7 +60,11 @@ pub(crate) enum QueueStoreError {
 
 impl<E: Into<redb::Error>> From<E> for QueueStoreError {
     fn from(error: E) -> Self {
-        Self::Database(Box::new(error.into()))
+        match error.into() {
+            redb::Error::DatabaseAlreadyOpen => Self::InUse,
+            redb::Error::Io(error) if is_disk_full(&error) => Self::Full(error),
+            other => Self::Database(Box::new(other)),
+        }
     }
 }
 
@@ -109,7 +114,8 @@ impl QueueStore {
         builder.set_cache_size(CACHE_BYTES);
         let database = match home {
             QueueLocation::Memory => builder.create_with_backend(InMemoryBackend::new())?,
-            QueueLocation::File(path) => create(&builder, path)?,
+            // The file is private: events contain user names and repositories.
+            QueueLocation::File(path) => open_database(&builder, path)?,
         };
         Self::over(database, keys, limits)
     }
@@ -305,15 +311,6 @@ fn check_format(write: &WriteTransaction) -> Result<(), QueueStoreError> {
             Ok(())
         }
     }
-}
-
-/// The file is private: events contain user names and repositories.
-fn create(builder: &redb::Builder, path: &Path) -> Result<Database, QueueStoreError> {
-    let opened = builder.create_file(open_private(path)?);
-    opened.map_err(|error| match error {
-        redb::DatabaseError::DatabaseAlreadyOpen => QueueStoreError::InUse,
-        other => other.into(),
-    })
 }
 
 #[cfg(test)]

@@ -238,7 +238,7 @@ impl QueueWriter {
     fn log_dropped(&mut self) {
         for (queue, unlogged) in self.unlogged.iter_mut().enumerate() {
             if let dropped @ 1.. = std::mem::take(unlogged) {
-                let endpoint = self.tallies[queue].name();
+                let endpoint = &self.tallies[queue].name;
                 tracing::warn!(
                     %endpoint, dropped,
                     "notifications: the endpoint's queue is full; dropped its oldest events"

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ClaimError, ClaimLease, SOON, record};
@@ -25,13 +26,32 @@ impl ClaimedDriver {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ClaimGuard {
     store: Arc<dyn Driver>,
     lease: ClaimLease,
 }
 
 impl ClaimGuard {
+    /// Any number of processes may remove while none takes pushes. A process that has written its name may also keep records.
+    async fn admit_unclaimed(&self, instance: &str, call: Operation) -> Result<(), StoreError> {
+        use Operation as Op;
+        let refusal = match (call, Box::pin(record::read(&*self.store)).await) {
+            (_, Err(error)) => {
+                return Err(StoreError::other("reading the claim".to_owned(), error));
+            }
+            (_, Ok(Some(other))) if other.instance != instance => {
+                format!("the roadstead on {} has claimed it", other.host)
+            }
+            (Op::PutFenced | Op::Ensure | Op::Stage | Op::StageWhole | Op::Publish, _)
+            | (Op::Put | Op::PutNew, Ok(None)) => {
+                "it had no room for the claim of this process".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(StoreError::Full(io::Error::other(refusal)))
+    }
+
     /// Reads the name, if the beats of an idle server have left it out.
     async fn has_own_name(&self) -> Result<bool, StoreError> {
         let Some(instance) = self.lease.overdue_name() else {
@@ -65,6 +85,14 @@ impl ClaimGuard {
 }
 
 impl Interceptor for ClaimGuard {
+    fn fence(&self, still: BoxFuture<'static, bool>) -> BoxFuture<'static, bool> {
+        let Some(instance) = self.lease.0.unclaimed.lock().clone() else {
+            return still;
+        };
+        let (guard, call) = (self.clone(), Operation::RemoveFenced);
+        Box::pin(async move { still.await && guard.admit_unclaimed(&instance, call).await.is_ok() })
+    }
+
     async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         // A bucket keeps no epochs, so a node can begin a lease during its outage.
         let is_void = call.operation == Operation::BeginEpoch && self.store.health().has_breaker();
@@ -73,6 +101,10 @@ impl Interceptor for ClaimGuard {
             || (self.lease.is_held() && self.has_own_name().await?)
         {
             return Ok(());
+        }
+        let unclaimed = self.lease.0.unclaimed.lock().clone();
+        if let Some(instance) = unclaimed {
+            return self.admit_unclaimed(&instance, call.operation).await;
         }
         self.lease.want();
         if self.is_confirmed().await {

@@ -19,6 +19,8 @@ pub struct ClaimLease(pub(super) Arc<LeaseState>);
 pub(super) struct LeaseState {
     /// When the last successful beat began.
     renewed: Mutex<Option<Instant>>,
+    /// The instance of a process that found the store too full for its name.
+    pub(super) unclaimed: Mutex<Option<String>>,
     /// Set while beats leave out the name.
     pub(super) unread_name: Mutex<Option<UnreadName>>,
     /// Whether a write or a cache has relied on the claim since its name was read.
@@ -44,6 +46,11 @@ impl ClaimLease {
     /// Not held until a claim renews it: see [`Claim::with_lease`](super::Claim::with_lease).
     pub fn pending() -> Self {
         Self(Arc::default())
+    }
+
+    /// For a store that is too full for a claim: admits removals while no other process has one.
+    pub fn admit_removals(&self, instance: &str) {
+        *self.0.unclaimed.lock() = Some(instance.to_owned());
     }
 
     pub(super) fn begun(renewed: Instant) -> Self {

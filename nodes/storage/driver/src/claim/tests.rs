@@ -365,3 +365,19 @@ async fn a_claimed_driver_keeps_the_contract() {
     };
     crate::contract::check(&make).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_process_without_room_for_a_claim_removes_until_another_has_one() {
+    let (store, lease) = (store(), ClaimLease::pending());
+    lease.admit_removals("1");
+    let guarded = ClaimedDriver::new(Arc::clone(&store), lease.clone());
+    let path = "/x".parse().unwrap();
+    store.put(put("a")).await.unwrap();
+    assert!(guarded.put(put("b")).await.unwrap_err().is_full());
+    guarded.remove(&path).await.unwrap();
+    let fence = || crate::Interceptor::fence(guarded.interceptor(), Box::pin(async { true }));
+    assert!(fence().await && !lease.is_held());
+    take(&store, None, "2").await.unwrap();
+    assert!(guarded.remove(&path).await.unwrap_err().is_full());
+    assert!(!fence().await);
+}

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 
-use crate::{StoreError, StoreHealth, StorePath};
+use crate::{DiskSpace, StoreError, StoreHealth, StorePath};
 
 /// Content in pieces, each at most a few hundred KiB.
 pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
@@ -24,6 +24,11 @@ pub trait FileStore: Send + Sync + fmt::Debug {
     /// Whether the store is failing as a whole. Only buckets tell.
     fn health(&self) -> StoreHealth {
         StoreHealth::default()
+    }
+
+    /// The free space on the fullest of the store's disks. Only directories tell.
+    async fn disk_space(&self) -> Option<DiskSpace> {
+        None
     }
 
     async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError>;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::File;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -52,6 +52,23 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<String>, StoreError>;
+
+    /// The bytes of all segments, and of the parts of uploads that a bucket does not list as files.
+    async fn staged_bytes(&self) -> Result<u64, StoreError> {
+        // The store's clock may be ahead.
+        let later = roadstead_util::system_clock()() + Duration::from_hours(24);
+        let mut bytes = 0;
+        for staging_key in self.staged(later, None, usize::MAX).await? {
+            // An upload may have ended since.
+            bytes += self.open_staged(&staging_key).await.map_or(0, |it| it.size);
+        }
+        Ok(bytes)
+    }
+
+    /// Removes such parts of the uploads that the reference began before this time.
+    async fn abort_reference_uploads(&self, _before: SystemTime) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Removes leftovers of crashes from the driver's own temporary files, older than `before`, and returns their number.
     async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError>;

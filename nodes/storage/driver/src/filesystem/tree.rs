@@ -33,7 +33,7 @@ use super::durable::KnownDurable;
 use super::listings::Listings;
 use super::{directory, home};
 use crate::driver::{DirectoryEntry, Stat};
-use crate::{StoreError, StorePath, layout};
+use crate::{DiskSpace, Optional as _, StoreError, StorePath, layout};
 pub use permissions::unwritable_directories;
 use volumes::{Staging, Volumes};
 
@@ -66,6 +66,13 @@ pub(super) struct Tree {
 }
 
 impl Tree {
+    pub(super) fn disk_space(&self) -> Option<DiskSpace> {
+        let paths = [StorePath::root(), layout::blobs(), layout::repositories()];
+        let disks = paths.map(|it| DiskSpace::of(&self.path.join(relative(&it))));
+        let known = disks.into_iter().flatten();
+        known.min_by_key(|it| (!it.is_low(), it.free_bytes))
+    }
+
     /// Returns when the file system has answered. NFS and FUSE answer this call from no cache.
     pub(super) fn probe(&self) {
         let _any_answer = rustix::fs::fstatvfs(&self.root);
@@ -117,7 +124,8 @@ impl Tree {
         tree.find_volumes()
             .map_err(|error| failed("cannot be looked through")(io::Error::other(error)))?;
         if writable {
-            tree.prepare().map_err(|error| {
+            // Pulls and removals work without these directories, and a write creates them.
+            tree.lend(0, || tree.prepare()).unless_full().map_err(|error| {
                 failed("cannot be written (storage.maintenance.readonly serves a store without writing to it)")(
                     io::Error::other(error),
                 )
@@ -134,7 +142,8 @@ impl Tree {
             self.make_directories(home)
                 .and_then(|()| Ok(self.create_in(home)?.0))
         };
-        if self.home != home::USUAL || makes(home::USUAL).and_then(|it| self.unlink(&it)).is_ok() {
+        let try_usual = || makes(home::USUAL).and_then(|it| self.unlink(&it));
+        if self.home != home::USUAL || try_usual().unless_full().is_ok() {
             return;
         }
         let marked = home::OTHERS.into_iter().find(|home| {

@@ -35,6 +35,11 @@ pub const CHECKS: StorePath = StorePath::literal("/roadstead/checks");
 /// Locks for the creation of immutable tags.
 pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 
+// Tags
+
+/// The history of tags, by repository.
+pub const JOURNAL: StorePath = StorePath::literal("/roadstead/journal");
+
 // Referrers
 
 /// The subjects of manifests, by repository.
@@ -128,7 +133,7 @@ pub const MIRROR_REPLIES: StorePath = StorePath::literal("/roadstead/mirror/repl
 
 /// The records of tags and untagged manifests, with their versions.
 pub const REPLICATION_LOG: StorePath = StorePath::literal("/roadstead/replication/log");
-/// Pushes, deletions and commands that the leader has yet to record.
+/// The batches of the journal, also without replication, and commands for the leader.
 pub const REPLICATION_PENDING: StorePath = StorePath::literal("/roadstead/replication/notes");
 /// The results of those commands.
 pub const REPLICATION_ANSWERS: StorePath = StorePath::literal("/roadstead/replication/answers");

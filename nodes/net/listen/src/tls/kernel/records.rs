@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 5;
 /// A socket during its handshake.
 #[derive(Debug)]
 pub struct RecordReader {
-    socket: TcpStream,
+    pub(super) socket: TcpStream,
     position: RecordPosition,
 }
 
@@ -26,10 +26,6 @@ impl RecordReader {
     /// The unread bytes of the header or the content that was begun; 0 between records.
     pub(super) fn missing(&self) -> usize {
         self.position.missing()
-    }
-
-    pub(super) fn into_inner(self) -> TcpStream {
-        self.socket
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn write(id: Uuid, envelope: &Envelope) -> io::Result<(StorePath, Vec
         AdminCommand::Collect(it) => {
             (file.dry_run, file.untagged) = (it.dry_run, it.delete_untagged);
         }
-        AdminCommand::Retention(command) => file.retention = Some(write_retention(command)),
+        AdminCommand::Retention(command) => file.retention = Some(write_retention(command)?),
         AdminCommand::Repair(repairs) => file.repairs.clone_from(repairs),
         AdminCommand::CancelCollection => return Ok((COLLECT_CANCEL, "cancel".into())),
         AdminCommand::Mirror(it) => {

@@ -23,6 +23,7 @@ pub(super) fn collection(line: &str) -> Option<CollectEvent> {
             needed: needed.parse().ok()?,
             blobs: blobs.parse().ok()?,
             manifests: manifests.parse().ok()?,
+            bytes: None,
         },
         ["waiting", seconds, "s", ..] => CollectEvent::Waiting {
             seconds: seconds.parse().ok()?,

@@ -86,7 +86,7 @@ fn a_new_file_is_readable_by_its_owner_alone() {
         HtpasswdFile::open(&path),
         Err(EditError::Unreadable(_))
     ));
-    let mut file = HtpasswdFile::empty();
+    let mut file = HtpasswdFile::default();
     file.set("ann", "secret", COST).unwrap();
     file.save(&path).unwrap();
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);

@@ -48,7 +48,7 @@ fn fixture_with(
     let mut options = options();
     change(&mut options);
     write(&directory, &[("ann", "secret"), ("bob", "secret")]);
-    let users = HtpasswdUsers::open_with(
+    let users = HtpasswdUsers::open(
         directory.path().join("htpasswd"),
         options.verify,
         options.guesses,
@@ -270,7 +270,7 @@ async fn verifications_beyond_the_limit_are_refused() {
     let (first, second) = (it.login("bob", "1"), it.login("bob", "2"));
     let beyond = async {
         let both_wait = async {
-            while it.users.verifier.under_way() < 2 {
+            while it.users.verifier.pending.running() < 2 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };

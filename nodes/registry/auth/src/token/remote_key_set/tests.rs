@@ -35,11 +35,14 @@ impl Server {
 
     fn remote(&self) -> RemoteKeySet {
         let server = self.clone();
-        RemoteKeySet::with(Arc::new(move || {
-            server.requests.fetch_add(1, Ordering::SeqCst);
-            let answer = server.answer.lock().clone();
-            future::ready(answer.ok_or(FetchError::Status(503))).boxed()
-        }))
+        RemoteKeySet::with(
+            "auth.token.jwks",
+            Arc::new(move || {
+                server.requests.fetch_add(1, Ordering::SeqCst);
+                let answer = server.answer.lock().clone();
+                future::ready(answer.ok_or(FetchError::Status(503))).boxed()
+            }),
+        )
     }
 }
 

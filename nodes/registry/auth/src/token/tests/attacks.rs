@@ -6,8 +6,10 @@ use jsonwebtoken::EncodingKey;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::super::algorithm::{ALGORITHMS, SignatureAlgorithm};
-use super::super::forge::{CertificateProperties, Signer, TestCertificate, claims, part, x5c};
+use super::super::algorithm::SignatureAlgorithm;
+use super::super::forge::{
+    ALGORITHMS, CertificateProperties, Signer, TestCertificate, claims, part, x5c,
+};
 use super::{Fixture, kid, one, push};
 use crate::request::ChallengeReason;
 

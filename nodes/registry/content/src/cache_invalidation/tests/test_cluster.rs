@@ -120,7 +120,9 @@ impl TestCluster {
             registry
                 .backend
                 .collection
-                .follow(registry.backend.lease.clone(), metrics)
+                .follow(registry.backend.lease.clone(), metrics, &|_| {
+                    Box::pin(async { Vec::new() })
+                })
                 .await;
         });
     }

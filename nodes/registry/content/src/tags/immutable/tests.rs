@@ -23,11 +23,13 @@ async fn registry(store: &Arc<MemoryDriver>) -> Arc<Content> {
     config.immutable.push(ImmutableRule {
         repositories: vec!["team/**".to_owned()],
         tags: vec!["v*".to_owned()],
+        except: Vec::new(),
         deletable: true,
     });
     config.immutable.push(ImmutableRule {
         repositories: vec!["team/**".to_owned()],
         tags: vec!["release".to_owned()],
+        except: Vec::new(),
         deletable: false,
     });
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());

@@ -208,7 +208,10 @@ impl Interceptor for FullStore {
 
 #[tokio::test]
 async fn a_download_goes_on_when_the_store_is_full() {
-    let (is_full, upstream) = (Arc::<AtomicBool>::default(), Arc::new(FakeUpstream::new()));
+    let (is_full, upstream) = (
+        Arc::<AtomicBool>::default(),
+        Arc::new(FakeUpstream::empty()),
+    );
     let full = FullStore(Arc::clone(&is_full));
     let store: Arc<dyn Driver> = Arc::new(Intercepted::with(store(), full));
     let mirror = TestMirror::over(store, upstream, proxy()).await;
@@ -272,7 +275,7 @@ impl Interceptor for SlowStore {
 async fn clients_do_not_wait_for_the_publication_of_a_large_blob() {
     let (release, released) = tokio::sync::watch::channel(false);
     let store = Intercepted::with(store(), SlowStore(released));
-    let upstream = Arc::new(FakeUpstream::new());
+    let upstream = Arc::new(FakeUpstream::empty());
     let mirror = TestMirror::over(Arc::new(store), upstream, proxy()).await;
     let mut digests = Vec::new();
     for length in [100, 5 * MIB] {
@@ -322,7 +325,7 @@ impl Interceptor for SlowSyncs {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_misses_the_segment_waits_for_a_slow_publication() {
     let store = Intercepted::with(store(), SlowSyncs::default());
-    let mirror = TestMirror::over(Arc::new(store), Arc::new(FakeUpstream::new()), proxy()).await;
+    let mirror = TestMirror::over(Arc::new(store), Arc::new(FakeUpstream::empty()), proxy()).await;
     let content = content(100);
     let digest = mirror.upstream.add("a/b", content.clone());
     let mut client = mirror.blob("a/b", &digest).await.unwrap();

@@ -95,7 +95,7 @@ fn downloads(upstream: &FakeUpstream) -> Vec<String> {
 
 #[tokio::test]
 async fn nodes_share_the_requests_for_a_tag() {
-    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::new()));
+    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::empty()));
     let digest = upstream.tag("a/b", "v1", &index("one"));
     let (one, two) = (
         cluster.join(1, &upstream).await,
@@ -110,7 +110,7 @@ async fn nodes_share_the_requests_for_a_tag() {
 
 #[tokio::test]
 async fn nodes_share_a_download_and_continue_that_of_a_stopped_one() {
-    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::new()));
+    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::empty()));
     let content = content(5 * MIB);
     let digest = upstream.add("a/b", content.clone());
     upstream.hold_blobs_at(MIB);
@@ -150,7 +150,7 @@ async fn nodes_share_a_download_and_continue_that_of_a_stopped_one() {
 #[tokio::test]
 async fn a_paused_node_does_not_disturb_the_one_that_continues() {
     let cluster = TestCluster::new();
-    let upstreams = [(); 2].map(|()| Arc::new(FakeUpstream::new()));
+    let upstreams = [(); 2].map(|()| Arc::new(FakeUpstream::empty()));
     let content = content(5 * MIB);
     let digests = upstreams
         .each_ref()
@@ -175,7 +175,7 @@ async fn a_paused_node_does_not_disturb_the_one_that_continues() {
 
 #[tokio::test]
 async fn a_node_that_loses_answers_of_the_metadata_service_asks_again() {
-    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::new()));
+    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::empty()));
     let content = content(5 * MIB);
     let digest = upstream.add("a/b", content.clone());
     upstream.hold_blobs_at(MIB);
@@ -200,7 +200,7 @@ async fn a_node_that_loses_answers_of_the_metadata_service_asks_again() {
 /// Bytes that no digest proves are not joined with those of another download.
 #[tokio::test]
 async fn wrong_bytes_end_the_responses_of_all_nodes() {
-    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::new()));
+    let (cluster, upstream) = (TestCluster::new(), Arc::new(FakeUpstream::empty()));
     let digest = upstream.add("a/b", content(5 * MIB));
     upstream.send_wrong_bytes(true);
     upstream.hold_blobs_at(MIB);

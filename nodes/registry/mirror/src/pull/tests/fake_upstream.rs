@@ -2,23 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use parking_lot::{Mutex, MutexGuard};
+use roadstead_config::MirrorSettings;
 use roadstead_oci::{Algorithm, Descriptor, Digest, Name, Reference, Tag};
 use roadstead_upstream::{
-    BlobDownload, FetchedManifest, PullError, PullIdentity, ResolvedManifest,
+    BlobDownload, FetchedManifest, InvalidUpstream, PullError, PullIdentity, ResolvedManifest,
 };
 use tokio::sync::watch;
-
-use super::super::upstream::Upstream;
 
 /// Bytes of a piece of a blob.
 const PIECE: usize = 64 * 1024;
 
 #[derive(Debug)]
-pub(super) struct FakeUpstream {
+pub(crate) struct FakeUpstream {
     state: Mutex<State>,
     /// Blobs are sent up to this byte.
     held_at: watch::Sender<usize>,
@@ -39,7 +37,7 @@ struct State {
 }
 
 impl FakeUpstream {
-    pub(super) fn new() -> Self {
+    pub(super) fn empty() -> Self {
         Self {
             state: Mutex::default(),
             held_at: watch::Sender::new(usize::MAX),
@@ -133,13 +131,22 @@ impl State {
     }
 }
 
-#[async_trait]
-impl Upstream for FakeUpstream {
-    fn remaining_pulls(&self) -> Option<u64> {
+#[expect(
+    clippy::unused_async,
+    clippy::unused_self,
+    clippy::unnecessary_wraps,
+    reason = "the signatures of `UpstreamRegistry`, which this replaces"
+)]
+impl FakeUpstream {
+    pub(crate) fn new(_settings: &MirrorSettings) -> Result<Self, InvalidUpstream> {
+        Ok(Self::empty())
+    }
+
+    pub(crate) fn allowance(&self) -> Option<u64> {
         None
     }
 
-    async fn resolve(
+    pub(crate) async fn resolve(
         &self,
         identity: PullIdentity,
         repository: &Name,
@@ -156,13 +163,14 @@ impl Upstream for FakeUpstream {
         })
     }
 
-    async fn manifest(
+    pub(crate) async fn manifest(
         &self,
+        identity: PullIdentity,
         repository: &Name,
         reference: &Reference,
         _limit: usize,
     ) -> Result<FetchedManifest, PullError> {
-        let state = self.request("GET manifest", PullIdentity::Configured, repository)?;
+        let state = self.request("GET manifest", identity, repository)?;
         let digest = state.digest(repository, reference)?;
         let bytes = state.content(repository, &digest)?;
         Ok(FetchedManifest {
@@ -172,7 +180,7 @@ impl Upstream for FakeUpstream {
         })
     }
 
-    async fn find_blob(
+    pub(crate) async fn find_blob(
         &self,
         identity: PullIdentity,
         repository: &Name,
@@ -182,14 +190,15 @@ impl Upstream for FakeUpstream {
         Ok(state.content(repository, digest)?.len() as u64)
     }
 
-    async fn blob(
+    pub(crate) async fn blob(
         &self,
+        identity: PullIdentity,
         repository: &Name,
         digest: &Digest,
         from: u64,
     ) -> Result<BlobDownload, PullError> {
         let what = format!("GET blob from {from}");
-        let mut state = self.request(&what, PullIdentity::Configured, repository)?;
+        let mut state = self.request(&what, identity, repository)?;
         let mut content = state.content(repository, digest)?.to_vec();
         if let Some(last) = content.last_mut().filter(|_| state.is_wrong) {
             *last ^= 1;
@@ -221,27 +230,32 @@ impl Upstream for FakeUpstream {
         })
     }
 
-    async fn is_down(&self) -> bool {
+    pub(crate) async fn is_down(&self) -> bool {
         self.state.lock().failure.is_some()
     }
 
-    async fn tags(&self, repository: &Name) -> Result<Vec<Tag>, PullError> {
+    pub(crate) async fn tags(&self, repository: &Name) -> Result<Vec<Tag>, PullError> {
         let state = self.request("GET tags", PullIdentity::Configured, repository)?;
         let tags = state.tags.keys();
         let tags = tags.filter(|(name, _)| name == repository.as_str());
         Ok(tags.map(|(_, tag)| tag.parse().unwrap()).collect())
     }
 
-    async fn find_tags(&self, identity: PullIdentity, repository: &Name) -> Result<(), PullError> {
+    pub(crate) async fn find_tags(
+        &self,
+        identity: PullIdentity,
+        repository: &Name,
+    ) -> Result<(), PullError> {
         self.request("GET tags", identity, repository).map(drop)
     }
 
-    async fn referrers(
+    pub(crate) async fn referrers(
         &self,
+        identity: PullIdentity,
         repository: &Name,
         _subject: &Digest,
     ) -> Result<Vec<Descriptor>, PullError> {
-        drop(self.request("GET referrers", PullIdentity::Configured, repository)?);
+        drop(self.request("GET referrers", identity, repository)?);
         Ok(Vec::new())
     }
 }

@@ -50,7 +50,7 @@ async fn a_fresh_tag_costs_no_request_also_for_another_process() {
     let yaml = "proxy: {remoteurl: 'https://upstream.example', freshness: 1h}";
     let config = Config::load(&format!("version: 0.1\nstorage: inmemory\n{yaml}\n"), []);
     let config = config.unwrap().config;
-    let (store, upstream) = (store(), Arc::new(FakeUpstream::new()));
+    let (store, upstream) = (store(), Arc::new(FakeUpstream::empty()));
     let digest = upstream.tag("a/b", "v1", &index("one"));
     for requests in [vec!["HEAD manifest", "GET manifest"], Vec::new()] {
         let (store, upstream) = (Arc::clone(&store), Arc::clone(&upstream));

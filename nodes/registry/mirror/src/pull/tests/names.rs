@@ -97,7 +97,7 @@ async fn clients_without_a_login_get_what_is_public_upstream() {
         [],
     );
     let config = config.unwrap().config;
-    let (store, upstream) = (store(), Arc::new(FakeUpstream::new()));
+    let (store, upstream) = (store(), Arc::new(FakeUpstream::empty()));
     let [open, secret] = ["open", "secret"].map(|name| upstream.tag(name, "v1", &index(name)));
     upstream.make_private("secret");
     let mirror = TestMirror::over(Arc::clone(&store), Arc::clone(&upstream), config.clone()).await;

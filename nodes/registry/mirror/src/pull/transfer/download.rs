@@ -75,7 +75,7 @@ impl Download {
         let ended = stopping.run_until_cancelled(downloading).await;
         let is_stopping = ended.is_none();
         let ended = ended.unwrap_or_else(|| TransferState::Failed(super::super::stopping()));
-        self.record_result(&ended);
+        self.observe(DownloadEvent::Ended(&ended.outcome().map(drop)));
         let is_kept = self.is_kept(&ended);
         let is_interrupted = matches!(ended, TransferState::Interrupted { .. });
         let transfer = Arc::clone(&self.registered.transfer);
@@ -108,14 +108,6 @@ impl Download {
 
     pub(super) fn uploads(&self) -> &Uploads {
         &self.repository.content().uploads
-    }
-
-    fn record_result(&self, ended: &TransferState) {
-        let pulled = match ended {
-            TransferState::Failed(error) => Err(error.clone()),
-            _stored_or_not => Ok(()),
-        };
-        self.observe(DownloadEvent::Ended(&pulled));
     }
 
     fn observe(&self, event: DownloadEvent<'_>) {
@@ -217,7 +209,7 @@ impl Download {
             Ok(blob) => blob,
             Err(error) => return DownloadStep::Ended(TransferState::Failed(error)),
         };
-        if let Some(size) = blob.size() {
+        if let Some(size) = blob.size {
             let _already_set = transfer.size.set(size);
             if !self.repository.source.has_room(size) {
                 return DownloadStep::Ended(self.passed_on());
@@ -346,7 +338,7 @@ impl Download {
     }
 
     pub(super) fn interrupted(&self, error: &RegistryError) -> TransferState {
-        self.shared().gate.record_failure(error);
+        self.shared().record_failure(error);
         self.passed_on()
     }
 

@@ -1,6 +1,6 @@
 //! Downloads that a crash of the only process has interrupted.
 
-use roadstead_content::{Chunk, RegistryError, UploadSession};
+use roadstead_content::{Chunk, UploadSession};
 use roadstead_metadata_client::{Command, SessionId, SessionOrigin, SessionStatus, Timestamp};
 
 use crate::pull::Mirrors;
@@ -24,24 +24,17 @@ impl Mirrors {
                 // Of no use for a session with a record.
                 opened: Timestamp::default(),
             };
-            if let Err(error) = self.end_interrupted_download(origin, status).await {
+            let uploads = &self.shared.evictor.content.uploads;
+            let ended = match status {
+                SessionStatus::Sealed { digest, .. } => {
+                    let upload = UploadSession::at(0, origin, digest.algorithm());
+                    uploads.complete(upload, &digest, Chunk::empty()).await
+                }
+                _unverified => uploads.end(Command::Cancel { origin }).await,
+            };
+            if let Err(error) = ended {
                 tracing::warn!(%error, %session, "could not end an interrupted download of a mirror; the next purge of uploads does");
             }
-        }
-    }
-
-    async fn end_interrupted_download(
-        &self,
-        origin: SessionOrigin,
-        status: SessionStatus,
-    ) -> Result<(), RegistryError> {
-        let uploads = &self.shared.evictor.content.uploads;
-        match status {
-            SessionStatus::Sealed { digest, .. } => {
-                let upload = UploadSession::at(0, origin, digest.algorithm());
-                uploads.complete(upload, &digest, Chunk::empty()).await
-            }
-            _unverified => uploads.end(Command::Cancel { origin }).await,
         }
     }
 }

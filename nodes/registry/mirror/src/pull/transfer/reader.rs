@@ -59,10 +59,8 @@ impl ArrivingBlob {
             return Err(error);
         }
         let Some(size) = transfer.size.get().copied() else {
-            return match transfer.wait_for(TransferState::is_final).await {
-                TransferState::Failed(error) => Err(error),
-                _ended => Ok(None),
-            };
+            transfer.wait_for(TransferState::is_final).await.outcome()?;
+            return Ok(None);
         };
         Ok(Some(Self {
             repository: repository.clone(),

@@ -46,11 +46,7 @@ struct SourceState {
     /// Offset behind the last byte that was read.
     read: u64,
     failure: Option<PullError>,
-    next: SegmentLimits,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct SegmentLimits {
+    /// The limits of the next segment.
     length: u64,
     within: Duration,
 }
@@ -61,10 +57,8 @@ impl SegmentSource {
             blob,
             read: from,
             failure: None,
-            next: SegmentLimits {
-                length: SHORTEST,
-                within: FIRST_WITHIN,
-            },
+            length: SHORTEST,
+            within: FIRST_WITHIN,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -75,20 +69,17 @@ impl SegmentSource {
     /// The next segment, unless the last one follows. It ends early when the download fails.
     pub(super) async fn next(&self) -> Option<Body> {
         let mut source = self.state.lock().await;
-        let size = source.blob.size();
+        let size = source.blob.size;
         let left = size.map(|size| size.saturating_sub(source.read));
         let left = left.filter(|left| *left > LAST)?;
-        let limits = source.next;
-        source.next = SegmentLimits {
-            length: limits.length.saturating_mul(2).min(LONGEST),
-            within: limits.within.saturating_mul(2).min(EACH_WITHIN),
-        };
         let segment = SegmentBody {
             source: self.clone(),
-            left: limits.length.min(left - HELD_BACK),
-            within: Some(limits.within),
+            left: source.length.min(left - HELD_BACK),
+            within: Some(source.within),
             ends: None,
         };
+        source.length = source.length.saturating_mul(2).min(LONGEST);
+        source.within = source.within.saturating_mul(2).min(EACH_WITHIN);
         Some(segment.into_body())
     }
 
@@ -120,7 +111,7 @@ impl SegmentSource {
         loop {
             let mut source = self.state.lock().await;
             // The next body reports a failure.
-            let has_room = source.blob.queued() < READ_AHEAD && source.failure.is_none();
+            let has_room = source.blob.queued < READ_AHEAD && source.failure.is_none();
             let is_received = tokio::select! {
                 biased;
                 // A body takes what is there, while the registry sends nothing.

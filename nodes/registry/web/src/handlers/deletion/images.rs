@@ -13,7 +13,7 @@ use super::{check_deletable, in_background, refused, selected_images};
 use crate::browse::removal::RemovalPlan;
 use crate::frame::Frame;
 use crate::handlers::form::Form;
-use crate::handlers::{PageError, PageResult, Web, html_response};
+use crate::handlers::{PageError, PageResult, Web, content, html_response};
 use crate::render;
 use crate::views::deletion::{DeletionAnswer, ImageDeletionQuestion};
 
@@ -48,15 +48,17 @@ pub(super) async fn answer(
     }
     refuse_abandoned(&api.registry.content.backend, request.other_end.address).await?;
     let (images, shared, of) = (plan.images.len(), Arc::clone(api), name.clone());
+    let may_undo = content::may_restore(api, &request, &name);
     let deletion = async move { delete(&shared, &request, &of, &plan).await };
     let view = DeletionAnswer {
         frame,
         name,
+        may_undo,
         deleted: Vec::new(),
         failed: Vec::new(),
         images,
         is_whole: false,
-        continues: in_background(api, Box::pin(deletion)).await?,
+        continues: in_background(api, "deletion", Box::pin(deletion)).await?,
     };
     Ok(html_response(StatusCode::OK, render(&view)))
 }

@@ -6,9 +6,6 @@ use roadstead_retention::{RepositoryDecisions, RetentionPlanner};
 use crate::browse::ROWS;
 use crate::views::retention::{DecisionList, DecisionRow, RetentionOutlook};
 
-/// Warnings about repositories at most.
-const WARNINGS: usize = 20;
-
 /// With the number of tags that were read.
 pub(super) async fn outlook(
     planner: RetentionPlanner,
@@ -17,31 +14,22 @@ pub(super) async fn outlook(
     let mut outlook = RetentionOutlook::default();
     outlook.going.removes = true;
     while let Some(decided) = walk.next().await? {
-        let going = decided.images.iter().filter(|it| it.1.removes()).count();
+        outlook.count.add(&decided);
         let attached = decided.images.iter().filter(|it| it.0.subject().is_some());
         outlook.attachments += attached.filter(|it| !it.1.removes()).count();
-        outlook.all += decided.images.len();
-        outlook.to_remove += going;
         fill(&mut outlook.going, &decided, &after, 0);
         fill(&mut outlook.staying, &decided, &after, 0);
-        if let Some(warning) = decided.warning() {
-            outlook.waiting += going;
-            let has_room = outlook.warnings.len() < WARNINGS;
-            outlook.warnings.extend(has_room.then_some(warning));
-        }
-        for untagged in walk.untagged_to_remove(&decided.name).await? {
-            outlook.untagged += 1;
-            if outlook.untagged <= ROWS {
-                outlook.going_untagged.rows.push(DecisionRow {
-                    image: format!("{}@{}", decided.name, untagged.image.digest),
-                    reason: untagged.removal.unwrap_or_default(),
-                });
-            }
+        let rows = &mut outlook.going_untagged.rows;
+        for untagged in decided.untagged.into_iter().take(ROWS - rows.len()) {
+            rows.push(DecisionRow {
+                image: format!("{}@{}", decided.name, untagged.image.digest),
+                reason: untagged.removal.unwrap_or_default(),
+            });
         }
         after = decided.name.to_string();
     }
-    outlook.warnings.extend(walk.unmatched_patterns());
-    let read = outlook.all;
+    outlook.count.warnings.extend(walk.unmatched_patterns());
+    let read = outlook.count.all;
     Ok((outlook, read))
 }
 

@@ -112,7 +112,7 @@ fn a_queue_belongs_to_the_name_of_its_endpoint() {
 
 /// Does what earlier releases do with the file: they delete the queues that they do not know, and number new ones after the
 /// highest. Each of their queues gets an event.
-fn run_an_earlier_release(path: &Path, names: &[&str]) {
+fn run_an_earlier_release(path: &std::path::Path, names: &[&str]) {
     let database = Database::create(path).unwrap();
     let write = database.begin_write().unwrap();
     let table = TableDefinition::new("queues");

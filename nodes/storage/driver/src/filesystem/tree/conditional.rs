@@ -17,7 +17,7 @@ use crate::{Optional as _, StoreError, StorePath};
 impl Tree {
     /// Creates a file, durable; false if one exists.
     pub(in super::super) fn put_new(&self, write: &Put) -> Result<bool, StoreError> {
-        let is_new = self.on_volume_of(relative(&write.path), |volume| {
+        let is_new = self.with_room(write, |volume| {
             let temporary = self.write_in(&volume.at(Staging::Temporary), &write.content)?;
             let linked = self.link(&temporary, &write.path);
             let _swept_later = self.unlink(&temporary);
@@ -32,8 +32,8 @@ impl Tree {
     /// Creates files under an epoch, durable; existing ones stay, and are durable as well. An epoch that has ended took
     /// the staged files with it, so that nothing is left to link.
     pub(super) fn create_under(&self, epoch: u64, writes: &[Put]) -> Result<(), StoreError> {
-        for Put { path, content } in writes {
-            self.on_volume_of(relative(path), |volume| {
+        for write @ Put { path, content } in writes {
+            self.with_room(write, |volume| {
                 let staged = self.write_in(&volume.at(Staging::Epoch(epoch)), content)?;
                 let linked = self.link(&staged, path);
                 let _gone_with_the_epoch = self.unlink(&staged);
@@ -63,7 +63,7 @@ impl Tree {
             return Ok(false);
         }
         self.check_root()?;
-        let Some(aside) = self.set_aside(path).optional()? else {
+        let Some(aside) = self.set_file_aside(path).optional()? else {
             return Ok(false);
         };
         let aside = StorePath::of(format_args!("/{aside}"));
@@ -102,8 +102,8 @@ impl Tree {
                     removed.push(false);
                     continue;
                 }
-                // It is in a lower layer of a container's image. The rest of it means nothing without the file.
-                Err(error) if is_apart(&error) => {
+                // It is in a lower layer of a container's image, or on a full disk. The rest of it means nothing without the file.
+                Err(error) if is_apart(&error) || error.is_full() => {
                     removed.push(self.remove_if(&link, content)?);
                     continue;
                 }
@@ -139,7 +139,7 @@ impl Tree {
             return self.check_or_put_back(&moved, path, content);
         }
         let mut is_it = false;
-        while let Some(aside) = self.set_aside(&moved).optional()? {
+        while let Some(aside) = self.set_file_aside(&moved).optional()? {
             is_it =
                 self.check_or_put_back(&StorePath::of(format_args!("/{aside}")), path, content)?;
             let _swept_later = self.unlink(&aside);
@@ -180,7 +180,7 @@ impl Tree {
 
     /// A newer file stays.
     fn put_back(&self, aside: &StorePath, path: &StorePath) -> Result<(), StoreError> {
-        self.link(relative(aside), path).map(drop)
+        self.lend(0, || self.link(relative(aside), path)).map(drop)
     }
 
     /// Gives a file another name, unless that exists. A file system without links moves the file instead.
@@ -191,7 +191,8 @@ impl Tree {
             match linkat(&self.root, from, &self.root, target, flags) {
                 Ok(()) => return Ok(true),
                 Err(Errno::EXIST) => return Ok(false),
-                Err(Errno::PERM | Errno::OPNOTSUPP | Errno::NOSYS) => {
+                // On tmpfs, each name takes an inode.
+                Err(Errno::PERM | Errno::OPNOTSUPP | Errno::NOSYS | Errno::NOSPC) => {
                     return self.move_new(from, to);
                 }
                 // Another request removed the directory, or an epoch that ended took the file.
@@ -209,6 +210,7 @@ impl Tree {
         match renameat_with(root, from, root, target, RenameFlags::NOREPLACE) {
             Ok(()) => Ok(true),
             Err(Errno::EXIST) => Ok(false),
+            Err(errno @ Errno::NOSPC) => Err(StoreError::Full(errno.into())),
             Err(_not_supported) if self.stat(to).optional()?.is_some() => Ok(false),
             Err(_not_supported) => self.rename(from, to).map(|()| true),
         }

@@ -33,13 +33,20 @@ impl Tree {
     pub(in super::super) fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError> {
         self.find_volumes()?;
         let directory = self.epoch(epoch);
-        self.make_staging(&directory)?;
+        let is_first = !self.is_there(&self.all_epochs())?;
+        if let Err(error) = self.lend(0, || self.make_staging(&directory)) {
+            // Its parent alone would tell later writes that the epoch has ended.
+            if is_first {
+                let _has_others = unlinkat(&self.root, self.all_epochs(), AtFlags::REMOVEDIR);
+            }
+            return Err(error);
+        }
         for other in self.all_at(Staging::Epoch(epoch)) {
             if other != directory {
                 self.record_other_volume(&directory, &other)?;
                 match self.make_staging(&other) {
-                    // No write goes to a read-only file system.
-                    Ok(()) | Err(StoreError::ReadOnly(_)) => {}
+                    // No write goes to a read-only or full file system. Later, the first one begins the epoch again.
+                    Ok(()) | Err(StoreError::ReadOnly(_) | StoreError::Full(_)) => {}
                     Err(error) => return Err(error),
                 }
             }

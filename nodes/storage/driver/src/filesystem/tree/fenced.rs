@@ -64,6 +64,7 @@ impl Tree {
                 },
             );
         }
+        let _with_the_freed_space = self.reserve().refill();
         let mut parents: Vec<&str> = to_remove
             .iter()
             .map(|it| parent(relative(&it.path)))

@@ -107,7 +107,7 @@ impl Tree {
         let mut installed = self.install(Staging::Epoch(epoch), puts)?;
         for replacement in replacements {
             let path = &replacement.put.path;
-            self.on_volume_of(relative(path), |volume| {
+            self.with_room(&replacement.put, |volume| {
                 self.replace_one(&volume.at(Staging::Epoch(epoch)), replacement)
             })?;
             installed.push(path);

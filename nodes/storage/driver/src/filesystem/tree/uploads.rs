@@ -27,6 +27,7 @@ impl Tree {
         &self,
         staging_key: &str,
     ) -> Result<(File, String), StoreError> {
+        self.reserve().refill().map_err(StoreError::Full)?;
         let directory = self.uploads();
         let file = self.create(&format!("{directory}/{}", checked(staging_key)?))?;
         Ok((file, directory))
@@ -176,7 +177,7 @@ impl Tree {
     ) -> Result<Vec<String>, StoreError> {
         let mut all = Vec::new();
         for directory in self.all_at(Staging::Uploads) {
-            let (mut after, end) = (after.map(str::to_owned), all.len() + limit);
+            let (mut after, end) = (after.map(str::to_owned), all.len().saturating_add(limit));
             let listed = StorePath::of(format_args!("/{directory}"));
             let is_own = self.is_own_directory(&directory);
             while all.len() < end {

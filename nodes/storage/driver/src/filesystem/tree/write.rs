@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
 
+use roadstead_util::Reserve;
 use rustix::fs::{AtFlags, OFlags, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 use uuid::Uuid;
@@ -10,10 +11,11 @@ use uuid::Uuid;
 use super::epochs::is_of_epoch;
 use super::fenced::empty;
 use super::permissions::write_error_at;
-use super::volumes::{Staging, is_apart};
+use super::volumes::{Staging, Volume, is_apart};
 use super::{DIRECTORY_MODE, FILE_MODE, Tree, parent, relative, write_error};
 use crate::driver::Put;
-use crate::{StoreError, StorePath};
+use crate::layout::own;
+use crate::{Optional as _, StoreError, StorePath};
 
 /// How often a write tries again while other requests remove its directory.
 pub(super) const ATTEMPTS: usize = 32;
@@ -23,6 +25,32 @@ pub(super) const ATTEMPTS: usize = 32;
 pub(in super::super) struct Trash(pub(super) String);
 
 impl Tree {
+    pub(super) fn reserve(&self) -> Reserve {
+        Reserve::beside(&self.path.join(self.home).join("tmp"))
+    }
+
+    pub(super) fn lend<T>(
+        &self,
+        bytes: usize,
+        work: impl FnMut() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.reserve().lend(bytes, StoreError::is_full, work)
+    }
+
+    /// Writes a file on its volume. Records may use the reserve; content, and the index that pulls build, wait until it is whole.
+    pub(super) fn with_room<T>(
+        &self,
+        Put { path, content }: &Put,
+        work: impl Fn(&Volume) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let name = relative(path);
+        if name.starts_with("roadstead/") && !name.starts_with(own::REFERRERS.relative()) {
+            return self.lend(content.len(), || self.on_volume_of(name, &work));
+        }
+        self.reserve().refill().map_err(StoreError::Full)?;
+        self.on_volume_of(name, work)
+    }
+
     pub(in super::super) fn put(&self, writes: &[Put]) -> Result<(), StoreError> {
         let installed = self.install(Staging::Temporary, writes)?;
         self.settle_names(&installed)
@@ -35,8 +63,8 @@ impl Tree {
         writes: &'a [Put],
     ) -> Result<Vec<&'a StorePath>, StoreError> {
         let mut installed = Vec::new();
-        for Put { path, content } in writes {
-            self.on_volume_of(relative(path), |volume| {
+        for write @ Put { path, content } in writes {
+            self.with_room(write, |volume| {
                 let temporary = self.write_in(&volume.at(staging), content)?;
                 self.rename(&temporary, path).inspect_err(|_| {
                     let _swept_later = self.unlink(&temporary);
@@ -59,6 +87,7 @@ impl Tree {
             Err(errno) => return Err(write_error("removing", errno.into())),
         }
         self.listings.forget_files();
+        let _with_the_freed_space = self.reserve().refill();
         match self.open_directory(parent(name)) {
             Ok(parent) => self.sync_directory(&parent)?,
             // Another request removed the parent as well, and syncs that.
@@ -69,11 +98,11 @@ impl Tree {
     }
 
     /// Moves the directory away in one step, so that no reader sees half of it. A directory that cannot be moved is emptied
-    /// in place: one in a lower layer of a container's image, or the top of a file system.
+    /// in place: one in a lower layer of a container's image, the top of a file system, or any on a full disk.
     fn move_away(&self, path: &StorePath) -> Result<Option<Trash>, StoreError> {
         match self.set_aside(path) {
             Ok(aside) => Ok(Some(Trash(aside))),
-            Err(error) if is_apart(&error) => {
+            Err(error) if is_apart(&error) || error.is_full() => {
                 let removing = |errno: Errno| write_error("removing", errno.into());
                 let found = self.open_directory(relative(path)).map_err(removing)?;
                 empty(&found).map_err(removing)?;
@@ -105,6 +134,17 @@ impl Tree {
         })
     }
 
+    /// The same for a file. If the temporary directory has no room, it gets another name in its own.
+    pub(super) fn set_file_aside(&self, path: &StorePath) -> Result<String, StoreError> {
+        if let Some(aside) = self.lend(0, || self.set_aside(path)).unless_full()? {
+            return Ok(aside);
+        }
+        let aside = format!("{}/_{}", parent(relative(path)), Uuid::new_v4().simple());
+        let moved = renameat(&self.root, relative(path), &self.root, &aside);
+        moved.map_err(|errno| self.read_error(path, errno))?;
+        Ok(aside)
+    }
+
     /// Deletes a removed directory's content.
     pub(in super::super) fn empty(&self, Trash(trash): &Trash) {
         if let Err(error) = std::fs::remove_dir_all(self.path.join(trash))
@@ -112,6 +152,7 @@ impl Tree {
         {
             tracing::warn!(%error, trash, "could not delete removed content; the periodic sweep deletes it");
         }
+        let _with_the_freed_space = self.reserve().refill();
     }
 
     pub(super) fn create_in(&self, directory: &str) -> Result<(String, File), StoreError> {

@@ -1,0 +1,50 @@
+//! When a requested collection happens, and what it frees.
+
+use std::time::Duration;
+
+use roadstead_repository::CollectEvent;
+use roadstead_util::{Age, format_size};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CollectTiming {
+    /// Without the grace period and the push window.
+    pub now: bool,
+    /// The command ends when the request is saved.
+    pub no_wait: bool,
+}
+
+/// The sums of a collection's events.
+#[derive(Debug, Default, Serialize)]
+pub struct CollectTotals {
+    pub removed: usize,
+    pub bytes: u64,
+    spared_bytes: u64,
+    pub pending: bool,
+    /// The size of the blobs in the last mark. Earlier releases do not tell it.
+    #[serde(skip)]
+    pub planned: Option<u64>,
+}
+
+impl CollectTotals {
+    /// At the start of a wait, returns what will be freed and when.
+    pub fn add(&mut self, event: &CollectEvent) -> Option<String> {
+        match *event {
+            CollectEvent::Marked { bytes, .. } => self.planned = bytes,
+            CollectEvent::Waiting { seconds } => {
+                let (size, wait) = (format_size(self.planned?), Duration::from_secs(seconds));
+                return Some(format!("up to {size} will be freed after {}", Age(wait)));
+            }
+            CollectEvent::Removed { removed, bytes } => {
+                self.removed += removed;
+                self.bytes += bytes;
+            }
+            CollectEvent::UploadsEnded(bytes) => self.bytes += bytes,
+            CollectEvent::Spared { bytes, .. } => self.spared_bytes = bytes,
+            CollectEvent::Requested => self.pending = true,
+            _ => {}
+        }
+        None
+    }
+}

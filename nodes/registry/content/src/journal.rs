@@ -1,0 +1,116 @@
+//! The journal of tag changes: the history, the push times, and the pending changes of replication.
+//!
+//! ```text
+//! Tags::apply ──▶ queue in memory ──▶ batch ──▶ (replication's log) ──▶ segments of each repository
+//! ```
+//! An entry leaves a place only after it has reached the next one, and readers look in this order: so they miss none.
+
+pub(crate) mod batches;
+pub(crate) mod entry;
+pub(crate) mod history;
+mod segments;
+mod writer;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_config::Config;
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Name, Tag};
+use roadstead_repository::{StoreCopy, TagEntry, read_tags};
+use roadstead_storage_driver::{Driver, StoreError, layout};
+
+use batches::{PendingChange, changes_in};
+use entry::JournalEntry;
+use history::History;
+
+/// Files that are read or removed at a time.
+const AT_ONCE: usize = 16;
+
+/// Reads and writes the journal. It sends no request before its first use.
+#[derive(derive_more::Debug)]
+#[debug("Journal")]
+pub struct Journal {
+    store: Arc<dyn Driver>,
+    /// The leader of replication needs the batches, and compacts them afterwards.
+    replicates: bool,
+    /// No bound drops a state that has ended within this time.
+    undo: Duration,
+    refuses_writes: Arc<AtomicBool>,
+    queue: writer::Queue,
+    /// The batches of the last readings. They never change.
+    known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
+}
+
+pub fn now() -> Timestamp {
+    roadstead_util::system_clock()().into()
+}
+
+impl Journal {
+    pub fn new(store: Arc<dyn Driver>) -> Self {
+        Self {
+            store,
+            replicates: false,
+            undo: Duration::ZERO,
+            refuses_writes: Arc::default(),
+            queue: writer::Queue::default(),
+            known: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn for_writing(self, config: &Config, refuses: &Arc<AtomicBool>) -> Arc<Self> {
+        Arc::new(Self {
+            replicates: config.replication.is_some(),
+            undo: config.history.undo.unwrap_or_default(),
+            refuses_writes: Arc::clone(refuses),
+            ..self
+        })
+    }
+
+    /// The entries of a repository, or of one of its tags.
+    pub async fn read(&self, name: &Name, tag: Option<&Tag>) -> Result<History, StoreError> {
+        let mut entries = self.queue.entries(name);
+        let batches = Box::pin(self.batches(Some(name))).await?;
+        let edits = changes_in(&batches).filter(|it| it.repository == *name);
+        entries.extend(edits.flat_map(|it| it.entries.clone()));
+        entries.retain(|it| tag.is_none() || it.tag() == tag);
+        entries.extend(Box::pin(self.read_segments(name, tag)).await?);
+        Ok(History::new(name, entries))
+    }
+
+    /// The same for showing and sorting tags: after a failure, they have the times of their files.
+    pub async fn push_times(&self, name: &Name, tag: Option<&Tag>) -> History {
+        match tokio::try_join!(self.read(name, tag), StoreCopy::find(&*self.store)) {
+            Ok((history, copy)) => History { copy, ..history },
+            Err(error) => {
+                tracing::warn!(%error, repository = %name, "could not read the history of tags; their file times count as push times");
+                History::new(name, Vec::new())
+            }
+        }
+    }
+
+    /// The changes that operators see, the newest first, with those that other programs have made.
+    pub async fn changes(
+        &self,
+        name: &Name,
+        tag: Option<&Tag>,
+    ) -> Result<Vec<JournalEntry>, StoreError> {
+        let (store, began) = (&*self.store, now());
+        let links = if let Some(tag) = tag {
+            let link = layout::tag_current(name, tag);
+            let content = store.get_lenient(&link, layout::LINK_LIMIT).await?;
+            let target = content.and_then(|it| layout::link_target(&it));
+            Vec::from_iter(target.map(|it| (tag.clone(), it, None)))
+        } else {
+            let tags = read_tags(store, name).await?.into_iter();
+            tags.filter_map(TagEntry::valid).collect()
+        };
+        Ok(self.read(name, tag).await?.changes(links, began))
+    }
+}
+
+#[cfg(test)]
+mod tests;

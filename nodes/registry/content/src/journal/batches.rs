@@ -1,0 +1,165 @@
+//! Batches: the changes that a node has saved together, until they are compacted.
+//!
+//! ```text
+//! /roadstead/replication/notes/<milliseconds in 16 digits>-<id>[-<hash of its only repository>]      a list in JSON
+//! ```
+//! Release 1.0.0 writes and reads these files for replication, without `entries`.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::layout::own::REPLICATION_PENDING;
+use roadstead_storage_driver::{Driver, JsonRecord, Optional as _, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::entry::JournalEntry;
+use super::segments::{directory, hash, new_name, time_in};
+use super::{AT_ONCE, Journal};
+
+/// Bytes of a batch.
+const LIMIT: usize = 64 << 20;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PendingChange {
+    Change(PendingEdit),
+    /// An operator's command for the leader of replication.
+    Request(serde_json::Value),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingEdit {
+    pub repository: Name,
+    /// The tags and digests that replication has to read, also after a failed write.
+    pub keys: Vec<String>,
+    pub action: PendingAction,
+    pub at: Timestamp,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) entries: Vec<JournalEntry>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PendingAction {
+    Pushed {
+        digest: Digest,
+        subject: Option<Digest>,
+        /// The time of the original push, in a restoration.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pushed: Option<Timestamp>,
+    },
+    /// By a client.
+    Deleted,
+    /// By retention.
+    Removed,
+}
+
+/// The name of a file, and its changes; `None` if this release cannot read them.
+pub type Batch = (String, Option<Arc<Vec<PendingChange>>>);
+
+impl PendingChange {
+    pub(super) fn edit(&self) -> Option<&PendingEdit> {
+        match self {
+            Self::Change(edit) => Some(edit),
+            Self::Request(_) => None,
+        }
+    }
+}
+
+pub fn changes_in(batches: &[Batch]) -> impl Iterator<Item = &PendingEdit> {
+    let readable = batches.iter().flat_map(|batch| &batch.1);
+    readable.flat_map(|it| it.iter().filter_map(PendingChange::edit))
+}
+
+impl Journal {
+    /// Batches that are compacted together.
+    pub const PAGE: usize = 1000;
+
+    /// Writes a batch, and returns its name.
+    pub async fn save(store: &dyn Driver, changes: &[PendingChange]) -> Result<String, StoreError> {
+        let edits = changes.iter().filter_map(PendingChange::edit);
+        let mut names: Vec<&Name> = edits.map(|it| &it.repository).collect();
+        names.dedup();
+        let name = match names[..] {
+            [only] => format!("{}-{:.16}", new_name(), hash(only).hex()),
+            _ => new_name(),
+        };
+        let record = JsonRecord::new(REPLICATION_PENDING.join(&name)?, LIMIT);
+        record.save(store, &changes).await?;
+        Ok(name)
+    }
+
+    async fn batch_names(&self, limit: usize) -> Result<Vec<String>, StoreError> {
+        let entries = self.store.list(&REPLICATION_PENDING, None, limit).await;
+        let entries = entries.optional()?.unwrap_or_default();
+        Ok(entries.into_iter().map(|it| it.name).collect())
+    }
+
+    /// When the oldest batch was saved.
+    pub async fn oldest_batch(&self) -> Result<Option<Timestamp>, StoreError> {
+        Ok(self.batch_names(1).await?.pop().and_then(|it| time_in(&it)))
+    }
+
+    /// All batches that may concern a repository, or else the oldest [`PAGE`](Self::PAGE).
+    pub async fn batches(&self, of: Option<&Name>) -> Result<Vec<Batch>, StoreError> {
+        let limit = of.map_or(Self::PAGE, |_| usize::MAX);
+        let mut names = self.batch_names(limit).await?;
+        self.known
+            .lock()
+            .retain(|it, _| names.binary_search(it).is_ok());
+        if let Some(wanted) = of.map(hash) {
+            names.retain(|it| wanted.hex().starts_with(it.split('-').nth(2).unwrap_or("")));
+        }
+        let files = stream::iter(names).map(|name| self.read_batch(name));
+        let files: Vec<Option<Batch>> = files.buffered(AT_ONCE).try_collect().await?;
+        Ok(files.into_iter().flatten().collect())
+    }
+
+    /// `None` if it has been compacted meanwhile.
+    async fn read_batch(&self, name: String) -> Result<Option<Batch>, StoreError> {
+        let known = self.known.lock().get(&name).cloned();
+        if let Some(changes) = known {
+            return Ok(Some((name, changes)));
+        }
+        let Ok(path) = REPLICATION_PENDING.join(&name) else {
+            return Ok(None);
+        };
+        let changes = match self.store.get(&path, LIMIT).await {
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            Err(StoreError::TooLarge { .. }) => None,
+            content => serde_json::from_slice(&content?).ok().map(Arc::new),
+        };
+        let mut known = self.known.lock();
+        if known.len() < Self::PAGE {
+            known.insert(name.clone(), changes.clone());
+        }
+        Ok(Some((name, changes)))
+    }
+
+    /// Moves the entries into segments, and removes the batches. Those of a repository that fails stay; returns whether
+    /// there is none.
+    pub async fn compact(&self, mut batches: Vec<Batch>) -> Result<bool, StoreError> {
+        let mut added = HashMap::<Name, Vec<JournalEntry>>::new();
+        for edit in changes_in(&batches).filter(|it| !it.entries.is_empty()) {
+            let entries = added.entry(edit.repository.clone()).or_default();
+            entries.extend_from_slice(&edit.entries);
+        }
+        let merges = stream::iter(added).map(|(name, entries)| async move {
+            let merged = async { self.merge(&directory(&name)?, entries).await }.await;
+            merged.err().map(|error| (name, error))
+        });
+        let failed: Vec<_> = merges.buffer_unordered(AT_ONCE).collect().await;
+        let (failed, mut errors): (HashSet<_>, Vec<_>) = failed.into_iter().flatten().unzip();
+        batches.retain(|it| {
+            !changes_in(std::slice::from_ref(it)).any(|it| failed.contains(&it.repository))
+        });
+        let paths = batches.iter().map(|it| REPLICATION_PENDING.join(&it.0));
+        let paths = paths.collect::<Result<_, _>>()?;
+        self.remove_all(paths).await?;
+        self.report_compaction(&errors.pop().map_or(Ok(()), Err));
+        Ok(failed.is_empty())
+    }
+}

@@ -1,0 +1,125 @@
+//! One change of a tag or manifest.
+
+use std::time::SystemTime;
+
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Reference, Tag};
+use serde::{Deserialize, Serialize};
+
+use crate::changes::{Cause, LinkChange, Origin};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JournalEntry {
+    #[serde(with = "as_text")]
+    pub reference: Reference,
+    /// The link changed between `began` and `at`, by the clock of the node.
+    pub began: Timestamp,
+    pub at: Timestamp,
+    /// Orders the changes of a process within a millisecond.
+    pub(super) serial: u64,
+    pub cause: Cause,
+    pub old: Option<Digest>,
+    pub new: Option<Digest>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The name of the user's access token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// See [`Origin::pushed`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pushed: Option<Timestamp>,
+    /// See [`LinkChange::is_complete`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub complete: bool,
+}
+
+impl JournalEntry {
+    pub(super) fn new(
+        origin: &Origin,
+        change: LinkChange,
+        began: Timestamp,
+        at: Timestamp,
+    ) -> Self {
+        let named = |name: &str| (!name.is_empty()).then(|| name.to_owned());
+        Self {
+            reference: change.reference,
+            began,
+            at,
+            serial: 0,
+            cause: origin.cause,
+            old: change.old,
+            new: change.new,
+            user: named(&origin.actor.user.name),
+            token: named(&origin.actor.user.token),
+            peer: origin.actor.peer.clone(),
+            reason: change.reason,
+            pushed: origin.pushed,
+            complete: change.is_complete,
+        }
+    }
+
+    pub fn tag(&self) -> Option<&Tag> {
+        match &self.reference {
+            Reference::Tag(tag) => Some(tag),
+            Reference::Digest(_) => None,
+        }
+    }
+
+    /// A push of the image that the tag had. It only renews the push time.
+    pub fn is_repetition(&self) -> bool {
+        self.new.is_some() && self.old == self.new
+    }
+
+    /// A push by digest, as of each platform before its index.
+    pub(super) fn is_untagged_push(&self) -> bool {
+        self.tag().is_none() && self.new.is_some() && self.cause != Cause::Restore
+    }
+
+    /// `None` for the change of another program.
+    pub fn time(&self) -> Option<SystemTime> {
+        (self.cause != Cause::Outside).then(|| self.at.into())
+    }
+
+    /// The image that the tag has lost, or the deleted manifest.
+    pub fn former(&self) -> Option<&Digest> {
+        match (&self.reference, &self.new) {
+            (Reference::Digest(deleted), None) => Some(deleted),
+            _ => self.old.as_ref(),
+        }
+    }
+
+    /// `None` for anonymous clients, commands and jobs.
+    pub fn actor(&self) -> Option<String> {
+        let actor = match (&self.user, &self.token) {
+            (Some(user), Some(token)) => format!("{user} (token {token})"),
+            (Some(user), None) => user.clone(),
+            (None, Some(token)) => format!("token {token}"),
+            (None, None) => format!("peer {}", self.peer.as_ref()?),
+        };
+        // A login provider chooses the name, and a terminal prints it.
+        Some(actor.replace(char::is_control, " "))
+    }
+}
+
+/// A tag or reference in JSON, for `#[serde(with = "as_text")]`.
+pub mod as_text {
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    use serde::{Deserialize as _, Deserializer, Serializer, de};
+
+    pub fn serialize<S: Serializer>(value: &impl Display, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(value)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        let text = String::deserialize(from)?;
+        text.parse().map_err(de::Error::custom)
+    }
+}

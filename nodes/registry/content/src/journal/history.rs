@@ -1,0 +1,206 @@
+//! The entries of one repository: its push times, its changes, and their bounds. Without I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_repository::StoreCopy;
+
+use super::entry::JournalEntry;
+use crate::changes::{Cause, LinkChange, Origin};
+
+/// A former state stays this long after its end, if it is among the last ones of its tag and of its repository.
+const KEPT_FOR: Duration = Duration::from_hours(90 * 24);
+const STATES_OF_TAG: usize = 100;
+const STATES_OF_REPOSITORY: usize = 100_000;
+
+/// Some stores and archives keep the time of a file in whole seconds, of a coarse clock.
+const TIME_STEP: Duration = Duration::from_millis(1020);
+
+/// The clocks of a node and of the store differ by less.
+const CLOCK_ERROR: Duration = Duration::from_mins(1);
+
+/// The end of a tag's present state.
+const NEVER: Timestamp = Timestamp(u64::MAX);
+
+#[derive(Debug)]
+pub struct History {
+    pub name: Name,
+    /// By reference, and then the oldest first.
+    pub entries: Vec<JournalEntry>,
+    /// The file times that are not those of changes.
+    pub copy: StoreCopy,
+}
+
+fn key(reference: &Reference) -> &str {
+    match reference {
+        Reference::Tag(tag) => tag.as_str(),
+        Reference::Digest(digest) => digest.as_str(),
+    }
+}
+
+/// Also removes duplicates: an entry is in two files while it is compacted.
+pub(super) fn sort(entries: &mut Vec<JournalEntry>) {
+    fn order(it: &JournalEntry) -> impl Ord {
+        (key(&it.reference), it.at, it.serial, &it.new)
+    }
+    entries.sort_by(|one, other| order(one).cmp(&order(other)));
+    entries.dedup();
+}
+
+/// The last change of a tag, and those that overlapped it: the store has kept any one of them.
+fn latest(entries: &[JournalEntry]) -> impl Iterator<Item = &JournalEntry> {
+    let (last, all) = (entries.last(), entries.iter().rev());
+    all.take_while(move |it| last.is_some_and(|last| it.at > last.began || *it == last))
+}
+
+/// Whether the changes of a tag explain a link that was read in this period.
+fn explains(
+    entries: &[JournalEntry],
+    link: Option<&Digest>,
+    from: Timestamp,
+    to: Timestamp,
+) -> bool {
+    let (before, later) = entries.split_at(entries.partition_point(|it| it.at <= from));
+    let meanwhile = later
+        .iter()
+        .filter(|it| it.began <= to && !it.is_repetition());
+    let is_initial = before.is_empty() && later.iter().any(|it| it.old.as_ref() == link);
+    is_initial
+        || latest(before)
+            .chain(meanwhile)
+            .any(|it| it.new.as_ref() == link)
+}
+
+impl History {
+    pub(super) fn new(name: &Name, mut entries: Vec<JournalEntry>) -> Self {
+        sort(&mut entries);
+        Self {
+            name: name.clone(),
+            entries,
+            copy: StoreCopy::default(),
+        }
+    }
+
+    /// The oldest first.
+    pub fn of(&self, reference: &Reference) -> &[JournalEntry] {
+        let (all, wanted) = (&self.entries, key(reference));
+        let rest = &all[all.partition_point(|it| key(&it.reference) < wanted)..];
+        &rest[..rest.partition_point(|it| it.reference == *reference)]
+    }
+
+    fn of_tag(&self, tag: &Tag) -> &[JournalEntry] {
+        self.of(&Reference::Tag(tag.clone()))
+    }
+
+    /// The push time of a present or former state.
+    pub fn last_push(&self, tag: &Tag, digest: &Digest) -> Option<Timestamp> {
+        let mut entries = self.of_tag(tag).iter();
+        let entry = entries.rfind(|it| it.new.as_ref() == Some(digest))?;
+        Some(entry.pushed.unwrap_or(entry.at))
+    }
+
+    fn present(&self, tag: &Tag, digest: &Digest) -> Option<&JournalEntry> {
+        latest(self.of_tag(tag)).find(|it| it.new.as_ref() == Some(digest))
+    }
+
+    /// The actor whose push gave the tag its present image.
+    pub fn pushed_by(&self, tag: &Tag, digest: &Digest) -> Option<String> {
+        self.present(tag, digest)?;
+        let entries = self.of_tag(tag).iter().filter(|it| !it.is_repetition());
+        let mut pushes = entries.filter(|it| !it.cause.is_restoration());
+        pushes.rfind(|it| it.new.as_ref() == Some(digest))?.actor()
+    }
+
+    /// The entry of a link with this digest and file time. A time that is neither the entry's nor that of a copy is from
+    /// another program, which may have pushed the same image again.
+    pub fn entry_of(&self, tag: &Tag, digest: &Digest, file: SystemTime) -> Option<&JournalEntry> {
+        let (entry, file) = (self.present(tag, digest)?, Timestamp::from(file));
+        // The file of an ordinary push has the right time anyway.
+        let error = entry.pushed.map_or(Duration::ZERO, |_| CLOCK_ERROR);
+        let written = entry.began.minus(TIME_STEP + error)..=entry.at.plus(error);
+        (written.contains(&file) || self.copy.contains(file)).then_some(entry)
+    }
+
+    /// `links` are the present tags, whose reading began at the time `read`.
+    pub(super) fn changes(
+        self,
+        links: Vec<(Tag, Digest, Option<SystemTime>)>,
+        read: Timestamp,
+    ) -> Vec<JournalEntry> {
+        let recorded = self.entries.iter().filter_map(JournalEntry::tag);
+        let mut tags: BTreeMap<_, _> = recorded.map(|it| (it.clone(), (None, None))).collect();
+        tags.extend(links.into_iter().map(|it| (it.0, (Some(it.1), it.2))));
+        let (mut changes, origin) = (Vec::new(), Origin::of(Cause::Outside));
+        for (tag, (link, file)) in tags {
+            // Its time only gives it a place in the list.
+            let outside = |last: Option<&JournalEntry>, new, at: Timestamp| {
+                let old = last.and_then(|it| it.new.clone());
+                let at = last.map_or(at, |it| it.at.max(at));
+                let change = LinkChange::new(Reference::Tag(tag.clone()), old, new);
+                JournalEntry::new(&origin, change, at, at)
+            };
+            let (entries, mut last) = (self.of_tag(&tag), None::<&JournalEntry>);
+            for entry in entries {
+                let follows = last.map_or_else(
+                    || !entry.is_repetition(),
+                    |it| {
+                        it.new == entry.old
+                            || explains(entries, entry.old.as_ref(), entry.began, entry.at)
+                    },
+                );
+                if !follows {
+                    changes.push(outside(last, entry.old.clone(), entry.began));
+                }
+                changes.push(entry.clone());
+                last = Some(entry);
+            }
+            if !explains(entries, link.as_ref(), read, NEVER) {
+                changes.push(outside(
+                    last,
+                    link,
+                    file.map(Into::into).unwrap_or_default(),
+                ));
+            }
+        }
+        changes.extend(self.entries.into_iter().filter(|it| it.tag().is_none()));
+        changes.retain(|it| !it.is_repetition() && !it.is_untagged_push());
+        changes.reverse();
+        changes.sort_by_key(|it| Reverse(it.at));
+        changes
+    }
+}
+
+/// Applies the bounds to all entries of a repository, which are sorted.
+pub(super) fn prune(entries: &mut Vec<JournalEntry>, now: Timestamp, undo: Duration) {
+    // When the state of each entry ended, from the last entry on. `None` drops it.
+    let (mut ends, guaranteed) = (Vec::new(), now.minus(undo));
+    for all in entries
+        .chunk_by(|one, next| one.reference == next.reference)
+        .rev()
+    {
+        let (present, mut states) = (latest(all).count(), 0);
+        let (mut ended, mut later) = (NEVER, None::<&JournalEntry>);
+        for (number, entry) in all.iter().rev().enumerate() {
+            let is_tagged = entry.tag().is_some() && entry.new.is_some();
+            let is_renewed = (entry.is_repetition() || entry.is_untagged_push())
+                && later.is_some_and(|it| it.new == entry.new);
+            let end = if is_tagged { ended } else { entry.at };
+            ends.push((!is_renewed && (states < STATES_OF_TAG || end > guaranteed)).then_some(end));
+            states += usize::from(!entry.is_repetition() && !is_renewed);
+            if !entry.is_repetition() && (!is_tagged || number + 1 >= present) {
+                ended = entry.at;
+            }
+            later = Some(entry);
+        }
+    }
+    let mut past: Vec<_> = ends.iter().flatten().filter(|it| **it != NEVER).collect();
+    past.sort_unstable_by_key(|it| Reverse(**it));
+    let excess = past
+        .get(STATES_OF_REPOSITORY)
+        .map_or(Timestamp(0), |it| **it);
+    let oldest = excess.max(now.minus(KEPT_FOR)).min(guaranteed);
+    entries.retain(|_| ends.pop().flatten() >= Some(oldest));
+}

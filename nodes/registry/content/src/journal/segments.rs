@@ -1,0 +1,154 @@
+//! Segments: the compacted entries of a repository.
+//!
+//! ```text
+//! /roadstead/journal/<SHA-256 of the name>/<milliseconds in 16 digits>-<id>-<number of entries>      an entry in each line
+//! ```
+//! A segment never changes. A merge writes a new one, and then removes those that it has read: so it needs no lock.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_storage_driver::layout::own::JOURNAL;
+use roadstead_storage_driver::{Optional as _, StoreError, StorePath};
+
+use super::entry::JournalEntry;
+use super::history::{prune, sort};
+use super::{AT_ONCE, Journal, now};
+
+/// Bytes of a segment: millions of tags.
+const LIMIT: usize = 1 << 30;
+
+/// A segment with up to so many entries joins each merge, so that most repositories have one.
+const SMALL: usize = 256;
+
+/// An older segment causes a merge of all, which applies the bounds.
+const MERGED_WITHIN: Duration = Duration::from_hours(7 * 24);
+
+/// Readings that merges may interrupt.
+const ATTEMPTS: usize = 20;
+
+pub(super) fn hash(name: &Name) -> Digest {
+    Digest::of(Algorithm::Sha256, name.as_str().as_bytes())
+}
+
+pub(super) fn directory(name: &Name) -> Result<StorePath, StoreError> {
+    Ok(JOURNAL.join(hash(name).hex())?)
+}
+
+/// Names sort by their time.
+pub(super) fn new_name() -> String {
+    format!("{:016}-{}", now().0, uuid::Uuid::new_v4().simple())
+}
+
+pub(super) fn time_in(name: &str) -> Option<Timestamp> {
+    name.split_once('-')?.0.parse().ok().map(Timestamp)
+}
+
+struct Segment {
+    path: StorePath,
+    written: Timestamp,
+    entries: usize,
+}
+
+impl Journal {
+    async fn segments(&self, directory: &StorePath) -> Result<Vec<Segment>, StoreError> {
+        let files = self.store.list_or_empty(directory).await?.into_iter();
+        let segments = files.filter_map(|it| {
+            Some(Segment {
+                path: directory.join(&it.name).ok()?,
+                written: time_in(&it.name)?,
+                entries: it.name.splitn(3, '-').nth(2)?.parse().ok()?,
+            })
+        });
+        Ok(segments.collect())
+    }
+
+    /// Skips damaged lines. Fails with `NotFound` if a merge has replaced a segment.
+    async fn load(
+        &self,
+        paths: &[StorePath],
+        tag: Option<&Tag>,
+    ) -> Result<Vec<JournalEntry>, StoreError> {
+        // Much faster than parsing the lines of other tags.
+        let start = tag.map_or_else(String::new, |it| format!(r#"{{"reference":"{it}""#));
+        let mut entries = Vec::new();
+        for content in self.store.get_each(paths, LIMIT).await? {
+            let content = content?;
+            let text = String::from_utf8_lossy(&content);
+            let lines = text.lines().filter(|it| it.starts_with(&start));
+            entries.extend(lines.filter_map(|it| serde_json::from_str::<JournalEntry>(it).ok()));
+        }
+        Ok(entries)
+    }
+
+    pub(super) async fn read_segments(
+        &self,
+        name: &Name,
+        tag: Option<&Tag>,
+    ) -> Result<Vec<JournalEntry>, StoreError> {
+        let mut attempts = 1;
+        loop {
+            let segments = self.segments(&directory(name)?).await?;
+            let paths: Vec<_> = segments.into_iter().map(|it| it.path).collect();
+            match self.load(&paths, tag).await {
+                Err(StoreError::NotFound(_)) if attempts < ATTEMPTS => attempts += 1,
+                read => return read,
+            }
+        }
+    }
+
+    /// Adds entries. A segment joins them unless it is more than twice as large, so each entry is rewritten a few times only.
+    pub(super) async fn merge(
+        &self,
+        directory: &StorePath,
+        mut entries: Vec<JournalEntry>,
+    ) -> Result<(), StoreError> {
+        let (mut segments, now) = (self.segments(directory).await?, now());
+        let is_due = segments
+            .iter()
+            .any(|it| it.written < now.minus(MERGED_WITHIN));
+        if entries.is_empty() && !is_due {
+            return Ok(());
+        }
+        segments.sort_unstable_by_key(|it| it.entries);
+        let (mut merged, mut size) = (Vec::new(), entries.len());
+        for segment in &segments {
+            if is_due || segment.entries <= SMALL || segment.entries / 2 <= size {
+                size = size.saturating_add(segment.entries);
+                merged.push(segment.path.clone());
+            }
+        }
+        match self.load(&merged, None).await.optional()? {
+            Some(earlier) => entries.extend(earlier),
+            None => merged.clear(),
+        }
+        sort(&mut entries);
+        if merged.len() == segments.len() {
+            prune(&mut entries, now, self.undo);
+        }
+        if !entries.is_empty() {
+            let lines = entries.iter().flat_map(serde_json::to_string);
+            let content: String = lines.map(|it| it + "\n").collect();
+            let path = directory.join(&format!("{}-{}", new_name(), entries.len()))?;
+            self.store.put_one(&path, content.into()).await?;
+        }
+        self.remove_all(merged).await
+    }
+
+    /// Applies the bounds to the repositories that no longer change.
+    pub(super) async fn sweep(&self) -> Result<(), StoreError> {
+        for directory in self.store.list_paths(&JOURNAL).await? {
+            self.merge(&directory, Vec::new()).await?;
+            self.store.prune(&directory).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remove_all(&self, paths: Vec<StorePath>) -> Result<(), StoreError> {
+        let remove = |path| async move { self.store.remove_if_exists(&path).await };
+        let removals = stream::iter(paths).map(remove);
+        removals.buffer_unordered(AT_ONCE).try_collect().await
+    }
+}

@@ -1,0 +1,135 @@
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_storage_driver::MemoryDriver;
+
+use super::history::{prune, sort};
+use super::segments::directory;
+use super::*;
+use crate::changes::{Cause, LinkChange, Origin};
+
+const DAY: u64 = 86_400_000;
+
+fn name() -> Name {
+    "app".parse().unwrap()
+}
+
+/// 0 stands for none.
+fn image(number: u64) -> Option<Digest> {
+    (number > 0).then(|| Digest::of(Algorithm::Sha256, &number.to_le_bytes()))
+}
+
+/// It takes 5 ms.
+fn entry(tag: &str, (old, new, at): (u64, u64, u64)) -> JournalEntry {
+    let change = LinkChange::new(tag.parse().unwrap(), image(old), image(new));
+    JournalEntry::new(
+        &Origin::of(Cause::Push),
+        change,
+        Timestamp(at - 5),
+        Timestamp(at),
+    )
+}
+
+fn history(moves: &[(u64, u64, u64)]) -> History {
+    History::new(&name(), moves.iter().map(|it| entry("v1", *it)).collect())
+}
+
+#[test]
+fn only_a_link_that_no_entry_explains_has_changed_outside() {
+    for (moves, link, expected) in [
+        (&[][..], 1, "o"),
+        (&[(1, 1, 10)], 1, "o"),
+        (&[(0, 1, 10), (1, 1, 20), (1, 2, 30)], 2, "pp"),
+        (&[(0, 1, 10), (1, 2, 20)], 1, "opp"),
+        (&[(0, 1, 10), (3, 2, 20)], 0, "opop"),
+        (&[(0, 1, 10), (2, 2, 20)], 2, "op"),
+        // Concurrent pushes, and one after the link was read.
+        (&[(0, 1, 10), (0, 2, 12)], 1, "pp"),
+        (&[(0, 1, 10), (0, 2, 12), (1, 3, 30)], 3, "ppp"),
+        (&[(0, 1, 200)], 0, "p"),
+    ] {
+        let links = Vec::from_iter(image(link).map(|it| ("v1".parse().unwrap(), it, None)));
+        let changes = history(moves).changes(links, Timestamp(100));
+        let kinds = changes.iter().map(|it| it.time().map_or('o', |_| 'p'));
+        assert_eq!(kinds.collect::<String>(), expected, "{moves:?}");
+    }
+}
+
+#[test]
+fn an_entry_dates_its_own_file_and_a_copy_but_no_later_push() {
+    let (mut history, tag) = (history(&[(0, 1, DAY)]), "v1".parse().unwrap());
+    (history.copy.from, history.copy.to) = (Timestamp(3 * DAY), Timestamp(4 * DAY));
+    for (link, days, counts) in [(1, 1, true), (2, 1, false), (1, 2, false), (1, 4, true)] {
+        let found = history.entry_of(&tag, &image(link).unwrap(), Timestamp(days * DAY).into());
+        assert_eq!(found.is_some(), counts, "{link} {days}");
+    }
+}
+
+#[test]
+fn the_bounds_spare_the_present_state_and_the_period_of_undo() {
+    let moved: Vec<_> = (1..=300).map(|it| (it - 1, it, it * 10)).collect();
+    let repeated = [(0, 1, 10), (1, 1, 20), (1, 1, 30)];
+    let deleted = [(0, 1, 10), (1, 0, 100 * DAY)];
+    for (moves, day, undo, left) in [
+        (&moved[..], 1, 0, 100),
+        (&moved, 1, 2, 300),
+        (&moved, 91, 0, 1),
+        (&repeated, 900, 0, 2),
+        (&deleted, 189, 0, 2),
+        (&deleted, 191, 0, 0),
+        (&deleted, 191, 92, 2),
+    ] {
+        let mut entries = history(moves).entries;
+        prune(
+            &mut entries,
+            Timestamp(day * DAY),
+            Duration::from_millis(undo * DAY),
+        );
+        assert_eq!(entries.len(), left, "{day} {undo}");
+    }
+}
+
+#[tokio::test]
+async fn a_merge_leaves_a_large_segment_and_may_be_repeated() {
+    let journal = Journal::new(Arc::new(MemoryDriver::new()));
+    let directory = directory(&name()).unwrap();
+    let mut all: Vec<_> = (0..1002)
+        .map(|it| entry(&format!("v{it}"), (0, 1, 10)))
+        .collect();
+    for part in [&all[2..], &all[..1], &all[..3]] {
+        journal.merge(&directory, part.to_vec()).await.unwrap();
+    }
+    assert_eq!(journal.store.list_paths(&directory).await.unwrap().len(), 2);
+    let one = journal.read(&name(), all[1].tag()).await.unwrap();
+    assert_eq!(one.entries, all[1..2]);
+    sort(&mut all);
+    assert_eq!(journal.read(&name(), None).await.unwrap().entries, all);
+}
+
+#[tokio::test]
+async fn a_sweep_ends_the_history_of_a_deleted_repository() {
+    let journal = Journal::new(Arc::new(MemoryDriver::new()));
+    let path = directory(&name()).unwrap().join("10-a-1").unwrap();
+    let line = serde_json::to_string(&entry("v1", (1, 0, 10))).unwrap();
+    journal
+        .store
+        .put_one(&path, format!("damaged\n{line}\n").into())
+        .await
+        .unwrap();
+    for left in [1, 0] {
+        assert_eq!(
+            journal.read(&name(), None).await.unwrap().entries.len(),
+            left
+        );
+        journal.sweep().await.unwrap();
+    }
+}
+
+#[test]
+fn batches_and_segments_have_frozen_formats() {
+    let golden = include_str!("../../tests/golden/journal-batch-1.json");
+    let batch: Vec<PendingChange> = serde_json::from_str(golden).unwrap();
+    assert_eq!(serde_json::to_string(&batch).unwrap(), golden.trim_end());
+    for line in include_str!("../../tests/golden/journal-segment-1.txt").lines() {
+        let entry: JournalEntry = serde_json::from_str(line).unwrap();
+        assert_eq!(serde_json::to_string(&entry).unwrap(), line);
+    }
+}

@@ -1,0 +1,272 @@
+//! Saves the changes of this process, and starts compactions. Both tasks run only after a change.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::Name;
+use roadstead_repository::StoreCopy;
+use roadstead_storage_driver::StoreError;
+use roadstead_util::{FailureStreak, millis};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use super::batches::{PendingAction, PendingChange, PendingEdit};
+use super::entry::JournalEntry;
+use super::segments::time_in;
+use super::{Journal, now};
+use crate::changes::{Cause, LinkChange, TagUpdate};
+
+/// Links whose changes stay in memory while the store fails, and edits in a batch.
+const MOST_LINKS: usize = 100_000;
+const EDITS: usize = 1000;
+
+/// A client waits this long for a store that hangs. The link is stored, so it succeeds anyway.
+const SAVED_WITHIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A compaction follows so many batches, or this time: readers then find few, and pushes share its cost.
+const BATCHES: u64 = 64;
+const COMPACTED_WITHIN: Duration = Duration::from_mins(1);
+
+/// The last compaction delays the end of a process by no more.
+const CLOSED_WITHIN: Duration = Duration::from_secs(2);
+
+/// The interval of sweeps, and the time for which a node without replication leaves batches to nodes that have it.
+const DAY: Duration = Duration::from_hours(24);
+
+#[derive(Default)]
+pub(super) struct Queue {
+    unsaved: Mutex<Unsaved>,
+    added: Notify,
+    /// The number of edits whose saving has succeeded or failed.
+    tried: watch::Sender<u64>,
+    batches: AtomicU64,
+    is_compacting: AtomicBool,
+    compact_now: Notify,
+    failures: FailureStreak,
+    /// The day of the last compaction. The first one of a later day sweeps.
+    compacted_on: AtomicU64,
+}
+
+#[derive(Default)]
+struct Unsaved {
+    edits: Vec<PendingEdit>,
+    links: usize,
+    added: u64,
+    is_saving: bool,
+}
+
+impl Queue {
+    pub(super) fn entries(&self, name: &Name) -> Vec<JournalEntry> {
+        let unsaved = self.unsaved.lock();
+        let edits = unsaved.edits.iter().filter(|it| it.repository == *name);
+        edits.flat_map(|it| it.entries.clone()).collect()
+    }
+}
+
+impl PendingEdit {
+    /// The edit as replication needs it, without entries.
+    fn new(update: &TagUpdate<'_>, changes: &[LinkChange], replicates: bool) -> Option<Self> {
+        use Cause as C;
+        let (new, cause) = (&changes.first()?.new, update.origin.cause);
+        let action = match new.clone() {
+            Some(digest) => PendingAction::Pushed {
+                digest,
+                subject: update
+                    .pushed
+                    .and_then(|it| Some(it.0.subject.as_ref()?.digest.clone())),
+                pushed: update.origin.pushed,
+            },
+            None if cause == C::Retention => PendingAction::Removed,
+            None => PendingAction::Deleted,
+        };
+        // Peers do not get these, or have caused them.
+        let is_local = matches!(
+            cause,
+            C::Replica | C::PeerDeletion | C::Mirror | C::Eviction | C::Repair
+        );
+        let changes = changes.iter().filter(|_| replicates && !is_local);
+        let (mut keys, manifest): (Vec<_>, Vec<_>) = changes.partition(|it| it.tag().is_some());
+        // The tags of a push stand for its manifest.
+        if keys.is_empty() || new.is_none() {
+            keys.extend(manifest);
+        }
+        Some(Self {
+            repository: update.name.clone(),
+            keys: keys.iter().map(|it| it.reference.to_string()).collect(),
+            action,
+            at: now(),
+            entries: Vec::new(),
+        })
+    }
+
+    fn links(&self) -> usize {
+        self.keys.len().max(self.entries.len())
+    }
+}
+
+impl Journal {
+    /// Returns when the changes of an edit are saved, or the store has refused them. Those that `has_entry` passes enter
+    /// the history.
+    pub(crate) async fn record(
+        self: &Arc<Self>,
+        (update, changes): (&TagUpdate<'_>, &[LinkChange]),
+        began: Timestamp,
+        is_mirrored: bool,
+        has_entry: impl Fn(&LinkChange) -> bool,
+    ) {
+        let Some(mut edit) = PendingEdit::new(update, changes, self.replicates && !is_mirrored)
+        else {
+            return;
+        };
+        let is_urgent = {
+            let mut unsaved = self.queue.unsaved.lock();
+            for change in changes.iter().filter(|it| has_entry(it)) {
+                let entry = JournalEntry::new(update.origin, change.clone(), began, edit.at);
+                let serial = unsaved.added;
+                edit.entries.push(JournalEntry { serial, ..entry });
+            }
+            if edit.links() == 0 || unsaved.links >= MOST_LINKS {
+                return;
+            }
+            // Platforms share the batch of their index.
+            let is_referrer = update.pushed.is_some_and(|it| it.0.subject.is_some());
+            let may_wait = !is_referrer
+                && edit.keys.is_empty()
+                && edit.entries.iter().all(JournalEntry::is_untagged_push);
+            unsaved.links += edit.links();
+            unsaved.added += 1;
+            unsaved.edits.push(edit);
+            !may_wait || unsaved.edits.len() >= EDITS
+        };
+        // No pull waits for the journal. Nor does replication: a client's change before it has read its link back
+        // counts as a conflict.
+        if let Some(saved) = is_urgent.then(|| self.flush())
+            && !matches!(update.origin.cause, Cause::Mirror | Cause::Replica)
+        {
+            let _saved_later = timeout(SAVED_WITHIN, saved).await;
+        }
+    }
+
+    /// Starts to save the queue. Edits that come during a write share the next batch.
+    fn flush(self: &Arc<Self>) -> impl Future<Output = bool> + use<> {
+        let mut unsaved = self.queue.unsaved.lock();
+        if !std::mem::replace(&mut unsaved.is_saving, true) {
+            tokio::spawn(Arc::clone(self).keep_saving());
+        }
+        self.queue.added.notify_one();
+        let (number, mut tried) = (unsaved.added, self.watch());
+        async move { tried.wait_for(|it| *it >= number).await.is_ok() }
+    }
+
+    /// Reports the batches of this process.
+    pub fn watch(&self) -> watch::Receiver<u64> {
+        self.queue.tried.subscribe()
+    }
+
+    async fn keep_saving(self: Arc<Self>) {
+        let (queue, failures) = (&self.queue, FailureStreak::default());
+        loop {
+            let (batch, added): (Vec<_>, _) = {
+                let mut unsaved = queue.unsaved.lock();
+                unsaved.is_saving = !unsaved.edits.is_empty();
+                let edits = unsaved.edits.iter().take(EDITS).cloned();
+                (edits.map(PendingChange::Change).collect(), unsaved.added)
+            };
+            if batch.is_empty() {
+                return;
+            }
+            let saved = Self::save(&*self.store, &batch).await;
+            match failures.first(&saved) {
+                Some(error) if self.replicates => {
+                    tracing::warn!(%error, "replication: could not note pushes and deletions, and keeps trying; peers get them late");
+                }
+                Some(error) => {
+                    tracing::warn!(%error, "could not save the history of tags, and keeps trying");
+                }
+                None => {}
+            }
+            if saved.is_err() {
+                queue.tried.send_replace(added);
+                let _or_elapsed = timeout(RETRY_PAUSE, queue.added.notified()).await;
+                continue;
+            }
+            if queue.batches.fetch_add(1, Ordering::SeqCst) % BATCHES == BATCHES - 1 {
+                queue.compact_now.notify_one();
+            }
+            if !queue.is_compacting.swap(true, Ordering::SeqCst) {
+                tokio::spawn(Arc::clone(&self).keep_compacting());
+            }
+            let mut unsaved = queue.unsaved.lock();
+            let links: usize = unsaved
+                .edits
+                .drain(..batch.len())
+                .map(|it| it.links())
+                .sum();
+            unsaved.links -= links;
+            let saved = unsaved.added - unsaved.edits.len() as u64;
+            queue.tried.send_modify(|it| *it = saved.max(*it));
+        }
+    }
+
+    /// Ends after a compaction during which no batch was saved.
+    async fn keep_compacting(self: Arc<Self>) {
+        let queue = &self.queue;
+        loop {
+            let _or_elapsed = timeout(COMPACTED_WITHIN, queue.compact_now.notified()).await;
+            let batches = queue.batches.load(Ordering::SeqCst);
+            if !self.refuses_writes.load(Ordering::Relaxed) {
+                let mut result = self.compact_all().await;
+                let today = now().0 / millis(DAY);
+                if (1..today).contains(&queue.compacted_on.swap(today, Ordering::Relaxed)) {
+                    result = result.and(self.sweep().await);
+                }
+                if result.is_err() {
+                    self.report_compaction(&result);
+                }
+            }
+            if queue.batches.load(Ordering::SeqCst) == batches {
+                return queue.is_compacting.store(false, Ordering::SeqCst);
+            }
+        }
+    }
+
+    async fn compact_all(&self) -> Result<(), StoreError> {
+        let is_local = |it: &PendingChange| it.edit().is_some_and(|it| it.keys.is_empty());
+        let mut has_more = !self.replicates;
+        while has_more {
+            let mut batches = self.batches(None).await?;
+            batches.retain(|(name, changes)| {
+                changes.as_ref().is_some_and(|it| it.iter().all(is_local))
+                    || time_in(name) < Some(now().minus(DAY))
+            });
+            has_more = batches.len() == Self::PAGE;
+            has_more &= self.compact(batches).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn report_compaction(&self, result: &Result<(), StoreError>) {
+        if let Some(error) = self.queue.failures.first(result) {
+            tracing::warn!(%error, "could not compact the history of tags; it stays complete, and is compacted after a later change");
+        }
+    }
+
+    /// Saves and compacts at the end of a process, so that short ones leave no heap of batches.
+    pub(crate) async fn close(self: &Arc<Self>) {
+        let closing = async {
+            self.flush().await;
+            if self.queue.is_compacting.load(Ordering::SeqCst) {
+                // After an import, the storage may be copied before any server has seen it.
+                let watched = StoreCopy::record(&*self.store).await;
+                self.report_compaction(&watched.and(self.compact_all().await));
+            }
+        };
+        if !self.refuses_writes.load(Ordering::Relaxed) {
+            let _left_to_the_next = timeout(CLOSED_WITHIN, Box::pin(closing)).await;
+        }
+    }
+}

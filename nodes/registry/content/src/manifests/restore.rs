@@ -1,0 +1,190 @@
+//! Restores an image from the bytes in the store: all checks first, then its layers, its manifests, and its tag.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use roadstead_oci::{Child, Digest, Manifest, Name, Tag};
+use roadstead_storage_driver::layout;
+use roadstead_util::walk_children_first;
+
+use super::Manifests;
+use super::children::is_required;
+use crate::blobs::Blobs;
+use crate::changes::Origin;
+use crate::error::RegistryError;
+use crate::usage_report::ContentId;
+
+/// The manifests that a repository had, as far as its history proves. All repositories share the bytes, and a manifest
+/// can name any digest: so neither is a proof.
+#[derive(Debug, Default)]
+pub struct FormerManifests {
+    pub all: HashSet<Digest>,
+    /// The repository had their layers, too.
+    pub complete: HashSet<Digest>,
+    /// They have a link, but count as deleted until they are pushed again.
+    pub released: HashSet<Digest>,
+    pub forgotten: HashSet<Digest>,
+}
+
+/// Restores images of one repository.
+#[derive(Debug, Clone)]
+pub struct ImageRestorer<'a> {
+    manifests: &'a Manifests,
+    pub name: &'a Name,
+    pub origin: Origin,
+    /// Without them, only a manifest that the repository still has gets its tag.
+    pub former: Option<&'a FormerManifests>,
+    /// Whether a tag with another image moves.
+    pub overwrites: bool,
+    pub dry_run: bool,
+}
+
+/// A manifest of the image.
+struct Part {
+    digest: Digest,
+    needs_push: bool,
+    unlinked_layers: Vec<Digest>,
+    sizes: Vec<(ContentId, u64)>,
+}
+
+fn gone(digest: &Digest) -> RegistryError {
+    RegistryError::ManifestRefused(format!(
+        "{digest} was collected or is damaged; push the image again"
+    ))
+}
+
+fn unproven(digest: &Digest) -> RegistryError {
+    RegistryError::ManifestRefused(format!(
+        "the repository lacks {digest}, and its history does not prove that it had it"
+    ))
+}
+
+impl<'a> ImageRestorer<'a> {
+    pub fn new(manifests: &'a Manifests, name: &'a Name, origin: Origin) -> Self {
+        Self {
+            manifests,
+            name,
+            origin,
+            former: None,
+            overwrites: false,
+            dry_run: false,
+        }
+    }
+
+    /// Each step is that of a push, with its GC guard and its fence.
+    pub async fn restore(&self, digest: &Digest, tag: Option<&Tag>) -> Result<(), RegistryError> {
+        let (manifests, name) = (self.manifests, self.name);
+        if let Some(former) = self.former {
+            Box::pin(self.restore_parts(former, digest, tag)).await?;
+        }
+        match tag.filter(|_| !self.dry_run) {
+            Some(_) if self.overwrites => self.push(digest, tag, &self.origin).await,
+            Some(tag) => Box::pin(manifests.tag_again(name, digest, tag, &self.origin)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn restore_parts(
+        &self,
+        former: &FormerManifests,
+        root: &Digest,
+        tag: Option<&Tag>,
+    ) -> Result<(), RegistryError> {
+        let (manifests, name, tags) = (self.manifests, self.name, Vec::from_iter(tag.cloned()));
+        if former.forgotten.contains(root) {
+            let refusal = "`roadstead history forget` has ended the undo of this image";
+            return Err(RegistryError::Unsupported(refusal));
+        }
+        manifests.tags.refuse_replacement(name, root, &tags).await?;
+        let parts = walk_children_first(root, |digest| self.check(former, digest)).await?;
+        let sizes = parts.iter().flat_map(|it| it.sizes.clone()).collect();
+        let _space = manifests.quotas.reserve_sizes(name, sizes).await?;
+        if self.dry_run {
+            return Ok(());
+        }
+        let blobs = Blobs::new(manifests.backend.clone());
+        for part in parts {
+            for layer in &part.unlinked_layers {
+                if !blobs.mount(name, layer, None).await? {
+                    return Err(gone(layer));
+                }
+            }
+            let is_root = part.digest == *root;
+            if part.needs_push || (is_root && tag.is_none()) {
+                let origin = self.origin.clone().quiet_if(is_root && tag.is_some());
+                self.push(&part.digest, None, &origin).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the manifest and its layers can be restored. Also returns the manifests in it.
+    async fn check(
+        &self,
+        former: &FormerManifests,
+        digest: Digest,
+    ) -> Result<(Part, Vec<Digest>), RegistryError> {
+        let (backend, name, mut below) = (&self.manifests.backend, self.name, Vec::new());
+        let is_linked = backend.linked_manifest(name, &digest).await?.is_some();
+        if !is_linked && !former.all.contains(&digest) {
+            return Err(unproven(&digest));
+        }
+        let bytes = self.bytes(&digest).await?;
+        let manifest = Manifest::parse(&bytes, None)?;
+        let mut part = Part {
+            needs_push: !is_linked || former.released.contains(&digest),
+            unlinked_layers: Vec::new(),
+            sizes: vec![(ContentId::of(&digest), bytes.len() as u64)],
+            digest,
+        };
+        for child in manifest.children() {
+            let (named, is_layer) = (&child.descriptor().digest, matches!(child, Child::Blob(_)));
+            if matches!(child, Child::Manifest(_))
+                && (former.all.contains(named)
+                    || backend.linked_manifest(name, named).await?.is_some())
+            {
+                below.push(named.clone());
+            } else if let Some(stored) = backend.linked_blob(name, named).await? {
+                part.sizes.push(self.sound_size(&stored, child).await?);
+            } else if is_layer && former.complete.contains(&part.digest) {
+                part.sizes.push(self.sound_size(named, child).await?);
+                part.unlinked_layers.push(named.clone());
+            } else if is_required(child, &backend.config.validation)? || (is_layer && !is_linked) {
+                return Err(unproven(named));
+            }
+        }
+        Ok((part, below))
+    }
+
+    async fn sound_size(
+        &self,
+        digest: &Digest,
+        child: Child<'_>,
+    ) -> Result<(ContentId, u64), RegistryError> {
+        let (backend, path) = (&self.manifests.backend, layout::blob_data(digest));
+        let stated = Some(child.descriptor().size);
+        match backend.store.stat_optional(&path).await? {
+            Some(file) if !backend.is_damaged(digest, file.size, stated).await? => {
+                Ok((ContentId::of(digest), file.size))
+            }
+            _ => Err(gone(digest)),
+        }
+    }
+
+    /// From the store: the cache may have a manifest that was collected.
+    async fn bytes(&self, digest: &Digest) -> Result<Bytes, RegistryError> {
+        let content = self.manifests.reader.bytes(digest).await?;
+        let content = content.filter(|it| it.matches(digest));
+        Ok(content.ok_or_else(|| gone(digest))?.bytes)
+    }
+
+    async fn push(
+        &self,
+        digest: &Digest,
+        tag: Option<&Tag>,
+        origin: &Origin,
+    ) -> Result<(), RegistryError> {
+        let (image, bytes) = ((self.name, digest, tag), self.bytes(digest).await?);
+        self.manifests.push_digest(image, bytes, origin, None).await
+    }
+}

@@ -1,0 +1,46 @@
+//! The command `garbage-collect` at a serving registry, and its dry run.
+
+use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason};
+use roadstead_repository::CollectOptions;
+
+use super::collector::Collector;
+use super::coordinator::{CONDEMNED, Coordinator};
+use crate::MarkExtent;
+
+/// A dry run reports the objects that the same request would remove.
+pub async fn carry_out(
+    collector: &Collector,
+    options: CollectOptions,
+    timing: CollectTiming,
+    posted: Option<PostedCommand>,
+    output: &Output,
+) -> Result<(), StopReason> {
+    let untagged = options.delete_untagged;
+    if !options.dry_run {
+        return collector.collect(untagged, timing, posted, output).await;
+    }
+    let _only_preview = collector.preview.lock().await;
+    let mut preview = Box::new(Coordinator::new(collector.clone()));
+    preview.settings.untagged |= untagged;
+    preview.report.copy_to(vec![output.downgrade()]);
+    let until = collector.metadata.now().await?;
+    let mut marked = preview
+        .mark(None, MarkExtent::Survey { until }, timing.now)
+        .await?;
+    let (mut scope, found) = (
+        std::mem::take(&mut marked.keys),
+        (marked.unneeded.len(), marked.bytes()),
+    );
+    if timing.now {
+        marked = preview.without_open_pushes(marked, &mut scope).await?;
+        preview.report_spared(found, (marked.unneeded.len(), marked.bytes()));
+    } else if !marked.unneeded.is_empty() {
+        marked = preview.mark_trees(Some(&scope)).await?;
+    }
+    if marked.has_more {
+        let text = format!("only the first {CONDEMNED} objects of each kind are listed");
+        let _reader_gone = output.send(AdminReply::Warning(text));
+    }
+    preview.report.marked(&marked);
+    Ok(())
+}

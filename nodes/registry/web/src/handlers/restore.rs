@@ -1,0 +1,80 @@
+//! The buttons Undo and Restore. Like a push, a restoration needs no leader.
+
+use std::sync::mpsc;
+
+use http::StatusCode;
+use roadstead_admin::{RestoreSelection, RetentionReply};
+use roadstead_api::{Api, ApiRequest, error};
+use roadstead_content::{Cause, RegistryError};
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::Name;
+
+use super::deletion::in_background;
+use super::form::Form;
+use super::{PageError, PageResult, content, message, redirect};
+use crate::format::plain;
+use crate::frame::Frame;
+
+/// Failures that the page names.
+const NAMED: usize = 5;
+
+pub(super) async fn answer(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    body: Incoming,
+) -> PageResult {
+    let form = Form::read(api, request, body).await?;
+    let name = form.field("name").parse::<Name>().ok();
+    let (name, selection) = name
+        .zip(selection(&form))
+        .ok_or_else(PageError::not_found)?;
+    content::check_pull(api, request, &name)?;
+    if !content::may_restore(api, request, &name) {
+        let text = "You may not push to this repository, or it is read-only.";
+        return Ok(message(frame, StatusCode::FORBIDDEN, "Not restored", text));
+    }
+    if !api.registry.content.backend.lease.is_held() {
+        return Ok(error::no_lease());
+    }
+    let (retention, page) = (api.registry.retention.clone(), format!("/{name}"));
+    let mut origin = request.origin(Cause::Restore);
+    // The restoration goes on without the visitor.
+    origin.client = None;
+    let (failed, failures) = mpsc::sync_channel(NAMED);
+    let restoring = async move {
+        let print = &|reply: RetentionReply| {
+            if matches!(&reply, RetentionReply::Image(it) if it.error.is_some()) {
+                let _or_full = failed.try_send(format!("{reply}. "));
+            }
+        };
+        let selected = (&name, &selection);
+        retention.undo(selected, origin, false, print).await
+    };
+    let (status, title, text) = match in_background(api, "restoration", Box::pin(restoring)).await {
+        Ok(false) => return Ok(redirect(frame, &page)),
+        Ok(true) => (
+            StatusCode::OK,
+            "Restoring",
+            "The restoration continues.".into(),
+        ),
+        Err(RegistryError::Unsupported(_)) => {
+            let text = failures.try_iter().reduce(|all, next| all + &next);
+            let text = text.unwrap_or_else(|| "The tags or images exist again.".into());
+            (StatusCode::CONFLICT, "Not restored", text)
+        }
+        Err(error) => return Err(error.into()),
+    };
+    Ok(message(frame, status, title, &plain(&text)))
+}
+
+fn selection(form: &Form) -> Option<RestoreSelection> {
+    let time = |field| form.field(field).parse().ok().map(Timestamp);
+    let (tag, digest) = (form.field("tag").parse(), form.field("digest").parse());
+    Some(match (tag, digest) {
+        (Ok(tag), Ok(digest)) => RestoreSelection::Tag(tag, Some(digest)),
+        (_, Ok(digest)) => RestoreSelection::Digest(digest),
+        _ => RestoreSelection::WebDeletion(time("from")?..=time("to")?),
+    })
+}

@@ -1,0 +1,97 @@
+//! The present `inuse` decides, also for earlier pulls and marks.
+
+use roadstead_tests::{Content, Options, Registry, wait_until};
+
+use super::runs::{DEADLINE, GC, has_any, push, retention};
+use super::untagged::{collect, digest, image};
+
+fn section(period: &str) -> String {
+    format!(
+        "retention: {{interval: 0, {period}, rules: [{{repositories: ['**'], tags: [latest], keep: {{always: true}}}}]}}\n"
+    )
+}
+
+/// A stopped registry with an overwritten image that was pulled by digest.
+fn pulled(keys: &str) -> (Registry, Content) {
+    let mut registry = Registry::roadstead(Options::default().yaml(keys));
+    let (app, used) = (registry.repository("team/app"), image(1));
+    app.push("latest", &used);
+    app.manifest(&digest(&used)).expect_status(200);
+    app.push("latest", &image(2));
+    registry.stop();
+    (registry, used)
+}
+
+fn edit(registry: &Registry, from: &str, to: &str) {
+    let text = std::fs::read_to_string(registry.config()).expect("a file");
+    assert!(text.contains(from), "{text}");
+    std::fs::write(registry.config(), text.replace(from, to)).expect("a file");
+}
+
+#[test]
+fn a_stopped_collection_goes_by_the_period_that_its_file_tells() {
+    for (before, after, stays) in [
+        ("inuse: 1ms", section("inuse: 365d"), true),
+        ("inuse: 0", section("inuse: 1h"), true),
+        ("inuse: 1h", section("inuse: 1ms"), false),
+        ("inuse: 1h", section("inuse: 0"), false),
+        ("inuse: 1h", section("inuse: 0, inuze: 1h"), true),
+        ("inuse: 1h", String::new(), true),
+    ] {
+        let (registry, used) = pulled(&section(before));
+        edit(&registry, &section(before), &after);
+        collect(&registry, &["-m"]);
+        assert_eq!(
+            has_any(registry.root(), used.blobs()),
+            stays,
+            "{before}, then {after}"
+        );
+    }
+}
+
+#[test]
+fn a_server_without_the_section_keeps_no_pulled_image() {
+    let (first, used) = pulled(&section("inuse: 1h"));
+    let _serving = Registry::roadstead(Options::default().root(first.root()).yaml(GC));
+    wait_until("the image is collected", DEADLINE / 6, || {
+        !has_any(first.root(), used.blobs())
+    });
+}
+
+#[test]
+fn marks_and_restored_tags_follow_a_shortened_period() {
+    let mut registry = Registry::roadstead(Options::default().yaml(&section("inuse: 1h")));
+    push(&registry.client(), &["marked", "restored", "latest"]);
+    let config = &registry.config();
+    retention(config, &["mark", "team/app:marked"]);
+    retention(config, &["run"]);
+    retention(config, &["restore", "team/app"]);
+    registry.stop();
+    assert!(retention(config, &["preview"]).contains("0 of 3 tags"));
+    edit(&registry, "inuse: 1h", "inuse: 1ms");
+    assert!(retention(config, &["preview"]).contains("2 of 3 tags"));
+}
+
+#[test]
+fn the_message_of_a_quota_names_the_space_in_use() {
+    let keys = section("inuse: 1h") + "quotas: [{prefix: team, limit: 8kB}]";
+    let registry = Registry::roadstead(Options::default().yaml(&keys));
+    let app = registry.repository("team/app");
+    for content in (1..9).map(image) {
+        for blob in content.blobs() {
+            app.push_blob(&blob.bytes, &blob.digest).expect_status(201);
+        }
+        let pushed = app.push_manifest("latest", content.root());
+        if pushed.status == 403 {
+            let text = pushed.text();
+            assert!(
+                text.contains("kB of team/app is untagged, but in use"),
+                "{text}"
+            );
+            assert!(!text.contains("latest"), "{text}");
+            return;
+        }
+        retention(&registry.config(), &["mark", "team/app"]);
+    }
+    panic!("no push was refused");
+}
