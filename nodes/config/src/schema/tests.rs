@@ -49,6 +49,7 @@ fn every_top_level_key_of_the_format_is_known() {
         "gateway",
         "gc",
         "health",
+        "history",
         "http",
         "immutable",
         "limits",

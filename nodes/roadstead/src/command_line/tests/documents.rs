@@ -5,9 +5,11 @@ use std::path::Path;
 
 use crate::command_line::parser;
 
-/// All lines of blocks marked `sh`, and in other blocks those after a prompt. Continued lines are joined.
+/// All lines of blocks marked `sh`, and in other blocks those after a prompt. Continued lines are joined, and `$DIGEST`
+/// has a value.
 fn shell_lines(markdown: &str) -> Vec<String> {
-    let joined = markdown.replace("\\\n", "");
+    let digest = format!("sha256:{}", "0".repeat(64));
+    let joined = markdown.replace("\\\n", "").replace("$DIGEST", &digest);
     let (mut lines, mut language) = (Vec::new(), None);
     for line in joined.lines().map(str::trim) {
         match (line.strip_prefix("```"), language) {

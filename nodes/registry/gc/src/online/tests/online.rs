@@ -40,8 +40,9 @@ impl TestRegistry {
         Box::pin(Self::configured(Config::default())).await
     }
 
-    /// A registry with a cache of descriptors.
-    async fn configured(config: Config) -> Self {
+    /// A registry with a cache of descriptors. It has no push window, since these tests condemn without a wait.
+    async fn configured(mut config: Config) -> Self {
+        (config.gc.window, config.gc.grace) = (Duration::ZERO, Duration::ZERO);
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let service = Arc::<LocalMetadata>::clone(&metadata);
         let options = CacheOptions {
