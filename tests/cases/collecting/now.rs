@@ -142,6 +142,30 @@ fn the_button_overtakes_a_saved_request_and_does_not_take_its_options() {
         registry
             .log()
             .rsplit_once(super::OVER)
-            .is_some_and(|it| it.1.contains("86402"))
+            .is_some_and(|it| it.1.contains(CONDEMNED))
     });
+}
+
+#[test]
+fn frequent_immediate_collections_do_not_prolong_the_wait_of_another() {
+    shorten_protocol_times();
+    let yaml = "gc: {grace: 0s, window: 15s}\n";
+    let registry = Registry::roadstead(Options::default().yaml(yaml));
+    let (untagged, store) = (
+        lose(&registry.client(), 1),
+        BlobStore::Directory(registry.root()),
+    );
+    collect(&registry.config(), &["-m", "--no-wait"]).ok();
+    for seed in 2..12 {
+        let deleted = lose(&registry.client(), seed);
+        registry
+            .repository("asked")
+            .delete_manifest(deleted.root().digest.as_str())
+            .expect_status(202);
+        output_of(&registry.config(), &["--now"]);
+        if stored(store, &untagged) == 0 {
+            return;
+        }
+    }
+    panic!("the untagged image has outlasted ten immediate collections");
 }

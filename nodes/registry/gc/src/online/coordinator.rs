@@ -34,7 +34,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LEAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Added to the push window: a response may still be on its way to the client when its request ends here.
-const RESPONSE_TIME: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// Limit of condemned objects of each kind in one run: for all three kinds less than the metadata service accepts.
 pub(super) const CONDEMNED: usize = 30_000;

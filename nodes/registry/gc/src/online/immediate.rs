@@ -5,17 +5,25 @@ use std::time::Duration;
 
 use roadstead_admin::StopReason;
 use roadstead_content::{Backend, Maintenance};
-use roadstead_metadata_client::{CollectionRun, Timestamp};
+use roadstead_metadata_client::{CollectionRun, GcObject, Timestamp};
 use roadstead_repository::CollectEvent;
 use roadstead_util::scaled;
 use tokio::time::sleep;
 
-use super::coordinator::{Coordinator, POLL_INTERVAL, objects_of};
+use super::coordinator::{Coordinator, POLL_INTERVAL, RESPONSE_TIME, objects_of};
 use super::open_pushes;
 use crate::{MarkExtent, MarkResult};
 
 /// Covers short pushes at nodes that remember no look-ups: after a restart, or of an earlier release.
 const WAIT: Duration = Duration::from_secs(10);
+
+/// What is left of an ordinary run. If this is lost, its objects begin their wait again.
+struct InterruptedRun {
+    objects: Vec<GcObject>,
+    end: Timestamp,
+    /// As the record of requests had them.
+    keys: Option<BTreeSet<u64>>,
+}
 
 /// Returns an event if that has freed space. A failure must not stop the collection.
 pub async fn end_abandoned_uploads(backend: &Backend) -> Option<CollectEvent> {
@@ -30,9 +38,15 @@ pub async fn end_abandoned_uploads(backend: &Backend) -> Option<CollectEvent> {
 }
 
 impl Coordinator {
+    /// A run whose wait is as short comes first.
     pub(super) async fn is_immediate_due(&self, term: u64) -> Result<bool, StopReason> {
         let requests = self.collector.requests(term).await?;
-        Ok(requests.open.iter().any(|it| it.now))
+        if !requests.open.iter().any(|it| it.now) {
+            return Ok(false);
+        }
+        drop(requests);
+        let wait = self.collection(term).await?.run().map(CollectionRun::wait);
+        Ok(wait.is_none_or(|it| it > scaled(WAIT) + RESPONSE_TIME))
     }
 
     /// One run for the surveyed requests. It has no state of its own: the next leader begins it again.
@@ -59,35 +73,72 @@ impl Coordinator {
         let found = (marked.unneeded.len(), marked.bytes());
         let marked = self.without_open_pushes(marked, &mut scope).await?;
         self.report.marked(&marked);
-        if !marked.unneeded.is_empty() {
-            self.run_now(term, &marked, &scope, until).await?;
+        let (objects, mut interrupted) = (objects_of(&marked.unneeded), None);
+        if !objects.is_empty() {
+            interrupted = self.interrupt(term, &objects).await?;
+            self.run_now(term, &objects, &scope, until).await?;
         }
-        if marked.has_more && self.report.removed > 0 {
-            return Ok(());
+        if !marked.has_more || self.report.removed == 0 {
+            self.report_spared(found, (self.report.removed, self.report.freed));
+            let mut requests = collector.requests(term).await?;
+            let results = requests.end(None, |it| it.now && times.contains(&it.at));
+            collector.succeed(&mut requests, results).await;
         }
-        self.report_spared(found, (self.report.removed, self.report.freed));
-        let mut requests = collector.requests(term).await?;
-        let results = requests.end(None, |it| it.now && times.contains(&it.at));
-        collector.succeed(&mut requests, results).await;
+        match interrupted {
+            Some(run) => self.resume(term, run).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Ends a run that waits, since the metadata service never shortens a wait. Returns its rest without `taken`.
+    async fn interrupt(
+        &self,
+        term: u64,
+        taken: &[GcObject],
+    ) -> Result<Option<InterruptedRun>, StopReason> {
+        let collection = self.collection(term).await?;
+        let Some(run) = collection.run() else {
+            return Ok(None);
+        };
+        let mut requests = self.collector.requests(term).await?;
+        let keys = requests.condemned.take().map(|(_version, keys)| keys);
+        let _logged = self.collector.save(&mut requests).await;
+        drop(requests);
+        self.end_run(&collection).await?;
+        let taken = taken.iter().cloned().collect();
+        let objects: Vec<_> = run.condemned().difference(&taken).cloned().collect();
+        let now = self.collector.metadata.now().await?;
+        Ok((!objects.is_empty()).then(|| InterruptedRun {
+            objects,
+            end: run.reap_after().unwrap_or(now.plus(run.wait())),
+            keys,
+        }))
+    }
+
+    /// Condemns the objects for the rest of their wait: otherwise hourly immediate runs would keep it from ending.
+    async fn resume(&mut self, term: u64, run: InterruptedRun) -> Result<(), StopReason> {
+        self.report.copy_to(Vec::new());
+        let now = self.collector.metadata.now().await?;
+        let wait = Duration::from_millis(run.end.0.saturating_sub(now.0)).max(scaled(WAIT));
+        let collection = self.collection(term).await?;
+        let version = self
+            .propose_condemned(&collection, &run.objects, wait)
+            .await?;
+        let mut requests = self.collector.requests(term).await?;
+        requests.condemned = run.keys.map(|keys| (version, keys));
+        let _logged = self.collector.save(&mut requests).await;
         Ok(())
     }
 
-    /// Replaces a run that waits, since the metadata service never shortens a wait. Its other objects are condemned anew.
     async fn run_now(
         &mut self,
         term: u64,
-        marked: &MarkResult,
+        objects: &[GcObject],
         scope: &BTreeSet<u64>,
         until: Option<Timestamp>,
     ) -> Result<(), StopReason> {
-        let mut requests = self.collector.requests(term).await?;
-        if requests.condemned.take().is_some() {
-            let _logged = self.collector.save(&mut requests).await;
-        }
-        drop(requests);
-        let (before, objects) = (self.collection(term).await?, objects_of(&marked.unneeded));
-        self.end_run(&before).await?;
-        self.propose_condemned(&before, &objects, scaled(WAIT))
+        let before = self.collection(term).await?;
+        self.propose_condemned(&before, objects, scaled(WAIT))
             .await?;
         loop {
             self.surveying_during(term, sleep(POLL_INTERVAL)).await?;
