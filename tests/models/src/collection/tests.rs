@@ -61,7 +61,7 @@ fn a_collected_layer_can_be_pushed_again() {
 #[test]
 fn a_condemned_index_can_be_tagged_again() {
     holds(Collecting {
-        versions: 2,
+        versions: 3,
         ..of(Start::Index)
     });
 }
@@ -77,18 +77,12 @@ fn a_tag_can_move_to_a_condemned_index_despite_a_crash() {
 
 #[test]
 fn a_manifest_of_a_deleted_index_can_be_pushed_again() {
-    holds(Collecting {
-        versions: 1,
-        ..of(Start::Deleted)
-    });
+    holds(of(Start::Deleted));
 }
 
 #[test]
 fn a_removed_tag_is_restored_with_its_whole_image_or_not_at_all() {
-    holds(Collecting {
-        versions: 1,
-        ..of(Start::Restored)
-    });
+    holds(of(Start::Restored));
 }
 
 #[test]
