@@ -11,6 +11,8 @@ use roadstead_server::storage::{self, OpenStorage, full};
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout::{self, own};
 
+use crate::caller;
+
 pub(crate) enum Executor {
     Server(AdminClient),
     /// No registry serves the storage, and its lock or claim keeps one from starting.
@@ -44,8 +46,11 @@ pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
     }
 }
 
-/// Reaches a single registry in a directory, or the server of a full bucket.
+/// Reaches a single registry in a directory, or the server of a full bucket. A remote command is in its server.
 async fn socket(config: &Config) -> io::Result<AdminClient> {
+    if let Some(caller) = caller::get() {
+        return Ok(caller.leader());
+    }
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         let client = Box::pin(socket_of_full_bucket(config)).await;
         return client.ok_or_else(|| ErrorKind::NotFound.into());

@@ -8,24 +8,27 @@ mod hints;
 mod manual;
 mod markdown;
 pub(crate) mod options;
+mod rights;
 mod sections;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use clap::{
     ArgMatches, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueHint,
 };
-use roadstead_server::ServerRole;
+use roadstead_server::{Caller, ServerRole};
+use roadstead_util::mask_tokens;
 
 use crate::output::Output;
 use crate::{
-    archive, check, cluster, garbage_collect, history, htpasswd, log, mirror, probe, replication,
-    restore, retention, servers, token, usage, verify,
+    archive, caller, check, cluster, garbage_collect, history, htpasswd, log, mirror, probe,
+    remote, replication, restore, retention, servers, status, token, usage, verify,
 };
-use options::{CommonOptions, UsageError, config, json};
+use options::{CommonOptions, UsageError, config, json, remote_capable, server};
 use sections::PROGRAM;
 
 /// A highly available container registry.
@@ -37,11 +40,14 @@ use sections::PROGRAM;
 /// Without that, the defaults apply: port 5000 of the loopback addresses, and images in ./data. Give a command the file
 /// and the variables of the registry, and run it as the registry's user.
 ///
+/// With --server, a running registry or cluster runs the command, for the login of `docker login` or `ROADSTEAD_TOKEN` and
+/// with its rights in the web UI. That needs neither the configuration nor the storage.
+///
 /// Results go to standard output; warnings, errors and logs go to standard error. On a terminal, long work shows its
 /// progress. With --json, standard output is one JSON document, with sizes in bytes; if the command cannot finish, the
 /// document has the field `error`. The exit status is the same with and without --json.
 #[derive(Debug, Parser)]
-#[command(name = PROGRAM, version = crate::VERSION, max_term_width = 100, arg = config())]
+#[command(name = PROGRAM, version = crate::VERSION, max_term_width = 100, arg = config(), args = server())]
 struct Arguments {
     #[command(subcommand)]
     command: Option<RoadsteadCommand>,
@@ -78,25 +84,30 @@ enum RoadsteadCommand {
     ///
     /// The configuration is that of the registry, which may be running or stopped, or that of a node of a cluster. It needs
     /// `auth.htpasswd`.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Token {
         #[command(subcommand)]
         command: token::TokenCommand,
     },
+    /// Show the problems of a running registry or cluster, and the state of its parts.
+    ///
+    /// Needs --server. The parts are gateways, nodes, members of the metadata service, mirrors and peers.
+    #[command(args = server(), arg = json())]
+    Status,
     /// Show the space that each repository takes, and how much of each quota is used.
     ///
     /// Reads the storage; the registry may be running. Layers that images share count once.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Usage(usage::UsageArguments),
     /// Show who changed which tag when, from which image to which, and why.
     ///
     /// Reads the storage; the registry may be running. The newest change comes first.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     History(history::HistoryArguments),
     /// Preview, remove and restore the tags that no retention rule keeps.
     ///
     /// The rules are in the section `retention` of the configuration. A garbage collection frees the space afterwards.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Retention {
         #[command(subcommand)]
         action: retention::Action,
@@ -105,7 +116,7 @@ enum RoadsteadCommand {
     ///
     /// Works until a garbage collection removes the bytes, and at least for `history.undo`. The registry may be running or
     /// stopped. A restoration is a push: immutable tags and quotas apply. `roadstead history` lists the changes.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Restore(restore::RestoreArguments),
     /// Free the space of deleted images.
     ///
@@ -115,13 +126,13 @@ enum RoadsteadCommand {
     /// If the registry is stopped, they are removed at once, and the registry cannot start meanwhile. If a registry
     /// or cluster serves the storage, this command asks it to collect, and prints its progress. That takes the longer of
     /// `gc.grace` and `gc.window`, a day by default, unless you pass --now. If you interrupt the command, the collection continues.
-    #[command(args = [config(), json()], alias = "gc")]
+    #[command(args = remote_capable(), alias = "gc")]
     GarbageCollect(garbage_collect::CollectArguments),
     /// Find damaged and missing content, and name the affected images and the remedy.
     ///
     /// Checks tags, manifests, links, and the existence and size of each blob; with --content, it also hashes every blob.
     /// The registry may be running. Damaged content is no longer served afterwards, and the next push replaces it.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Verify(verify::VerifyArguments),
     /// Write images with their signatures to an OCI layout, for an air gap.
     ///
@@ -152,7 +163,7 @@ enum RoadsteadCommand {
     /// with the path of the mirror. Without a tag, a name stands for all images of the repository.
     ///
     /// The registry or cluster must be running, and its storage must be accessible from here.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Mirror {
         #[command(subcommand)]
         command: mirror::MirrorSubcommand,
@@ -161,7 +172,7 @@ enum RoadsteadCommand {
     ///
     /// The section `replication` of this site's configuration has the peers and their rules. The storage of this site must
     /// be accessible from here. Images have their names at this site.
-    #[command(args = [config(), json()])]
+    #[command(args = remote_capable())]
     Replication(replication::ReplicationArguments),
     /// Serve a registry as a node of a cluster.
     ///
@@ -267,17 +278,48 @@ pub(crate) fn run() -> ExitCode {
     let matches = parser.try_get_matches_from_mut(std::env::args_os());
     let matches =
         matches.unwrap_or_else(|error| crate::output::masked_usage(hints::add(error)).exit());
-    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let command = arguments.command.unwrap_or(RoadsteadCommand::Serve);
+    run_parsed(&parser, &matches)
+}
+
+/// Runs the command of a remote client, on a thread of the server.
+pub(crate) fn run_for(caller: Arc<Caller>, words: &[String]) -> u8 {
+    let line = mask_tokens(&words.join(" ")).into_owned();
+    tracing::info!(
+        audit = "command",
+        user = caller.user(),
+        command = line,
+        "remote command"
+    );
+    let code = caller::with(caller, || {
+        let (mut parser, words) = (parser(), words.iter().map(String::as_str));
+        match parser.try_get_matches_from_mut([PROGRAM].into_iter().chain(words)) {
+            Ok(matches) => run_parsed(&parser, &matches),
+            Err(error) => wrong_words(&error),
+        }
+    });
+    let number = (0..=u8::MAX).find(|it| ExitCode::from(*it) == code);
+    number.unwrap_or(NO_RESULT)
+}
+
+fn wrong_words(error: &clap::Error) -> ExitCode {
+    crate::output::note(error.to_string().trim_end());
+    ExitCode::from(NO_RESULT)
+}
+
+fn run_parsed(parser: &Command, matches: &ArgMatches) -> ExitCode {
+    let command = match Arguments::from_arg_matches(matches) {
+        Ok(arguments) => arguments.command.unwrap_or(RoadsteadCommand::Serve),
+        Err(error) => return wrong_words(&error),
+    };
     // For these, 1 is a finding.
     let is_check = matches!(
         command,
-        RoadsteadCommand::Verify(_) | RoadsteadCommand::Replication(_)
+        RoadsteadCommand::Verify(_) | RoadsteadCommand::Replication(_) | RoadsteadCommand::Status
     );
-    let CommonOptions { files, is_json } = CommonOptions::of(&matches);
-    let output = Output::new(is_json);
-    let ended = configuration_file(&parser, &matches, &files)
-        .and_then(|path| execute(command, path, &output));
+    let options = CommonOptions::of(matches);
+    let output = Output::new(options.is_json);
+    let ended = configuration_file(parser, matches, &options.files)
+        .and_then(|path| route(command, path, &options, &output));
     ended.unwrap_or_else(|error| {
         output.fail(&error);
         log::fatal(&error);
@@ -287,6 +329,40 @@ pub(crate) fn run() -> ExitCode {
             ExitCode::FAILURE
         }
     })
+}
+
+/// Runs a command here, for this process's user or for a remote client, or sends it to a server.
+fn route(
+    command: RoadsteadCommand,
+    path: Option<PathBuf>,
+    options: &CommonOptions,
+    output: &Output,
+) -> Result<ExitCode> {
+    const LOCAL: &str = "this command does not work with --server or ROADSTEAD_SERVER; run it where the configuration is, with --config";
+    const BOTH: &str =
+        "a remote command uses the server's configuration; remove --config or --server";
+    let right = || match (rights::needed(&command), &path) {
+        (None, _) => Err(UsageError(LOCAL.to_owned())),
+        (Some(_), Some(_)) => Err(UsageError(BOTH.to_owned())),
+        (Some(right), None) => Ok(right),
+    };
+    let reads_variable = path.is_none() && rights::is_for_a_registry(&command);
+    let variable = || remote::variable("ROADSTEAD_SERVER").filter(|_| reads_variable);
+    if let Some(caller) = caller::get() {
+        caller::permit(caller.check(right()?))?;
+    } else if let Some(server) = options.server()?.or_else(variable) {
+        right()?;
+        let ca = options.ca.clone();
+        let ca = ca.or_else(|| remote::variable("ROADSTEAD_SERVER_CA").map(PathBuf::from));
+        let status = remote::run(&server, ca.as_deref(), output)?;
+        if matches!(&command, RoadsteadCommand::Token { command } if command.prints_secret())
+            && crate::output::is_closed()
+        {
+            bail!("could not print the new token; revoke it");
+        }
+        return Ok(status);
+    }
+    execute(command, path, output)
 }
 
 fn configuration_file(
@@ -313,6 +389,7 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Check(arguments) => check::run(&arguments, path, output),
         C::Htpasswd { arguments } => htpasswd::run(arguments, true),
         C::Token { command } => token::run(command, path, output),
+        C::Status => status::run(output),
         C::Usage(arguments) => usage::run(&arguments, path, output),
         C::History(arguments) => history::run(&arguments, path, output),
         C::Retention { action } => retention::run(action, path, output),

@@ -9,7 +9,7 @@ use roadstead_config::{
 use roadstead_server::configuration::read_text;
 use roadstead_server::{DEFAULT_ROOT, program_name, serve};
 
-use crate::log;
+use crate::{caller, log};
 
 /// The beginning of the variables that name a storage.
 const STORAGE: &str = "REGISTRY_STORAGE";
@@ -24,15 +24,23 @@ pub(crate) fn load(argument: Option<PathBuf>) -> Result<LoadedConfig> {
 
 /// As [`load`], for a command that works on the storage. Warns if nothing is configured: the operator may mean another one.
 pub(crate) fn load_for_command(argument: Option<PathBuf>) -> Result<Config> {
-    let (loaded, path) = load_with_path(argument)?;
-    warn_of_defaults(&loaded.config, path.as_deref(), STORAGE)?;
-    Ok(loaded.config)
+    load_expecting(argument, Some(STORAGE))
 }
 
 /// As [`load_for_command`], for a command that may need no storage: any variable counts as a configuration.
 pub(crate) fn load_for_cluster_command(argument: Option<PathBuf>) -> Result<Config> {
+    load_expecting(argument, Some(ANY_SETTING))
+}
+
+/// A remote command has the settings of its server. With a `prefix`, a local one warns of the defaults.
+pub(crate) fn load_expecting(argument: Option<PathBuf>, prefix: Option<&str>) -> Result<Config> {
+    if let Some(caller) = caller::get() {
+        return Ok(Config::clone(&caller.backend().config));
+    }
     let (loaded, path) = load_with_path(argument)?;
-    warn_of_defaults(&loaded.config, path.as_deref(), ANY_SETTING)?;
+    if let Some(prefix) = prefix {
+        warn_of_defaults(&loaded.config, path.as_deref(), prefix)?;
+    }
     Ok(loaded.config)
 }
 

@@ -7,13 +7,13 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use roadstead_admin::TagSelection;
 use roadstead_content::{Journal, JournalEntry};
-use roadstead_oci::{Digest, Tag};
-use roadstead_server::storage;
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_server::{Right, storage};
 use serde_json::{Value, json};
 
 use crate::output::{Output, rfc3339};
 use crate::table::columns;
-use crate::{admin, configuration, process, restore};
+use crate::{admin, caller, configuration, process, restore};
 
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
@@ -38,6 +38,28 @@ enum Action {
     },
 }
 
+impl HistoryArguments {
+    /// The repository, if the command only shows its history.
+    pub(crate) fn shown(&self) -> Option<&Name> {
+        let image = self.image.as_ref().filter(|_| self.action.is_none());
+        image.map(|it| &it.repository)
+    }
+}
+
+/// A remote client sees as much as in the web UI.
+fn hide_details(name: &Name, changes: &mut [JournalEntry]) {
+    let (actors, reasons) = (
+        caller::has(Right::SeeActors(name)),
+        caller::has(Right::Administer),
+    );
+    for it in changes {
+        it.reason.take_if(|_| !reasons);
+        if !actors {
+            (it.user, it.token, it.peer) = (None, None, None);
+        }
+    }
+}
+
 pub(crate) fn run(
     arguments: &HistoryArguments,
     path: Option<PathBuf>,
@@ -50,10 +72,11 @@ pub(crate) fn run(
     let (name, tag) = (&image.repository, &image.tag);
     let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
-    let changes = process::block_on(async {
+    let mut changes = process::block_on(async {
         let journal = Journal::new(storage::open_unclaimed(&config).await?);
         Ok(journal.changes(name, tag.as_ref()).await?)
     })?;
+    hide_details(name, &mut changes);
     ensure!(
         !changes.is_empty(),
         "{image} has no history; `roadstead usage` lists the repositories"

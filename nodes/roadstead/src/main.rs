@@ -2,6 +2,7 @@
 
 mod admin;
 mod archive;
+mod caller;
 mod check;
 mod cluster;
 mod cncf_registry;
@@ -16,10 +17,12 @@ mod output;
 mod probe;
 mod process;
 mod progress;
+mod remote;
 mod replication;
 mod restore;
 mod retention;
 mod servers;
+mod status;
 mod table;
 mod token;
 mod untagged;

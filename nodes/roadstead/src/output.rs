@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use anyhow::{Error, Result};
+use roadstead_server::remote::CommandEvent;
 use roadstead_util::{TimeFormat, error_chain, mask_tokens};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::progress;
+use crate::{caller, progress};
 
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 
@@ -40,12 +41,18 @@ fn unless_closed(written: io::Result<()>) -> io::Result<()> {
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        unless_closed(progress::above(|| io::stdout().write_all(bytes)))?;
+        match caller::get() {
+            Some(it) => it.print(CommandEvent::Stdout(String::from_utf8_lossy(bytes).into())),
+            None => unless_closed(progress::above(|| io::stdout().write_all(bytes)))?,
+        }
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        unless_closed(progress::above(|| io::stdout().flush()))
+        match caller::get() {
+            Some(_) => Ok(()),
+            None => unless_closed(progress::above(|| io::stdout().flush())),
+        }
     }
 }
 
@@ -54,8 +61,19 @@ pub(crate) fn line(text: impl Display) -> io::Result<()> {
     stdout().write_all(mask_tokens(&format!("{text}\n")).as_bytes())
 }
 
+/// Prints a line with a new secret. A closed pipe is an error: the secret is lost.
+pub(crate) fn secret_line(text: &str) -> io::Result<()> {
+    match caller::get() {
+        Some(_) => stdout().write_all(format!("{text}\n").as_bytes()),
+        None => writeln!(io::stdout(), "{text}"),
+    }
+}
+
 /// Prints a line on standard error. A closed one is ignored.
 pub(crate) fn note(text: impl Display) {
+    if let Some(caller) = caller::get() {
+        return caller.print(CommandEvent::Stderr(mask_tokens(&text.to_string()).into()));
+    }
     // One write, so that the output of a pipeline's next program cannot split the line.
     let text = mask_tokens(&format!("{text}\n")).into_owned();
     let _closed = progress::above(|| io::stderr().write_all(text.as_bytes()));
@@ -115,6 +133,11 @@ impl Output {
     /// With `--json`, prints the error of a command that has no other result.
     pub(crate) fn fail(&self, error: &Error) {
         let _then_only_on_standard_error = self.print(&json!({}), Some(error));
+    }
+
+    /// The document comes from a server.
+    pub(crate) fn count_as_printed(&self) {
+        self.has_document.store(true, Ordering::Relaxed);
     }
 
     fn print(&self, fields: &impl Serialize, error: Option<&Error>) -> Result<()> {

@@ -1,6 +1,6 @@
 //! The log and the runtime of a subcommand.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use roadstead_check::Role;
 use roadstead_config::{Config, LoadedConfig};
 use roadstead_server::configuration::log_findings;
@@ -9,11 +9,18 @@ use roadstead_telemetry::log::LogHandle;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-use crate::log;
+use crate::{caller, log};
+
+const STOPPED: &str =
+    "the node that ran the command is stopping; a change that has begun may continue";
 
 /// Runs a command that needs no log.
 pub(crate) fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
-    Runtime::new()?.block_on(Box::pin(command))
+    let command = Box::pin(command);
+    match caller::get() {
+        Some(caller) => caller.block_on(command).context(STOPPED)?,
+        None => Runtime::new()?.block_on(command),
+    }
 }
 
 /// Runs a command with a log. It gets a unique name for this process.
@@ -22,6 +29,9 @@ pub(crate) fn run_command<T>(
     command: impl AsyncFnOnce(&str) -> Result<T>,
 ) -> Result<T> {
     let instance = Uuid::new_v4().to_string();
+    if caller::get().is_some() {
+        return block_on(command(&instance));
+    }
     // No mails: the operator sees the output, and the CNCF registry sends none either.
     let logging = log::start(&config.log, &[], &instance)?;
     let ended = block_on(command(&instance));

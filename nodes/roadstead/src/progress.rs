@@ -62,7 +62,7 @@ impl Drop for Progress {
 /// Begins with this step. Without a terminal, this and all other functions here do nothing.
 pub(crate) fn start(text: &str) -> Progress {
     let (drawing, ended) = mpsc::channel();
-    if io::stderr().is_terminal() {
+    if io::stderr().is_terminal() && crate::caller::get().is_none() {
         *LINE.lock() = Some(ProgressLine {
             began: Instant::now(),
             text: String::new(),

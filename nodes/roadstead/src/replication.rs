@@ -112,6 +112,12 @@ fn timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
+impl ReplicationArguments {
+    pub(crate) fn removes(&self) -> bool {
+        matches!(self.action, Action::Confirm { .. })
+    }
+}
+
 impl Action {
     /// The named peer.
     fn peer(&self) -> Option<&str> {
@@ -149,7 +155,7 @@ pub(crate) fn run(
 
 fn execute(arguments: ReplicationArguments, path: Option<PathBuf>) -> Result<Outcome> {
     let peer = arguments.action.peer();
-    let config = configuration::load(path)?.config;
+    let config = configuration::load_expecting(path, None)?;
     let settings = config.replication.as_ref().context(
         "the configuration has no section `replication`; name this site's file with --config",
     )?;

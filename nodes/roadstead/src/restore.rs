@@ -16,7 +16,7 @@ use crate::{admin, configuration, process, progress, retention};
 pub(crate) struct RestoreArguments {
     /// `team/app:v1`, `team/app@sha256:…`, or with --since `team/app`; without the host of the registry.
     #[arg(value_parser = image)]
-    image: Image,
+    pub(crate) image: Image,
     /// Give the tag this image, instead of its previous one.
     #[arg(long)]
     digest: Option<Digest>,

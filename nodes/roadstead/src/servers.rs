@@ -30,6 +30,7 @@ pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCo
             role,
             accepts: |role, config| Role::from(role).accepts(config),
             watch_pushes,
+            run_command: crate::command_line::run_for,
         };
         serve::run(config, process, log)
     })

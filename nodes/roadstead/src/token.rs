@@ -5,7 +5,6 @@ pub(crate) mod log;
 mod socket;
 pub(crate) mod store;
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
@@ -17,12 +16,13 @@ use clap::Subcommand;
 use roadstead_auth::{AccessTokenSecret, AccountSource, HtpasswdFile, access_token_id};
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX, parse_period};
 use roadstead_metadata_client::AccessTokenId;
+use roadstead_server::Right;
 use roadstead_tokens::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
 use serde_json::json;
 
 use crate::log::warn;
 use crate::output::{self, Output};
-use crate::{configuration, process};
+use crate::{caller, configuration, process};
 use log::TokenLog;
 
 const NEEDS_STORAGE: &str =
@@ -92,6 +92,12 @@ pub(crate) enum TokenCommand {
     },
 }
 
+impl TokenCommand {
+    pub(crate) fn prints_secret(&self) -> bool {
+        matches!(self, Self::Create { .. } | Self::Renew { .. })
+    }
+}
+
 /// A token must last until it has been copied to its client.
 const SHORTEST: Duration = Duration::from_mins(1);
 
@@ -119,13 +125,29 @@ impl FromStr for Lifetime {
 }
 
 pub(crate) fn run(
-    command: TokenCommand,
+    mut command: TokenCommand,
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
+    limit_to_own_tokens(&mut command)?;
     let config = configuration::load_for_cluster_command(path)?;
     process::block_on(execute(&config, command, output))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A remote client that is no administrator sees and changes only its own tokens.
+fn limit_to_own_tokens(command: &mut TokenCommand) -> Result<()> {
+    use TokenCommand::{Create, List, Renew, Revoke};
+    let Some(caller) = caller::get().filter(|_| !caller::has(Right::Administer)) else {
+        return Ok(());
+    };
+    if let Create { owner, .. } | Renew { owner, .. } | List { owner } | Revoke { owner, .. } =
+        command
+        && owner.get_or_insert_with(|| caller.user().to_owned()) == caller.user()
+    {
+        return Ok(());
+    }
+    caller::permit(caller.check(Right::Administer))
 }
 
 async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Result<()> {
@@ -274,7 +296,10 @@ fn expiry(lifetime: Lifetime, now: SystemTime) -> Result<Option<SystemTime>> {
 
 /// For the audit log.
 fn operator() -> String {
-    format!("command line on {}", roadstead_server::host_name())
+    match caller::get() {
+        Some(caller) => caller.user().to_owned(),
+        None => format!("command line on {}", roadstead_server::host_name()),
+    }
 }
 
 async fn renew(
@@ -306,6 +331,9 @@ async fn create(
     if let Some(reason) = tokens.detached {
         bail!(reason);
     }
+    if let Some(caller) = caller::get() {
+        caller::permit(caller.check_new_token(new.owner.as_deref()).await)?;
+    }
     if let Some(owner) = &new.owner {
         log::check_owner(config, owner)?;
     }
@@ -325,8 +353,7 @@ async fn create(
     } else {
         secret.to_owned()
     };
-    // Here a closed pipe is an error: the token is lost.
-    writeln!(std::io::stdout(), "{text}")
+    output::secret_line(&text)
         .with_context(|| format!("could not print the new token {name}; revoke it"))?;
     output::note(format!(
         "Use it as the password: docker login -u {user}. It is not shown again."

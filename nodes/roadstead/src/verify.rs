@@ -166,6 +166,9 @@ async fn open(config: &Config) -> Result<(Arc<dyn Driver>, bool)> {
 
 /// Cancelled by SIGINT or SIGTERM, so that the position is saved.
 pub(crate) fn interruption() -> Result<CancellationToken> {
+    if crate::caller::get().is_some() {
+        return Ok(CancellationToken::new());
+    }
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
     let interrupted = CancellationToken::new();

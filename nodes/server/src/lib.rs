@@ -19,6 +19,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use roadstead_config::ProgramName;
+pub use roadstead_web::{Caller, Right, remote};
 
 /// The default storage root, in the working directory.
 pub const DEFAULT_ROOT: &str = "data";

@@ -76,6 +76,8 @@ pub struct ServerProcess {
     pub accepts: fn(ServerRole, &Config) -> Result<()>,
     /// Starts the trial of a push.
     pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Supervisor),
+    /// Runs a command of `roadstead --server`.
+    pub run_command: roadstead_web::CommandRunner,
 }
 
 async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
@@ -177,7 +179,8 @@ async fn serve_from(
     end_interrupted_downloads(&registry, store.local_log.as_deref());
     let webhooks = Supervisor::default();
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
-    let service = ApiService::new(Arc::clone(&registry), api, Some(Web::new(&registry)));
+    let web = Web::new(&registry, Some(process.run_command));
+    let service = ApiService::new(Arc::clone(&registry), api, Some(web));
     membership.begin_serving(&registry.content.backend);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;

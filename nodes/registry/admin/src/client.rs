@@ -13,18 +13,20 @@ use crate::mailbox::send_by_mailbox;
 use crate::replies::{AdminError, OnReply, read_replies};
 use crate::retention::RetentionCommand::{Mark, Restore};
 use crate::socket::SOCKET;
-use crate::{AdminCommand, Envelope};
+use crate::{AdminCommand, AdminReply, Envelope, Replies, StopReason};
 
 /// Images and repairs that fit into one command.
 const IMAGES_AT_ONCE: usize = 150;
 const REPAIRS_AT_ONCE: usize = 120;
 
 /// The way to a server.
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub enum AdminClient {
     Socket(PathBuf, Codec),
     /// The mailbox in this store.
     Store(Arc<dyn Driver>),
+    /// The node in which a remote command runs.
+    Node(#[debug(skip)] Box<dyn Fn(AdminCommand) -> Replies + Send + Sync>),
 }
 
 impl AdminClient {
@@ -66,9 +68,19 @@ impl AdminClient {
         let (mut stream, codec) = match self {
             Self::Socket(path, codec) => (BufReader::new(UnixStream::connect(path).await?), *codec),
             Self::Store(store) => return send_by_mailbox(&**store, sent, on_reply).await,
+            Self::Node(start) => return receive(start(sent.command.clone()), on_reply).await,
         };
         stream.write_all(&codec.write_command(sent)?).await?;
         read_replies(codec, &sent.command, &mut stream, on_reply).await
+    }
+}
+
+async fn receive(mut replies: Replies, on_reply: OnReply<'_>) -> Result<(), AdminError> {
+    loop {
+        match replies.recv().await.ok_or(AdminError::Disconnected)? {
+            AdminReply::End(result) => return Ok(result.map_err(StopReason::Other)?),
+            reply => on_reply(reply).map_err(AdminError::Output)?,
+        }
     }
 }
 

@@ -88,10 +88,13 @@ impl From<AdminCommand> for Envelope {
     }
 }
 
-/// The request of the web UI that led to a command. The leader's log names it like a request of its own.
+/// The HTTP request that led to a command. The leader's log names it like a request of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
     pub user: Option<String>,
+    /// The name of the access token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
     pub address: String,
     pub request: String,
 }

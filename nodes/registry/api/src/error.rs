@@ -39,7 +39,7 @@ pub struct ErrorResponse {
 }
 
 impl ErrorResponse {
-    pub(crate) fn new(code: ErrorCode, detail: impl Into<Value>) -> Self {
+    pub fn new(code: ErrorCode, detail: impl Into<Value>) -> Self {
         Self {
             status: code.status(),
             entries: vec![ErrorEntry::new(code, detail)],

@@ -28,7 +28,7 @@ pub struct Dispatcher {
     pub retention: Retention,
     pub(crate) repairer: Repairer,
     pub(crate) importer: Importer,
-    pub(crate) drain: CancellationToken,
+    pub drain: CancellationToken,
 }
 
 impl Handler for Dispatcher {
@@ -37,17 +37,20 @@ impl Handler for Dispatcher {
     }
 
     fn start(&self, envelope: Envelope, posted: Option<PostedCommand>) -> Replies {
-        let span = envelope.requester.map_or_else(Span::current, |it| {
-            tracing::error_span!(
-                "request",
-                http.request.id = it.request,
-                http.request.remoteaddr = it.address,
-                auth.user.name = it.user,
-            )
-        });
+        let span = envelope
+            .requester
+            .as_ref()
+            .map_or_else(Span::current, |it| {
+                tracing::error_span!(
+                    "request",
+                    http.request.id = it.request,
+                    http.request.remoteaddr = it.address,
+                    auth.user.name = it.user,
+                )
+            });
         let (this, (output, replies)) = (self.clone(), mpsc::unbounded_channel());
         let running = async move {
-            match Box::pin(this.execute(envelope.command, posted, &output)).await {
+            match Box::pin(this.execute(envelope, posted, &output)).await {
                 Err(StopReason::Stopping) => {}
                 // The next leader answers.
                 Err(StopReason::NotLeading) if posted.is_some() => {}
@@ -67,7 +70,7 @@ impl Handler for Dispatcher {
 impl Dispatcher {
     async fn execute(
         &self,
-        command: AdminCommand,
+        Envelope { command, requester }: Envelope,
         posted: Option<PostedCommand>,
         output: &Output,
     ) -> Result<(), StopReason> {
@@ -89,7 +92,8 @@ impl Dispatcher {
             AdminCommand::Retention(command) => {
                 reply(AdminReply::RetentionSettings(self.retention.fingerprint()));
                 let print = |it| reply(AdminReply::Retention(it));
-                Box::pin(self.retention.carry_out(&command, &print)).await?;
+                let retention = self.retention.for_requester(requester);
+                Box::pin(retention.carry_out(&command, &print)).await?;
             }
             AdminCommand::Repair(repairs) => {
                 let warn = |it| reply(AdminReply::Warning(it));
@@ -123,7 +127,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Carries out a command of the web UI at the leading node, until the drain.
+    /// Carries out a command of the web UI or of a remote client at the leading node, until the drain.
     pub async fn send(&self, envelope: Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
         let backend = self.backend();
         let sending = Box::pin(async {
@@ -138,7 +142,7 @@ impl Dispatcher {
                 }
             }
             let (output, mut replies) = mpsc::unbounded_channel();
-            let running = async move { self.execute(envelope.command, None, &output).await };
+            let running = async move { self.execute(envelope, None, &output).await };
             let reading = async {
                 while let Some(reply) = replies.recv().await {
                     on_reply(reply)?;

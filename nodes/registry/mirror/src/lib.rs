@@ -26,4 +26,5 @@ pub use pull::{
     RepositoryRoute, RequestedContent, Upstreams, merged_referrers,
 };
 pub use roadstead_upstream::{PARTIAL_LIST, PullError};
+pub use roadstead_upstream::{basic_login, docker_login};
 pub use traffic::MirrorTraffic;

@@ -60,6 +60,8 @@ pub struct Retention {
     marked: Arc<Mutex<HashSet<ManifestKey>>>,
     /// `None` without rules: tags can be restored all the same.
     pub planner: Option<RetentionPlanner>,
+    /// The actor in history and webhooks.
+    requester: Option<roadstead_admin::Requester>,
 }
 
 impl Retention {
@@ -71,6 +73,7 @@ impl Retention {
             metrics,
             running: Arc::default(),
             marked: Arc::default(),
+            requester: None,
         }
     }
 
@@ -79,6 +82,26 @@ impl Retention {
         if let Some(planner) = &mut self.planner {
             planner.records = records.clone();
         }
+    }
+
+    /// The same, acting in the name of an HTTP request's user.
+    #[must_use]
+    pub fn for_requester(&self, requester: Option<roadstead_admin::Requester>) -> Self {
+        Self {
+            requester,
+            ..self.clone()
+        }
+    }
+
+    fn origin(&self, cause: roadstead_content::Cause) -> roadstead_content::Origin {
+        let mut origin = roadstead_content::Origin::of(cause);
+        if let Some(it) = self.requester.clone() {
+            let actor = &mut origin.actor;
+            actor.user.name = it.user.unwrap_or_default();
+            actor.user.token = it.token.unwrap_or_default();
+            (actor.request.id, actor.request.addr) = (it.request, it.address);
+        }
+        origin
     }
 
     fn store(&self) -> &dyn Driver {

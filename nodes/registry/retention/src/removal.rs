@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_admin::{RetentionReply, TagSelection};
 use roadstead_content::{
-    Cause, LinkChange, Origin, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
+    Cause, LinkChange, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
@@ -41,7 +41,7 @@ impl Retention {
             return Ok(0);
         }
         let graph = self.content.image_reader().read_untagged(name).await?;
-        let (tags, origin, mut removed) = (&self.content.tags, Origin::of(Cause::Retention), 0);
+        let (tags, origin, mut removed) = (&self.content.tags, self.origin(Cause::Retention), 0);
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;
             let mut update = TagUpdate::new(name, &origin);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
-use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError};
+use roadstead_content::{Cause, ImageRestorer, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_repository::{ListKind, RemovedTag, store_time};
@@ -34,7 +34,7 @@ impl Retention {
             RetentionCommand::Restore(selected) => self.restore(selected, print).await,
             RetentionCommand::Mark(images) => self.mark(images, print).await,
             RetentionCommand::Undo(name, selection, dry_run) => {
-                let origin = Origin::of(Cause::Restore);
+                let origin = self.origin(Cause::Restore);
                 Box::pin(self.undo((name, selection), origin, *dry_run, print)).await
             }
             RetentionCommand::Forget(name, digest) => {

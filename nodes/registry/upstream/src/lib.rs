@@ -30,6 +30,7 @@ pub use blob::BlobDownload;
 pub use error::{InvalidUpstream, PullError};
 pub use exchange::LoginTrial;
 pub use listing::PARTIAL_LIST;
+pub use login::docker::{basic_login, docker_login};
 pub use manifest::{FetchedManifest, ResolvedManifest};
 
 /// The limit for the head of each response, and for the body of a document. It is longer than clients wait: their next

@@ -1,5 +1,6 @@
 //! The login for the registry: a password, an identity token, or what a credential helper says.
 
+pub(crate) mod docker;
 mod helper;
 
 use std::path::Path;

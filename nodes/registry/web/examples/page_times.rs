@@ -131,7 +131,7 @@ async fn serve(root: &Path) -> Outcome<ApiService> {
         telemetry: RequestTelemetry::new(Some(metrics), None),
         commands: jobs.dispatcher,
     };
-    let web = roadstead_web::Web::new(&registry);
+    let web = roadstead_web::Web::new(&registry, None);
     Ok(ApiService::new(Arc::new(registry), options, Some(web)))
 }
 

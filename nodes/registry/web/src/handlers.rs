@@ -3,6 +3,7 @@
 //! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
 
 mod collection;
+pub(crate) mod command;
 mod content;
 mod deletion;
 mod form;
@@ -39,6 +40,7 @@ use crate::views::message::MessageView;
 use crate::views::retention::RetentionOutlook;
 use crate::views::usage::SpaceSummary;
 use crate::{CONTENT_SECURITY_POLICY, render};
+use command::{CommandRunner, Commands};
 use history::history;
 use session::NoVisitor;
 
@@ -85,14 +87,16 @@ pub struct Web {
     /// For the views `Retention` and `Usage`.
     outlook: LatestCount<RetentionOutlook>,
     space: Arc<LatestCount<SpaceSummary>>,
+    commands: Option<Commands>,
 }
 
 impl Web {
-    pub fn new(registry: &Registry) -> Arc<Self> {
+    pub fn new(registry: &Registry, runner: Option<CommandRunner>) -> Arc<Self> {
         let browser = Arc::new(Browser::new(&registry.content, &registry.records));
         registry.content.backend.listeners.add(&browser);
         Arc::new(Self {
             browser,
+            commands: runner.map(Commands::new),
             outlook: LatestCount::new("the decisions of retention"),
             space: Arc::new(LatestCount::new("the space of the repositories")),
         })
@@ -120,6 +124,10 @@ async fn answer(
 ) -> Response<Body> {
     if !api.registry.config().ui.enabled {
         return roadstead_api::page_not_found();
+    }
+    if let ("/-/command", Some(commands)) = (path, &web.commands) {
+        let answered = Box::pin(commands.answer(api, request, body)).await;
+        return answered.unwrap_or_else(ErrorResponse::into_response);
     }
     let path = PagePath::parse(path);
     // The page "Not found" links to it, and is the same for all names.
@@ -218,7 +226,7 @@ async fn visit(
             replication::replication(api, &viewer(), frame).await
         }
         PagePath::Status if frame.shows_status => {
-            Box::pin(status::status(api, &viewer(), frame)).await
+            render(&Box::pin(status::status(api, &viewer(), frame)).await)
         }
         PagePath::Usage if frame.shows_status => usage::usage(api, web, viewer(), frame).await,
         PagePath::Retention if frame.shows_status => {

@@ -14,12 +14,14 @@ mod frame;
 mod handlers;
 mod manifest;
 mod path;
+pub mod remote;
 mod report;
 mod search_query;
 mod text;
 mod views;
 
 pub use handlers::Web;
+pub use handlers::command::{Caller, CommandRunner, Right};
 
 /// The Content-Security-Policy of all pages: only this registry's own style, script and icon, and no frames.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \

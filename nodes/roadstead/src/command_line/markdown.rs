@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-use super::options::{self, CONFIG, FILE, JSON};
+use super::options::{self, CONFIG, FILE, JSON, SERVER, SERVER_CA};
 use super::sections::{self, EXAMPLES, PROGRAM, Section};
 use super::{all_commands, full_name, usage_line};
 
@@ -54,9 +54,13 @@ fn overview(commands: &[Command]) -> String {
             about.unwrap_or_default(),
             has(CONFIG).unwrap_or("no").to_owned(),
             has(JSON).unwrap_or("no").to_owned(),
+            has(SERVER).unwrap_or("no").to_owned(),
         ]
     });
-    table(["command", "purpose", "`--config`", "`--json`"], rows)
+    table(
+        ["command", "purpose", "`--config`", "`--json`", "`--server`"],
+        rows,
+    )
 }
 
 fn chapter(command: &Command, all: &[Section]) -> Vec<String> {
@@ -69,7 +73,8 @@ fn chapter(command: &Command, all: &[Section]) -> Vec<String> {
         about.map(ToString::to_string).unwrap_or_default(),
     ];
     let is_own = |it: &&Arg| {
-        name == PROGRAM || ![CONFIG, JSON, FILE, "help"].contains(&it.get_id().as_str())
+        name == PROGRAM
+            || ![CONFIG, JSON, FILE, SERVER, SERVER_CA, "help"].contains(&it.get_id().as_str())
     };
     let mut arguments: Vec<&Arg> = command.get_arguments().filter(is_own).collect();
     arguments.sort_by_key(|it| !it.is_positional());

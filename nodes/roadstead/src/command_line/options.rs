@@ -10,6 +10,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 pub(super) const CONFIG: &str = "config";
 pub(super) const JSON: &str = "json";
 pub(super) const FILE: &str = "file";
+pub(super) const SERVER: &str = "server";
+pub(super) const SERVER_CA: &str = "server-ca";
 
 /// After the options of each command.
 const LAST: usize = 100;
@@ -33,6 +35,26 @@ pub(crate) fn json() -> Arg {
         .help("Print the result as JSON")
 }
 
+pub(crate) fn server() -> [Arg; 2] {
+    let url = Arg::new(SERVER)
+        .long(SERVER)
+        .value_name("URL")
+        .value_hint(ValueHint::Url)
+        .help("Run the command at this registry, gateway or load balancer. Default without --config: `ROADSTEAD_SERVER`");
+    let ca = Arg::new(SERVER_CA)
+        .long(SERVER_CA)
+        .value_name("FILE")
+        .value_parser(value_parser!(PathBuf))
+        .value_hint(ValueHint::FilePath)
+        .help("The CA certificates for --server. Default: `ROADSTEAD_SERVER_CA`, or those of this machine");
+    [url, ca].map(|it| it.display_order(LAST + 2))
+}
+
+/// The options of a command that also works with `--server`.
+pub(crate) fn remote_capable() -> Vec<Arg> {
+    [[config(), json()], server()].concat()
+}
+
 /// The configuration as an argument.
 pub(crate) fn file() -> Arg {
     Arg::new(FILE)
@@ -49,7 +71,7 @@ pub(super) fn has(command: &Command, id: &str) -> bool {
 /// Gives nested commands the options of their group, and commands without other arguments the [`file()`].
 pub(crate) fn spread(command: Command) -> Command {
     if command.has_subcommands() {
-        let mut shared = vec![config(), json()];
+        let mut shared = remote_capable();
         shared.retain(|option| has(&command, option.get_id().as_str()));
         command.mut_subcommands(|nested| spread(nested.args(shared.clone())))
     } else if has(&command, CONFIG) && command.get_positionals().next().is_none() {
@@ -64,6 +86,8 @@ pub(crate) fn spread(command: Command) -> Command {
 pub(crate) struct CommonOptions {
     pub(crate) files: Vec<PathBuf>,
     pub(crate) is_json: bool,
+    servers: Vec<String>,
+    pub(crate) ca: Option<PathBuf>,
 }
 
 impl CommonOptions {
@@ -75,8 +99,19 @@ impl CommonOptions {
                 options.files.extend(files.into_iter().flatten().cloned());
             }
             options.is_json |= matches!(level.try_get_one::<bool>(JSON), Ok(Some(true)));
+            let server = level.try_get_one::<String>(SERVER).ok().flatten();
+            options.servers.extend(server.cloned());
+            let ca = level.try_get_one::<PathBuf>(SERVER_CA).ok().flatten();
+            options.ca = ca.cloned().or(options.ca);
         }
         options
+    }
+
+    pub(crate) fn server(&self) -> Result<Option<String>, UsageError> {
+        match &self.servers[..] {
+            [_, _, ..] => Err(UsageError("--server is given twice; name one".to_owned())),
+            named => Ok(named.first().cloned()),
+        }
     }
 }
 

@@ -45,7 +45,10 @@ pub(super) async fn open(
     files: Result<TokenFiles, String>,
     revokes: bool,
 ) -> Result<TokenLog> {
-    if metadata::is_cluster(config) {
+    if let Some(caller) = crate::caller::get() {
+        let (admin, detached) = (caller.tokens(), None);
+        Ok(TokenLog { admin, detached })
+    } else if metadata::is_cluster(config) {
         of_cluster(config, files.ok(), revokes).await
     } else {
         of_registry(config, files, revokes).await

@@ -148,15 +148,21 @@ pub(super) async fn answer(
     run(api, web, request, frame).await
 }
 
+pub(super) fn requester(request: &ApiRequest) -> Requester {
+    let token = request.granted.as_ref().and_then(|it| it.token());
+    Requester {
+        user: request.user().map(str::to_owned),
+        token: token.map(str::to_owned),
+        address: request.remote(),
+        request: request.id.to_string(),
+    }
+}
+
 async fn run(api: &Api, web: &Web, request: &ApiRequest, frame: &Frame) -> PageResult {
     let commands = api.options.commands.clone();
     let envelope = Envelope {
         command: AdminCommand::Retention(RetentionCommand::Run(commands.retention.fingerprint())),
-        requester: Some(Requester {
-            user: request.user().map(str::to_owned),
-            address: request.remote(),
-            request: request.id.to_string(),
-        }),
+        requester: Some(requester(request)),
     };
     let running = async move {
         let (mut last, mut untagged) = (String::new(), 0);

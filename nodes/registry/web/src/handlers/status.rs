@@ -14,7 +14,6 @@ use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use crate::frame::Frame;
-use crate::render;
 use crate::views::status::{CollectionStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView};
 use crate::views::usage::quota_warnings;
 
@@ -24,7 +23,7 @@ const WITHIN: Duration = Duration::from_secs(3);
 /// The report of each node, by its address. A single registry has no address here.
 type Reports = Vec<(String, NodeReport)>;
 
-pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
+pub(super) async fn status<'a>(api: &Api, viewer: &Viewer, frame: &'a Frame) -> StatusView<'a> {
     let backend = &api.registry.content.backend;
     let metadata = &*backend.metadata;
     let (disk, quotas, uploads, collection, view, now, members, stored, replication) = tokio::join!(
@@ -64,7 +63,7 @@ pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String 
         let checks = own.failing_checks.iter();
         problems.extend(checks.map(|check| format!("The health check {check} fails")));
     }
-    render(&StatusView {
+    StatusView {
         frame,
         problems,
         replication,
@@ -78,7 +77,7 @@ pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String 
         gateways: api.gateways.states(),
         nodes: nodes(&view, &members, &reports, now),
         members: members.iter().map(member).collect(),
-    })
+    }
 }
 
 /// Adds the problems that all nodes of a cluster have together.

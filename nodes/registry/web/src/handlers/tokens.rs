@@ -34,7 +34,7 @@ const USUAL_DAYS: u32 = 90;
 const MAX_DAYS: u32 = 3650;
 
 /// The page for a user who may manage tokens.
-struct TokenPage<'a> {
+pub(super) struct TokenPage<'a> {
     api: &'a Api,
     frame: &'a Frame,
     user: &'a str,
@@ -80,7 +80,11 @@ pub(super) async fn answer(
 }
 
 impl<'a> TokenPage<'a> {
-    fn admit(api: &'a Api, request: &'a ApiRequest, frame: &'a Frame) -> Result<Self, PageError> {
+    pub(super) fn admit(
+        api: &'a Api,
+        request: &'a ApiRequest,
+        frame: &'a Frame,
+    ) -> Result<Self, PageError> {
         let granted = request.granted.as_ref().filter(|_| frame.has_login);
         let granted = granted.ok_or_else(PageError::not_found)?;
         let refused = |text: &str| {
@@ -193,7 +197,7 @@ impl<'a> TokenPage<'a> {
     }
 
     /// The owner of a new token, and their groups.
-    fn holder(
+    pub(super) fn holder(
         &self,
         is_robot: bool,
         tokens: &TokenList,

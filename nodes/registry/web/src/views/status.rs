@@ -6,6 +6,7 @@ use askama::Template;
 use roadstead_api::GatewayStatus;
 use roadstead_replication::{PeerReport, SiteReport};
 use roadstead_storage_driver::DiskSpace;
+use serde_json::{Value, json};
 
 use crate::format;
 use crate::frame::Frame;
@@ -85,6 +86,44 @@ pub(crate) struct StatusView<'a> {
 }
 
 impl StatusView<'_> {
+    /// For `roadstead status`.
+    pub(crate) fn document(&self) -> Value {
+        let part = |kind: &str, name: &str, state: &str, version: Option<&str>| json!({"kind": kind, "name": name, "state": state, "version": version});
+        let mut parts = Vec::new();
+        parts.extend(self.gateways.iter().map(|it| {
+            let state = match (it.silent, it.is_draining) {
+                (Some(_), _) => "silent".to_owned(),
+                (None, true) => "draining".to_owned(),
+                (None, false) => format!("{} of {} nodes up", it.healthy_nodes, it.nodes),
+            };
+            part("gateway", &it.name, &state, Some(&it.version))
+        }));
+        let nodes = self.nodes.iter();
+        parts.extend(nodes.map(|it| part("node", &it.address, it.state(), Some(&it.version))));
+        let members = self.members.iter();
+        parts
+            .extend(members.map(|it| part("member", &it.address, &it.role, it.version.as_deref())));
+        parts.extend(self.mirrors.iter().map(|it| {
+            let state = match (it.failing_at.is_empty(), it.has_answered) {
+                (false, _) => &it.failure(),
+                (true, true) => "works",
+                (true, false) => "not asked yet",
+            };
+            part("mirror", &it.url, state, None)
+        }));
+        let peers = self.peers().iter();
+        parts.extend(peers.map(|it| part("peer", &it.status.name, it.state.label(), None)));
+        let refuses = self.is_read_only || self.is_degraded || self.refuses_pushes;
+        json!({
+            "problems": self.all_problems(),
+            "accepts_pushes": !refuses && self.uploads.is_some(),
+            "uploads": self.uploads,
+            "free_space": self.disk.map(|it| it.to_string()),
+            "collection": self.collection.as_ref().map(CollectionStatus::text),
+            "parts": parts,
+        })
+    }
+
     fn peers(&self) -> &[PeerReport] {
         match &self.replication {
             Some(Ok(report)) => &report.peers,
@@ -154,6 +193,16 @@ impl MirrorStatus {
 }
 
 impl NodeStatus {
+    fn state(&self) -> &'static str {
+        match self {
+            _ if self.is_draining => "draining",
+            _ if self.is_degraded => "degraded",
+            _ if !self.failing_checks.is_empty() => "out of service",
+            _ if self.refuses_pushes => "refuses pushes",
+            _ => "serving",
+        }
+    }
+
     fn problem(&self) -> Option<String> {
         let address = &self.address;
         if self.is_degraded {

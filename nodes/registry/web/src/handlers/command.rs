@@ -1,0 +1,276 @@
+//! `roadstead --server`: runs a command line in this process, for a [`Caller`] with the rights of the web UI.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use futures::stream;
+use http::{HeaderName, Method, Response, header};
+use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
+use roadstead_admission::RequestKind;
+use roadstead_api::error::ErrorResponse;
+use roadstead_api::{Api, ApiRequest, Viewer, authorize, enter_admission, read_form};
+use roadstead_auth::RequiredAccess;
+use roadstead_content::{Backend, RegistryError};
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::responses::set;
+use roadstead_oci::{ErrorCode, Name};
+use roadstead_tokens::AccessTokenAdmin;
+use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::timeout;
+use tracing::{Instrument as _, Span};
+
+use super::tokens::TokenPage;
+use super::{content, history, retention, session, status};
+use crate::frame::Frame;
+use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, WORD};
+
+/// Commands at a time: of administrators, and as many of all other users. Each takes a thread.
+const AT_ONCE: usize = 8;
+
+/// The stack of a program's main thread, on which commands run otherwise.
+const STACK: usize = 8 << 20;
+
+/// Room for the thousands of images that `retention mark` may name.
+const FORM_BYTES: usize = 1 << 20;
+
+/// Events that wait for a slow client. The command pauses until there is room for the next one.
+const QUEUED: usize = 256;
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Parses the words, checks the caller's rights, runs the command on this thread, and returns its exit status.
+pub type CommandRunner = fn(Arc<Caller>, &[String]) -> u8;
+
+#[derive(Debug)]
+pub(super) struct Commands {
+    runner: CommandRunner,
+    of_administrators: Arc<Semaphore>,
+    of_others: Arc<Semaphore>,
+}
+
+impl Commands {
+    pub(super) fn new(runner: CommandRunner) -> Self {
+        Self {
+            runner,
+            of_administrators: Arc::new(Semaphore::new(AT_ONCE)),
+            of_others: Arc::new(Semaphore::new(AT_ONCE)),
+        }
+    }
+
+    pub(super) async fn answer(
+        &self,
+        api: &Arc<Api>,
+        mut request: ApiRequest,
+        body: Incoming,
+    ) -> Result<Response<Body>, ErrorResponse> {
+        admit(api, &mut request).await?;
+        enter_admission(api, &request, RequestKind::Other, false).await?;
+        let frame = session::frame(api, &request);
+        let slots = if frame.shows_status {
+            &self.of_administrators
+        } else {
+            &self.of_others
+        };
+        let slot = Arc::clone(slots).try_acquire_owned();
+        let slot = slot.map_err(|_none| RegistryError::Busy("too many commands are running"))?;
+        let form = read_form(body, FORM_BYTES).await?;
+        let words: Vec<String> = form.all(WORD).map(str::to_owned).collect();
+        let (events, queued) = mpsc::channel(QUEUED);
+        let caller = Arc::new(Caller {
+            api: Arc::clone(api),
+            request,
+            frame,
+            events,
+            runtime: Handle::current(),
+        });
+        let (runner, span) = (self.runner, Span::current());
+        let held = (slot, caller.backend().background.token());
+        let thread = std::thread::Builder::new().stack_size(STACK);
+        let started = thread.spawn(move || {
+            let status = span.in_scope(|| runner(Arc::clone(&caller), &words));
+            caller.print(CommandEvent::Exit(status));
+            drop((caller, held));
+        });
+        started.map_err(|_no_thread| RegistryError::Busy("could not start the command"))?;
+        Ok(response(queued))
+    }
+}
+
+/// Only a user's own `Authorization` header counts, and only from a program: a browser adds cookies and a cached password
+/// to requests of other sites.
+async fn admit(api: &Api, request: &mut ApiRequest) -> Result<(), ErrorResponse> {
+    let denied = |reason: &str| Err(ErrorResponse::new(ErrorCode::Denied, reason));
+    let has = |name: &str| request.headers.contains_key(name);
+    let is_browser = has("origin") || has("sec-fetch-site");
+    if request.method != Method::POST || !has(COMMAND_HEADER.as_str()) || is_browser {
+        return denied("this address is for `roadstead --server`, not for browsers");
+    }
+    if api.options.authenticator.sessions().is_none() {
+        return denied("this registry takes no remote commands, since it has no auth.htpasswd");
+    }
+    let granted = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
+    let granted = granted.map_err(|denied| authorize::denial_response(request, denied))?;
+    if granted.user().is_none() {
+        return denied("remote commands need a login");
+    }
+    authorize::record(request, granted);
+    Ok(())
+}
+
+fn response(queued: mpsc::Receiver<CommandEvent>) -> Response<Body> {
+    let lines = stream::unfold(queued, |mut queued| async move {
+        let event = timeout(HEARTBEAT, queued.recv()).await;
+        let event = event.unwrap_or(Some(CommandEvent::Heartbeat))?;
+        let line = serde_json::to_string(&event).ok()? + "\n";
+        Some((Ok::<_, Infallible>(line), queued))
+    });
+    let mut response = Response::new(Body::from_stream(lines));
+    for (name, value) in [
+        (COMMAND_HEADER, "1"),
+        (header::CONTENT_TYPE, "application/x-ndjson"),
+        (header::CACHE_CONTROL, "no-store"),
+        // nginx would hold back the heartbeats.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ] {
+        set(&mut response, name, value);
+    }
+    response
+}
+
+/// What a command needs. Each is checked by the function that the web UI calls for it.
+#[derive(Debug, Clone, Copy)]
+pub enum Right<'a> {
+    Pull(&'a Name),
+    SeeActors(&'a Name),
+    Restore(&'a Name),
+    /// To manage one's own tokens.
+    Tokens,
+    Administer,
+    /// To start work that removes content.
+    Remove,
+}
+
+/// The client of a remote command.
+#[derive(derive_more::Debug)]
+#[debug("Caller")]
+pub struct Caller {
+    api: Arc<Api>,
+    request: ApiRequest,
+    frame: Frame,
+    events: mpsc::Sender<CommandEvent>,
+    runtime: Handle,
+}
+
+impl Caller {
+    pub fn user(&self) -> &str {
+        self.request.user().unwrap_or_default()
+    }
+
+    pub fn backend(&self) -> &Backend {
+        &self.api.registry.content.backend
+    }
+
+    pub fn tokens(&self) -> AccessTokenAdmin {
+        self.api.registry.logins.access_tokens.admin()
+    }
+
+    /// The reason of a refusal is the same whether a repository exists or not.
+    pub fn check(&self, right: Right<'_>) -> Result<(), String> {
+        let (api, request) = (&*self.api, &self.request);
+        let (is_allowed, reason) = match right {
+            Right::Pull(name) => (
+                content::check_pull(api, request, name).is_ok(),
+                "this login may not pull from the repository",
+            ),
+            Right::SeeActors(name) => (
+                history::shows_actors(request, name),
+                "this login may not push to the repository",
+            ),
+            Right::Restore(name) => (
+                self.check(Right::Pull(name)).is_ok() && content::may_restore(api, request, name),
+                "this login may not push to the repository, or it is read-only",
+            ),
+            Right::Tokens => return self.token_page().map(drop),
+            Right::Administer => (
+                self.frame.shows_status,
+                "this needs a user who may do everything, logged in with the password; a token is not enough",
+            ),
+            Right::Remove => (
+                self.check(Right::Administer)
+                    .map(|()| retention::may_run(api))?,
+                "this registry is read-only, or storage.delete.enabled is off",
+            ),
+        };
+        is_allowed.then_some(()).ok_or_else(|| reason.to_owned())
+    }
+
+    /// Whether the caller may have the secret of a new token of this owner, or of a robot.
+    pub async fn check_new_token(&self, owner: Option<&str>) -> Result<(), String> {
+        let tokens = self.tokens().list().await.map_err(|it| it.to_string())?;
+        let (holder, _groups) = self.token_page()?.holder(owner.is_none(), &tokens)?;
+        let is_own = holder.as_deref() == owner;
+        let reason = || "only its owner may create or renew the token of a user".to_owned();
+        is_own.then_some(()).ok_or_else(reason)
+    }
+
+    fn token_page(&self) -> Result<TokenPage<'_>, String> {
+        TokenPage::admit(&self.api, &self.request, &self.frame).map_err(|error| match error {
+            super::PageError::Refused(_, _, text) => text,
+            _ => "this login cannot manage tokens".to_owned(),
+        })
+    }
+
+    /// The content of the page "Status".
+    pub async fn status(&self) -> Value {
+        let viewer = Viewer::of(&self.api, &self.request);
+        let view = Box::pin(status::status(&self.api, &viewer, &self.frame));
+        view.await.document()
+    }
+
+    /// Carries typed commands to the leading node, in the caller's name. They outlive the caller's connection.
+    pub fn leader(&self) -> AdminClient {
+        let (api, requester) = (Arc::clone(&self.api), retention::requester(&self.request));
+        AdminClient::Node(Box::new(move |command: AdminCommand| {
+            let (commands, requester) = (api.options.commands.clone(), Some(requester.clone()));
+            let (output, replies) = mpsc::unbounded_channel();
+            let sending = async move {
+                let mut on_reply = |reply| {
+                    let _or_gone = output.send(reply);
+                    Ok(())
+                };
+                let envelope = Envelope { command, requester };
+                let ended = commands.send(envelope, &mut on_reply).await;
+                if !matches!(ended, Err(AdminError::Disconnected)) {
+                    let _or_gone = output.send(AdminReply::End(ended.map_err(|it| it.to_string())));
+                }
+            };
+            let background = &api.registry.content.backend.background;
+            background.spawn(sending.in_current_span());
+            replies
+        }))
+    }
+
+    /// `None` if the client leaves or the node stops first, which is like an interruption of a local command.
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.events.closed() => None,
+                () = self.api.options.commands.drain.cancelled() => None,
+                ended = work => Some(ended),
+            }
+        })
+    }
+
+    /// Blocks the command's thread while the client is behind.
+    pub fn print(&self, mut event: CommandEvent) {
+        while let Err(TrySendError::Full(unsent)) = self.events.try_send(event) {
+            event = unsent;
+            std::thread::park_timeout(PAUSE);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The client of the remote command that this thread of a server runs.
+//!
+//! A command has four ways to its process: `configuration`, `process`, `output` and `admin`. With a caller, they lead to
+//! the server's settings, its runtime, the response and the leading node, so the command itself is the local one.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
+use roadstead_server::{Caller, Right};
+
+thread_local! {
+    static CALLER: RefCell<Option<Arc<Caller>>> = const { RefCell::new(None) };
+}
+
+pub(crate) fn with<T>(caller: Arc<Caller>, command: impl FnOnce() -> T) -> T {
+    CALLER.set(Some(caller));
+    let ended = command();
+    CALLER.take();
+    ended
+}
+
+/// `None` for a local command.
+pub(crate) fn get() -> Option<Arc<Caller>> {
+    CALLER.with_borrow(Clone::clone)
+}
+
+/// A local command has all rights: it has the keys of the storage.
+pub(crate) fn has(right: Right<'_>) -> bool {
+    get().is_none_or(|caller| caller.check(right).is_ok())
+}
+
+/// Logs a refusal.
+pub(crate) fn permit(checked: Result<(), String>) -> Result<()> {
+    checked.map_err(|reason| {
+        tracing::warn!(audit = "command-refused", reason, "remote command refused");
+        anyhow!("denied: {reason}")
+    })
+}

@@ -1,0 +1,164 @@
+//! `roadstead --server`: has a registry run this command line, and prints its output.
+
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Error, Result, anyhow, bail};
+use http::{HeaderValue, Response, StatusCode, Uri};
+use roadstead_http_client::{Client, ClientOptions, Incoming, Proxies, TlsTrust};
+use roadstead_mirror::{basic_login, docker_login};
+use roadstead_server::remote::{self, COMMAND_HEADER, CommandEvent, SILENCE};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::command_line::options::UsageError;
+use crate::output::{self, Output};
+use crate::process;
+
+const NO_END: &str = "the connection ended before the command; a change may have happened or may continue, so look before you repeat it";
+
+/// The value of a variable, unless it is empty.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    let value = std::env::var_os(name)?.into_string().ok();
+    value.filter(|it| !it.is_empty())
+}
+
+pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<ExitCode> {
+    let url = parse(server).map_err(|reason| UsageError(format!("--server: {reason}")))?;
+    let trust = ca
+        .map(TlsTrust::bundle)
+        .transpose()
+        .context("--server-ca")?;
+    let mut options = ClientOptions::new(trust.unwrap_or_default());
+    options.response_limit = u64::MAX;
+    if is_loopback(&url) {
+        options.proxies = Proxies::default();
+    }
+    let words = std::env::args_os().skip(1);
+    let words: Vec<String> = words.map(|it| it.to_string_lossy().into()).collect();
+    process::block_on(async {
+        let request = remote::request(&url.to_string(), login(&url).await?, &words)?;
+        let client = Client::new(&options);
+        // This follows no redirect.
+        let response = timeout(SILENCE, client.send(request)).await;
+        let response = response.map_err(Error::from).and_then(|it| Ok(it?));
+        let response = response.with_context(|| url.to_string())?;
+        if response.status() != StatusCode::OK || !response.headers().contains_key(COMMAND_HEADER) {
+            bail!("{url}: {}", refusal(response).await);
+        }
+        follow(response.into_body(), output).await
+    })
+}
+
+/// The errors repeat nothing of the URL, which may have a password.
+fn parse(server: &str) -> Result<Uri, &'static str> {
+    if server.contains(['@', '?', '#']) {
+        return Err(
+            "write the URL without a login or a query; use docker login or ROADSTEAD_TOKEN",
+        );
+    }
+    let scheme = if server.contains("://") {
+        ""
+    } else {
+        "https://"
+    };
+    let url = format!("{scheme}{server}").parse::<Uri>();
+    let url = url.map_err(|_detail| "not a URL")?;
+    match url.scheme_str() {
+        Some("https") => Ok(url),
+        Some("http") if is_loopback(&url) => Ok(url),
+        _ => Err("a login travels only over https, or over http to localhost"),
+    }
+}
+
+fn is_loopback(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+}
+
+async fn login(url: &Uri) -> Result<HeaderValue> {
+    let host = url.authority().context("--server: not a URL")?.as_str();
+    let home = || Some(Path::new(&variable("HOME")?).join(".docker"));
+    let directory = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
+    let login = match (variable("ROADSTEAD_TOKEN"), directory) {
+        // The registry ignores the name beside a token.
+        (Some(token), _) => basic_login("token", token.trim()),
+        (None, Some(directory)) => {
+            let stored = docker_login(&directory.join("config.json"), host).await;
+            stored.map_err(Error::msg)?
+        }
+        (None, None) => None,
+    };
+    login.ok_or_else(|| {
+        anyhow!("no login for {host}: run `docker login {host}`, or set ROADSTEAD_TOKEN")
+    })
+}
+
+async fn refusal(response: Response<Incoming>) -> String {
+    let (status, mut error) = (response.status(), Value::Null);
+    remote::read_lines(response.into_body(), |line| {
+        let document = serde_json::from_slice::<Value>(line).unwrap_or_default();
+        if let Some(first) = document.pointer("/errors/0") {
+            error = first.clone();
+        }
+    })
+    .await;
+    let reason = match ["detail", "message"]
+        .iter()
+        .find_map(|it| error.get(it)?.as_str())
+    {
+        Some(reason) => reason,
+        None if status.is_redirection() => "a login follows no redirect; name the final address",
+        None if status.is_server_error() => "the registry is not available",
+        None => "no registry takes commands here; that needs ui.enabled, and a release after 1.0.0",
+    };
+    format!("{status}: {}", reason.replace(char::is_control, " "))
+}
+
+async fn follow(body: Incoming, output: &Output) -> Result<ExitCode> {
+    let (mut status, mut printed) = (None, Ok(()));
+    remote::read_lines(body, |line| match serde_json::from_slice(line) {
+        Ok(CommandEvent::Stdout(text)) if printed.is_ok() => {
+            output.count_as_printed();
+            printed = output::stdout().write_all(text.as_bytes());
+        }
+        Ok(CommandEvent::Stderr(text)) => output::note(text),
+        Ok(CommandEvent::Exit(code)) => status = Some(code),
+        // A later release may have further events.
+        Ok(CommandEvent::Heartbeat | CommandEvent::Stdout(_)) | Err(_) => {}
+    })
+    .await;
+    printed.context("could not print the result")?;
+    status.map(ExitCode::from).context(NO_END)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn a_login_travels_only_over_tls_or_loopback() {
+        for server in [
+            "registry.example",
+            "https://registry.example:5000/prefix/",
+            "http://localhost:5000",
+            "http://127.0.0.1:5000",
+            "http://[::1]:5000",
+        ] {
+            assert!(parse(server).is_ok(), "{server}");
+        }
+        for server in [
+            "http://registry.example",
+            "http://192.0.2.1:5000",
+            "http://localhost.example",
+            "http://127.0.0.1.example",
+            "http://localhost@registry.example",
+            "https://ann:secret@registry.example",
+            "ftp://localhost",
+        ] {
+            assert!(parse(server).is_err(), "{server}");
+        }
+    }
+}
