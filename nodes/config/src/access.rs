@@ -101,9 +101,10 @@ const WRITE_ACTIONS: &str = "write some of pull, push, delete, catalog, or *";
 const WRITE_GLOBS: &str = "write globs, as in [\"team/**\"]";
 
 impl AccessSettings {
-    /// `None` without the key: then `auth` alone decides.
+    /// `None` without the key, or with only `blocked` below it: then `auth` alone decides.
     pub(crate) fn read(reader: &mut SettingReader<'_>, auth: &AuthSettings) -> Option<Self> {
-        if reader.is_blank("access") {
+        let only_blocks = matches!(reader.entries("access"), [(name, _)] if name == "blocked");
+        if reader.is_blank("access") || only_blocks {
             return None;
         }
         // `auth.htpasswd` may be there with a mistake of its own, which is reported already.

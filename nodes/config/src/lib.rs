@@ -10,6 +10,7 @@
 mod access;
 mod auth;
 mod azure;
+mod blocked;
 mod checks;
 mod cluster;
 mod config_path;
@@ -57,6 +58,7 @@ pub use access::{AccessAction, AccessRule, AccessSettings, IdentityRule};
 pub use address::{HostPort, HostPortError, ListenAddr};
 pub use auth::{AuthSettings, Jwks, TokenSettings};
 pub use azure::{AzureCredentials, AzureSettings};
+pub use blocked::BlockedDigests;
 pub use cluster::{ClusterCredentials, ClusterSettings, ClusterTls, MetadataMember};
 pub use config_path::{
     AmbiguousConfig, ProgramName, ShippedConfig, config_path, is_release_2_path,
@@ -139,6 +141,8 @@ pub struct Config {
     pub auth: AuthSettings,
     /// `access`. Default: authenticated users may do everything.
     pub access: Option<AccessSettings>,
+    /// `access.blocked`, as of the start. Default: none.
+    pub blocked: BlockedDigests,
     /// `proxies`.
     pub proxies: TrustedProxies,
     /// `probes`.
@@ -328,6 +332,7 @@ impl Config {
         schema::complete_lists(&mut tree);
         checks::protections::written("", &tree, &mut findings);
         environment::apply(&mut tree, env, &mut findings);
+        blocked::expand_digests(&mut tree, &["access", "blocked"]);
         schema::complete_lists(&mut tree);
         checks::check(&tree, &mut findings);
         checks::empty_keys(&tree, &mut findings);
@@ -371,6 +376,7 @@ impl Config {
             http,
             auth,
             access,
+            blocked: blocked::read(reader),
             proxies: TrustedProxies::read(reader),
             probes: ProbeSettings::read(reader),
             health: HealthSettings::read(reader),

@@ -50,6 +50,8 @@ pub struct MirrorSettings {
     /// `freshness`: how long a tag is served without a request to that registry. Default: 0 under `proxy`, 5 min under
     /// `mirrors`.
     pub freshness: Duration,
+    /// `delay`: how long the former image is served after a tag has moved at that registry. Default: 0.
+    pub delay: Duration,
     /// `ttl`: how long content is kept after its last use. Default: 168 h. `None`, the meaning of 0: for ever.
     pub ttl: Option<Duration>,
     /// `cachewritetimeout`: how long content is still stored after the client has disconnected. Default: 5 min.
@@ -149,6 +151,7 @@ impl MirrorSettings {
             repositories: Vec::new(),
             anonymous: AnonymousPulls::None,
             freshness: Duration::ZERO,
+            delay: Duration::ZERO,
             ttl: None,
             cache_write_timeout: CACHE_WRITE,
             max_size: None,
@@ -174,6 +177,7 @@ impl MirrorSettings {
         let credentials = MirrorCredentials::read(reader, remote_url.as_ref());
         let anonymous = reader.choice("anonymous", ANONYMOUS).unwrap_or(anonymous);
         let freshness = reader.period_or("freshness", freshness);
+        let delay = reader.read_or("delay", delay, Duration::ZERO);
         let ttl = reader.period_or("ttl", TTL);
         let cache_write_timeout = reader.nonzero_duration_or("cachewritetimeout", CACHE_WRITE);
         let repositories = reader.list("repositories", scalar::text);
@@ -200,6 +204,7 @@ impl MirrorSettings {
             repositories,
             anonymous,
             freshness,
+            delay,
             ttl: Some(ttl).filter(|ttl| !ttl.is_zero()),
             cache_write_timeout,
             max_size: max_size.filter(|size| *size > 0),
@@ -210,6 +215,12 @@ impl MirrorSettings {
             identity,
         })
     }
+}
+
+/// Without its unit, a delay would hold nothing back.
+fn delay(text: &str) -> Result<Duration, InvalidValue> {
+    let unitless = scalar::missing_unit(text).map(InvalidValue::new);
+    unitless.map_or_else(|| scalar::duration(text), Err)
 }
 
 /// `certificate` and `key`: a client certificate.

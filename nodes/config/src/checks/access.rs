@@ -6,7 +6,7 @@ use super::protections;
 use crate::auth::AuthSettings;
 use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
-use crate::node::ConfigNode;
+use crate::node::{ConfigNode, RepeatedKey};
 use crate::suggest::{is_mistyped, resembles};
 use crate::suspect::{StrictSection, SuspectSetting, is_within};
 
@@ -41,7 +41,7 @@ fn lost_access(
 }
 
 /// Reports a key in `access` that is not read as it is written.
-pub(super) fn in_access(
+fn in_access(
     key: &str,
     origin: ValueOrigin,
     (fault, remedy): (&str, &str),
@@ -63,6 +63,14 @@ pub(super) fn unknown_key((key, name, value): (&str, &str, &ConfigNode), finding
         in_access(key, origin, (FAULT, remedy), findings);
         return;
     }
+    if is_mistyped(name, "blocked") && value.is_set() {
+        in_access(
+            key,
+            origin.clone(),
+            (FAULT, "indent it below access"),
+            findings,
+        );
+    }
     if holds_rule(value)
         || resembles(name, "access") && has_any(value, &LISTS)
         || is_top_map && is_mistyped(name, "access")
@@ -77,13 +85,33 @@ pub(super) fn unknown_key((key, name, value): (&str, &str, &ConfigNode), finding
     }
 }
 
+/// Looks at a key that a map has twice: two maps are merged, and any other value replaces the first.
+pub(super) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Findings) {
+    let (origin, earlier) = (&repeated.origin, &repeated.earlier);
+    if key == "access" && holds_rule(earlier) {
+        lost_access(
+            key,
+            origin.clone(),
+            ("is repeated", "write it once"),
+            findings,
+        );
+    }
+    if is_within(key, "access.identities")
+        || is_within(key, "access.blocked")
+        || key == "access" && has_any(earlier, &["blocked"])
+    {
+        let remedy = "write it once, or begin the next item of the list with a dash";
+        in_access(key, origin.clone(), ("is repeated", remedy), findings);
+    }
+}
+
 /// Looks at a variable that names no key. Other programs have variables such as `REGISTRY_ACCESS_TOKEN`.
 pub(super) fn unknown_variable(variable: &str, parts: &[String], findings: &mut Findings) {
     let (key, origin) = (parts.join("."), ValueOrigin::Variable(variable.to_owned()));
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let is_list = |name: &str| LISTS.iter().any(|list| is_mistyped(name, list));
     let has_rules = |pair: &[&str]| matches!(pair, [outer, list] if resembles(outer, "access") && is_list(list));
-    if matches!(parts[..], ["access", list, _, ..] if LISTS.contains(&list)) {
+    if matches!(parts[..], ["access", list, _, ..] if LISTS.contains(&list) || list == "blocked") {
         in_access(
             &key,
             origin,
@@ -110,6 +138,7 @@ pub(super) fn ignored_line(line: &str, number: usize, findings: &mut Findings) {
     );
     let key = match (name, name.trim()) {
         ("access", _) => return lost_access(name, origin, texts, findings),
+        (_, "blocked") => return in_access("access.blocked", origin, texts, findings),
         ("auth", _) => "auth",
         (_, "tls") => "http.tls",
         (_, "clientcas") => "http.tls.clientcas",

@@ -170,13 +170,7 @@ pub(crate) fn unknown_variable(
 /// Looks at a key that a map has twice. `key` is its path.
 pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Findings) {
     protections::written(key, &repeated.earlier, findings);
-    if is_within(key, "access.identities") {
-        let texts = (
-            "is repeated",
-            "write it once, or begin the next item of the list with a dash",
-        );
-        access::in_access(key, repeated.origin.clone(), texts, findings);
-    }
+    access::repeated_key(key, repeated, findings);
     for section in StrictSection::DELETING {
         // A second `storage` replaces all that the first one had.
         let below = section.key().strip_prefix(key);

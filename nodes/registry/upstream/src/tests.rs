@@ -31,6 +31,7 @@ fn settings(url: &str) -> MirrorSettings {
         repositories: Vec::new(),
         anonymous: AnonymousPulls::All,
         freshness: Duration::ZERO,
+        delay: Duration::ZERO,
         ttl: None,
         cache_write_timeout: Duration::from_mins(5),
         max_size: None,

@@ -20,6 +20,7 @@ fn settings(prefix: Option<&str>, rules: KeepRules) -> MirrorSettings {
         repositories: Vec::new(),
         anonymous: AnonymousPulls::All,
         freshness: Duration::ZERO,
+        delay: Duration::ZERO,
         ttl: rules.ttl,
         cache_write_timeout: Duration::from_mins(1),
         max_size: rules.max_size,
