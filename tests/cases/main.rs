@@ -3,6 +3,7 @@
 mod acme;
 mod api;
 mod auth;
+mod blocked;
 mod browsers;
 mod cache;
 mod cdn;

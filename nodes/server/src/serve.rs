@@ -154,8 +154,8 @@ async fn serve_from(
     let (content, jobs) = (&registry.content, registry.jobs(metrics, &drain));
     let commands = jobs.dispatcher.clone();
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
-    let watched = process.file.as_ref().zip(api.authenticator.access_rules());
-    access_reload::start(watched, config, role, accepts, metrics, &mut signals)?;
+    let watched = (process.file.as_ref(), api.authenticator.access_rules());
+    access_reload::start(watched, content, role, accepts, metrics, &mut signals).await?;
     logins::start(&registry, &api, membership.cold.as_ref(), workers).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let sockets = open_sockets(config, role);

@@ -46,6 +46,7 @@ pub(crate) async fn answer(
 }
 
 async fn get(api: &Api, request: &ApiRequest, name: &Name, digest: &Digest) -> HandlerResult {
+    api.backend().blocked.check(name, digest)?;
     let known = &api.registry.last_known;
     // The client would not upload the blob. No client pushes to a mirror.
     let is_promise = request.is_head() && request.mirrored.is_none();
@@ -72,6 +73,8 @@ async fn send(
     digest: &Digest,
     found: FoundBlob,
 ) -> HandlerResult {
+    // A link of an old registry may name the content by another digest.
+    api.backend().blocked.check(name, &found.digest)?;
     let (blobs, text) = (&api.registry.content.blobs, digest.as_str());
     let mut response = if etag_matches(request, text) {
         empty(StatusCode::NOT_MODIFIED)

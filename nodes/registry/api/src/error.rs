@@ -215,7 +215,7 @@ impl From<RegistryError> for ErrorResponse {
                 let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
                 Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
             }
-            RegistryError::TagUndeletable { .. } => {
+            RegistryError::TagUndeletable { .. } | RegistryError::Blocked(_) => {
                 Self::new(ErrorCode::Denied, detail.clone()).with_message(&detail)
             }
             RegistryError::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),

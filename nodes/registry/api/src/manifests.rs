@@ -75,6 +75,9 @@ async fn delete(
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
 /// lists.
 async fn get(api: &Api, request: &ApiRequest, name: &Name, requested: &Reference) -> HandlerResult {
+    if let Reference::Digest(digest) = requested {
+        api.backend().blocked.check(name, digest)?;
+    }
     let fresh = pin!(async {
         let found = resolve(api, request, name, requested).await?;
         send(api, request, name, requested, found).await
@@ -94,6 +97,8 @@ async fn last_known(
     let Stale { found, age } = known.manifest(name, requested).await?;
     let found = match substitute_for(request, requested, &found) {
         Substitute::Nothing => (requested.clone(), found),
+        // `send` refuses it.
+        _ if is_blocked(api, &found) => (requested.clone(), found),
         Substitute::NoImage => return None,
         Substitute::Image(digest) => {
             let image = Reference::Digest(digest);
@@ -105,6 +110,11 @@ async fn last_known(
     Some(Stale { found, age })
 }
 
+fn is_blocked(api: &Api, stored: &StoredManifest) -> bool {
+    api.backend().blocked.find(&stored.digest).is_some()
+}
+
+/// Each pulled manifest passes here, from whichever cache, mirror or peer.
 async fn send(
     api: &Api,
     request: &ApiRequest,
@@ -112,6 +122,8 @@ async fn send(
     requested: &Reference,
     (reference, stored): (Reference, StoredManifest),
 ) -> HandlerResult {
+    let blocked = &api.backend().blocked;
+    blocked.check_manifest(name, &stored.digest, &stored.content)?;
     if !request.is_from_peer() {
         let pulls = &api.registry.content.pulls;
         pulls.record(request.granted.as_ref(), name, requested, &stored.digest);
@@ -151,6 +163,8 @@ async fn resolve(
     let stored = find(api, request, name, reference).await?;
     match substitute_for(request, reference, &stored) {
         Substitute::Nothing => Ok((reference.clone(), stored)),
+        // `send` refuses it.
+        _ if is_blocked(api, &stored) => Ok((reference.clone(), stored)),
         Substitute::NoImage => {
             Err(RegistryError::manifest_unknown(name, reference, Missing::NoImageForClient).into())
         }

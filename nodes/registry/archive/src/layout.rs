@@ -128,7 +128,7 @@ impl ManifestSource for LayoutSource<'_> {
         }
         let bytes = file.whole(limit)?;
         file.check(&Digest::of(digest.algorithm(), &bytes), digest)?;
-        Ok(Some(bytes))
+        unless_blocked(self.content, digest, bytes).map(Some)
     }
 
     fn missing(&self, name: &Name, digest: &Digest, is_platform: bool) -> Option<String> {
@@ -161,7 +161,14 @@ pub(crate) async fn sound_manifest(
 ) -> Result<Option<Bytes>, ArchiveError> {
     let stored = found(stored_manifest(content, name, digest).await)?;
     let stored = stored.filter(|it| Digest::of(digest.algorithm(), &it.content) == *digest);
-    Ok(stored.map(|it| it.content.bytes))
+    let bytes = stored.map(|it| unless_blocked(content, digest, it.content.bytes));
+    bytes.transpose()
+}
+
+/// Refuses the image before any of its parts is copied.
+fn unless_blocked(content: &Content, digest: &Digest, bytes: Bytes) -> Result<Bytes, ArchiveError> {
+    let blocked = content.backend.blocked.find_manifest(digest, &bytes);
+    blocked.map_or(Ok(bytes), |it| refuse(it.to_string()))
 }
 
 #[cfg(test)]

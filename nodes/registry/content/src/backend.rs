@@ -24,6 +24,7 @@ use roadstead_verify::DamageRecords;
 use roadstead_webhooks::Notifier;
 use tokio_util::task::TaskTracker;
 
+use crate::blocklist::Blocklist;
 use crate::changes::ChangeListeners;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
@@ -64,6 +65,7 @@ pub struct Backend {
     pub wakeup: Wakeup,
     /// Work that continues after its request was answered or its client left.
     pub background: TaskTracker,
+    pub blocked: Arc<Blocklist>,
     pub immutable: Arc<ImmutableTags>,
     pub mirrored: Arc<MirrorScope>,
     /// Bounds the number of long lists that are made at a time.
@@ -133,6 +135,7 @@ impl Backend {
             ),
             damage: damage::records(&store, &config, &cache, &reads),
             wakeup: Wakeup::default(),
+            blocked: Arc::new(Blocklist::new(&config.blocked)),
             immutable: Arc::new(ImmutableTags::new(&config.immutable)),
             mirrored: Arc::new(mirror_scope(&config)),
             keys: keys.with_previous(&config.http),

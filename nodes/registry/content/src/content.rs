@@ -76,8 +76,14 @@ impl Content {
         config: Config,
     ) -> Result<Arc<Self>, Unavailable> {
         let cache = Cache::of_manifests(CacheOptions::default().manifest_bytes);
-        Ok(Self::new(
-            Backend::open(store, metadata, config, cache).await?,
-        ))
+        let content = Self::new(Backend::open(store, metadata, config, cache).await?);
+        content.read_blocked_platforms().await;
+        Ok(content)
+    }
+
+    /// Blocks the platforms of the blocked indexes that are stored.
+    pub async fn read_blocked_platforms(&self) {
+        let Backend { blocked, disk, .. } = &self.backend;
+        Box::pin(blocked.read_platforms(&self.manifests.reader, disk)).await;
     }
 }

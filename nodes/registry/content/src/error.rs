@@ -78,6 +78,8 @@ pub enum RegistryError {
     )]
     TagUndeletable { name: Name, tag: Tag },
     #[error(transparent)]
+    Blocked(#[from] BlockedContent),
+    #[error(transparent)]
     QuotaExceeded(QuotaRefusal),
     #[error("{0}")]
     Unsupported(&'static str),
@@ -93,6 +95,23 @@ pub enum RegistryError {
     Store(#[from] roadstead_storage_driver::StoreError),
     #[error(transparent)]
     Metadata(#[from] Unavailable),
+}
+
+/// Content that `access.blocked` refuses.
+#[derive(Debug, thiserror::Error)]
+#[error("{digest} is blocked in this registry{}: {reason}", self.because_of())]
+pub struct BlockedContent {
+    pub digest: Digest,
+    /// The entry of the list: the digest itself, its index, or one of its layers.
+    pub listed: Digest,
+    pub reason: String,
+}
+
+impl BlockedContent {
+    fn because_of(&self) -> String {
+        let other = Some(&self.listed).filter(|it| **it != self.digest);
+        other.map_or_else(String::new, |it| format!(" because of {it}"))
+    }
 }
 
 impl From<CollectError> for RegistryError {

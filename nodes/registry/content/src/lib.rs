@@ -6,6 +6,7 @@
 mod abandoned_requests;
 mod backend;
 mod blobs;
+mod blocklist;
 mod cache_invalidation;
 mod catalog;
 mod changes;
@@ -42,13 +43,14 @@ pub use backend::Backend;
 pub use backend::gc_guard::{GcGuard, blob_objects, manifest_objects};
 pub use backend::links::{exists, link_digest};
 pub use blobs::{Blobs, FoundBlob};
+pub use blocklist::Blocklist;
 pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
 pub use changes::{
     Cause, ChangeListener, ChangeListeners, ContentChange, LinkChange, Origin, TagUpdate,
 };
 pub use collection_tracker::{CollectionTracker, CollectionView};
 pub use content::Content;
-pub use error::RegistryError;
+pub use error::{BlockedContent, RegistryError};
 pub use images::{ImageReader, RepositoryImages, UntaggedImage};
 pub use in_flight::{InFlightGuard, InFlightRequests};
 pub use journal::batches::{Batch, PendingAction, PendingChange, PendingEdit, changes_in};

@@ -213,7 +213,7 @@ pub struct MirroredRepository {
 }
 
 impl MirroredRepository {
-    fn content(&self) -> &Content {
+    pub(crate) fn content(&self) -> &Content {
         &self.mirror.shared.evictor.content
     }
 

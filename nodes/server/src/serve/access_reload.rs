@@ -5,10 +5,13 @@
 //! stay in effect. A suspect setting that is in effect already does not stop a reload, which may withdraw a right.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_auth::AccessRules;
 use roadstead_config::{AccessSettings, Config};
+use roadstead_content::{Blocklist, Content};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -17,13 +20,18 @@ use super::certificates::RELOAD_EVERY;
 use crate::configuration;
 use crate::signals::Signals;
 
+/// Time that a start waits for the platforms of blocked indexes. The store may be down.
+const PLATFORMS_WITHIN: Duration = Duration::from_secs(3);
+
 /// The text of the file, or the error of reading it.
 type FileRead = Result<String, String>;
 
 /// The state of the reload.
 struct AccessReload {
     file: PathBuf,
-    rules: AccessRules,
+    /// `None` if the server has started without `auth.htpasswd`.
+    rules: Option<AccessRules>,
+    blocked: Arc<Blocklist>,
     /// The configuration in effect.
     current: Config,
     /// The number of doubtful settings in its access rules.
@@ -37,16 +45,21 @@ struct AccessReload {
     unsettled: Option<FileRead>,
 }
 
-/// Watches the file until the drain. Without access rules, or without a file that can be read again, it does nothing.
-pub(super) fn start(
-    watched: Option<(&PathBuf, AccessRules)>,
-    config: &Config,
+/// Watches the file until the drain. Keeps the platforms of blocked indexes current, also without a file.
+pub(super) async fn start(
+    (file, rules): (Option<&PathBuf>, Option<AccessRules>),
+    content: &Arc<Content>,
     role: ServerRole,
     accepts: fn(ServerRole, &Config) -> Result<()>,
     metrics: &Metrics,
     signals: &mut Signals,
 ) -> Result<()> {
-    let Some((file, rules)) = watched.filter(|(file, _)| file.is_file()) else {
+    let _or_later = tokio::time::timeout(PLATFORMS_WITHIN, content.read_blocked_platforms()).await;
+    let (backend, reader) = (content.backend.clone(), content.manifests.reader.clone());
+    let platforms = async move { backend.blocked.watch(&reader, &backend.disk).await };
+    signals.workers.spawn("blocked platforms", platforms);
+    let config = &*content.backend.config;
+    let Some(file) = file.filter(|file| file.is_file()) else {
         return Ok(());
     };
     let hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
@@ -54,6 +67,7 @@ pub(super) fn start(
     let reload = AccessReload {
         file: file.clone(),
         rules,
+        blocked: Arc::clone(&content.backend.blocked),
         current: config.clone(),
         suspects: config.suspects.of_access().count(),
         role,
@@ -116,6 +130,7 @@ impl AccessReload {
         }
         new.suspects.clone_from(&self.current.suspects);
         let access = std::mem::replace(&mut new.access, self.current.access.clone());
+        let blocked = std::mem::replace(&mut new.blocked, self.current.blocked.clone());
         if new != self.current {
             tracing::warn!(
                 file = %self.file.display(),
@@ -126,9 +141,14 @@ impl AccessReload {
             self.replace(access)?;
             configuration::log_findings(&loaded);
         }
+        if blocked != self.current.blocked {
+            self.blocked.replace(&blocked);
+            tracing::info!(file = %self.file.display(), digests = blocked.len(), "blocked digests reloaded");
+            self.current.blocked = blocked;
+        }
         self.suspects = suspects.len();
-        if suspects.is_empty() {
-            self.rules.mark_corrected();
+        if let Some(rules) = self.rules.as_ref().filter(|_| suspects.is_empty()) {
+            rules.mark_corrected();
         }
         self.metrics.doubtful_settings("access", self.suspects);
         Ok(())
@@ -139,7 +159,11 @@ impl AccessReload {
             // An unfinished file may lack the section, and then every user could do everything.
             bail!("the section access is missing; to allow everything to all users, restart");
         };
-        self.rules
+        let Some(rules) = &self.rules else {
+            // They take effect with the new `auth`, after a restart.
+            return Ok(());
+        };
+        rules
             .replace(&access)
             .map_err(roadstead_auth::AuthBuildError::Rules)?;
         tracing::info!(

@@ -8,6 +8,7 @@ use roadstead_tests::{
 
 use super::{SOON, STALE, Site, assert_unavailable, wait_until_saved};
 use crate::auth::access_tokens::token;
+use crate::blocked::{assert_blocked, block, platforms};
 
 /// Ann and Bob, with the password `secret`.
 fn users(directory: &Path) -> String {
@@ -164,4 +165,19 @@ mirrors: {{hub: {{remoteurl: '{}', username: mirror, password: upstream-secret, 
     site.registry.restart();
     mirrored(&site).manifest("v1").expect_header(STALE);
     assert_unavailable(&site.registry.repository("hub/team/private"), &["v1"]);
+}
+
+#[test]
+fn an_index_that_is_blocked_during_an_outage_is_refused_with_its_platforms() {
+    let (seaweed, index) = (Seaweed::start(), platforms(1));
+    let mut site = Site::start(&seaweed, Some(""), "");
+    site.app().push("v1", &index);
+    site.wait_until_cached(&index);
+    let platform = index.root_and_children().1[0].digest.as_str();
+    site.fail(ProxyFault::Down);
+    site.app().manifest(platform).expect_status(200);
+    block(&mut site.registry, index.root());
+    site.crash_in_outage();
+    assert_blocked(site.app().manifest(platform));
+    assert_blocked(site.app().manifest("v1"));
 }

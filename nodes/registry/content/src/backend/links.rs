@@ -89,6 +89,7 @@ impl Backend {
         digest: &Digest,
         guard: &GcGuard,
     ) -> Result<(), RegistryError> {
+        self.blocked.check(name, digest)?;
         // Clients cannot push to a mirror, so its new layers are fetched.
         if self.mirrored.contains(name) {
             let record = FetchRecord::Layer(digest.clone());

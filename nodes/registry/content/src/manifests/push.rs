@@ -133,6 +133,10 @@ impl Manifests {
         }
         let (name, bytes) = (push.name, &push.bytes);
         let digest = &digest_of(push.reference, bytes)?;
+        // A mirror keeps a blocked manifest without its layers: all nodes learn its platforms, and the tag stays fresh.
+        if origin.cause != Cause::Mirror {
+            self.backend.blocked.check_manifest(name, digest, bytes)?;
+        }
         let changes = push.changes(digest, origin.cause);
         let mut tags: Vec<Tag> = changes.iter().filter_map(LinkChange::tag).collect();
         tags.sort_unstable();

@@ -130,6 +130,7 @@ impl<'a> ImageRestorer<'a> {
             return Err(unproven(&digest));
         }
         let bytes = self.bytes(&digest).await?;
+        backend.blocked.check_manifest(name, &digest, &bytes)?;
         let manifest = Manifest::parse(&bytes, None)?;
         let mut part = Part {
             needs_push: !is_linked || former.released.contains(&digest),

@@ -78,6 +78,8 @@ impl MirroredRepository {
         };
         let read = |digest: Digest| async move {
             let (found, _) = self.manifest_by_digest(&digest).await?;
+            let blocked = &self.content().backend.blocked;
+            blocked.check_manifest(&self.name, &digest, &found.content)?;
             self.record_pull(&digest);
             let reference = Reference::Digest(digest);
             if self.cached_manifest(&reference).await.is_none() {

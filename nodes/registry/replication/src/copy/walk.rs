@@ -149,6 +149,8 @@ impl<'a> ImageWalk<'a> {
             }
             Err(error) => return Err(error.into()),
         };
+        let blocked = &content.backend.blocked;
+        blocked.check_manifest(&from.local, digest, &bytes)?;
         Ok(CopiedImage {
             digest: digest.clone(),
             manifest: Manifest::parse(&bytes, None).map_err(RegistryError::from)?,

@@ -76,6 +76,7 @@ impl ListedImage {
         let all = self.tags.iter().map(|(_, tag)| tag);
         let shown = all.filter(|it| it.as_str().contains(filter)).take(limit);
         ImageTags {
+            blocked: None,
             shown: shown.cloned().collect(),
             all: self.tags.len(),
             immutable: self.immutable.clone(),

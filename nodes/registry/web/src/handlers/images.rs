@@ -53,6 +53,9 @@ pub(super) async fn repository(
     }
     allowed?;
     let mut page = page.ok_or_else(PageError::not_found)?;
+    for (digest, tags) in page.tags_mut() {
+        tags.blocked = api.registry.content.backend.blocked.find(digest);
+    }
     let list = (name, page.set == ImageSet::Untagged, page.is_large);
     page.lacks_marks |= !mark_due(api, web, list, page.tags_mut()).await;
     Ok(render(&RepositoryView {
@@ -78,6 +81,12 @@ pub(super) async fn image(
     check_pull(api, request, name)?;
     let index = request.query.get("in").and_then(|it| it.parse().ok());
     let mut image = Box::pin(web.browser.image(name, reference, index.as_ref())).await?;
+    let (content, digest) = (&api.registry.content, &image.digest);
+    if !content.backend.blocked.is_empty()
+        && let Some(bytes) = content.manifests.reader.peek(digest).await?
+    {
+        image.tags.blocked = content.backend.blocked.find_manifest(digest, &bytes);
+    }
     image.pushed_by.take_if(|_| !shows_actors(request, name));
     mark_due(
         api,
@@ -137,6 +146,7 @@ pub(super) async fn download(
     digest: &Digest,
 ) -> PageResult {
     check_pull(api, request, name)?;
+    api.registry.content.backend.blocked.check(name, digest)?;
     let blobs = &api.registry.content.blobs;
     let opened = blobs.open(name, blobs.find(name, digest).await?).await?;
     let size = opened.size;

@@ -1,5 +1,6 @@
 //! The marks of an image, in its row and in its view.
 
+use roadstead_content::BlockedContent;
 use roadstead_oci::Tag;
 use roadstead_repository::Hold;
 
@@ -53,6 +54,7 @@ pub(crate) struct ImageTags {
     pub(crate) immutable: SomeTags,
     /// Those that retention no longer keeps; none of them for an untagged image.
     pub(crate) due: Option<SomeTags>,
+    pub(crate) blocked: Option<BlockedContent>,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,10 @@ impl ImageTags {
     pub(super) fn marks(&self, attached: Attached) -> Vec<Mark> {
         let mut marks = Vec::new();
         let mut add = |class, text: String, title| marks.push(Mark { class, text, title });
+        if self.blocked.is_some() {
+            let title = "The registry refuses to serve it. Its page has the reason.";
+            add("critical", "blocked".to_owned(), title);
+        }
         if attached.signature {
             add(
                 "signed",

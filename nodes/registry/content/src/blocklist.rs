@@ -1,0 +1,220 @@
+//! `access.blocked`: the one decision on whether content may enter or leave the registry.
+//!
+//! The list is in memory, so it holds above all caches and during an outage. Retention, collection and the web UI still
+//! read blocked content: nothing is deleted for being blocked.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use parking_lot::RwLock;
+use roadstead_config::BlockedDigests;
+use roadstead_disk_cache::DiskCache;
+use roadstead_oci::{Child, Digest, Manifest, MediaType, Name, References};
+use roadstead_storage_driver::StoreError;
+use tokio::sync::Notify;
+
+use crate::error::{BlockedContent, RegistryError};
+use crate::manifest_reader::ManifestReader;
+
+/// Pauses between searches for blocked digests that the store lacked. Most never arrive, and a bucket charges each request.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+
+/// Blocked digests that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// The default of `limits.manifestsize`. Larger files of the disk cache are layers.
+const LARGEST_INDEX: usize = 4 << 20;
+
+/// The blocked digests in effect.
+#[derive(Debug, Default)]
+pub struct Blocklist {
+    /// Spares requests the lock while nothing is blocked.
+    has_entries: AtomicBool,
+    state: RwLock<BlocklistState>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct BlocklistState {
+    listed: BlockedDigests,
+    /// The manifests in each blocked digest whose bytes were read.
+    platforms: HashMap<Digest, Vec<Digest>>,
+    /// The listed digests and all manifests below them, each with the listed one.
+    all: HashMap<Digest, Digest>,
+}
+
+impl BlocklistState {
+    fn expand(&mut self) {
+        let listed = self.listed.keys().map(|it| (it.clone(), it.clone()));
+        self.all = listed.clone().collect();
+        let mut pending: Vec<_> = listed.collect();
+        while let Some((digest, listed)) = pending.pop() {
+            for platform in self.platforms.get(&digest).into_iter().flatten() {
+                if !self.all.contains_key(platform) {
+                    self.all.insert(platform.clone(), listed.clone());
+                    pending.push((platform.clone(), listed.clone()));
+                }
+            }
+        }
+        self.platforms.retain(|it, _| self.all.contains_key(it));
+    }
+}
+
+impl Blocklist {
+    pub(crate) fn new(listed: &BlockedDigests) -> Self {
+        let blocklist = Self::default();
+        blocklist.replace(listed);
+        blocklist
+    }
+
+    pub fn replace(&self, listed: &BlockedDigests) {
+        let mut state = self.state.write();
+        state.listed.clone_from(listed);
+        state.expand();
+        self.has_entries
+            .store(!listed.is_empty(), Ordering::Release);
+        self.changed.notify_one();
+    }
+
+    pub fn is_empty(&self) -> bool {
+        !self.has_entries.load(Ordering::Acquire)
+    }
+
+    /// Why this digest is blocked, if it is.
+    pub fn find(&self, digest: &Digest) -> Option<BlockedContent> {
+        let state = (!self.is_empty()).then(|| self.state.read())?;
+        let listed = state.all.get(digest)?;
+        Some(BlockedContent {
+            digest: digest.clone(),
+            listed: listed.clone(),
+            reason: state.listed.get(listed)?.clone(),
+        })
+    }
+
+    /// As [`find`](Self::find), and also for a blocked layer of the manifest: a client may have that layer already. The
+    /// bytes must match the digest.
+    pub fn find_manifest(&self, digest: &Digest, bytes: &[u8]) -> Option<BlockedContent> {
+        if self.is_empty() {
+            return None;
+        }
+        if let Some(blocked) = self.find(digest) {
+            self.add_platforms(digest, bytes);
+            return Some(blocked);
+        }
+        let layer = References::of(bytes)
+            .blobs
+            .iter()
+            .find_map(|it| self.find(it))?;
+        let digest = digest.clone();
+        Some(BlockedContent { digest, ..layer })
+    }
+
+    /// Refuses a blocked digest, with an audit line.
+    pub fn check(&self, name: &Name, digest: &Digest) -> Result<(), RegistryError> {
+        refuse(name, self.find(digest))
+    }
+
+    /// As [`check`](Self::check), by [`find_manifest`](Self::find_manifest).
+    pub fn check_manifest(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        bytes: &[u8],
+    ) -> Result<(), RegistryError> {
+        refuse(name, self.find_manifest(digest, bytes))
+    }
+
+    fn add_platforms(&self, digest: &Digest, bytes: &[u8]) {
+        if self.state.read().platforms.contains_key(digest) {
+            return;
+        }
+        let manifest = Manifest::parse(bytes, None).ok();
+        let children = manifest.iter().flat_map(Manifest::children);
+        // The index of a build cache lists layers, which other images share.
+        let platforms = children.filter_map(|child| match child {
+            Child::Manifest(it)
+                if it.media_type.is_empty() || MediaType::of_manifest(&it.media_type).is_some() =>
+            {
+                Some(it.digest.clone())
+            }
+            _ => None,
+        });
+        let platforms: Vec<_> = platforms.collect();
+        let (mut state, is_index) = (self.state.write(), !platforms.is_empty());
+        state.platforms.insert(digest.clone(), platforms);
+        if is_index {
+            state.expand();
+        }
+    }
+
+    fn unread(&self) -> Vec<Digest> {
+        let state = self.state.read();
+        let unread = state
+            .all
+            .keys()
+            .filter(|it| !state.platforms.contains_key(it));
+        unread.cloned().collect()
+    }
+
+    /// Reads the blocked digests that may be indexes. The disk cache comes first, since it serves pulls in an outage.
+    pub async fn read_platforms(&self, reader: &ManifestReader, disk: &DiskCache) {
+        let read = |digest: Digest| async move {
+            if let Some(bytes) = disk.read(&digest, LARGEST_INDEX).await {
+                return self.add_platforms(&digest, &bytes);
+            }
+            match reader.peek(&digest).await {
+                Ok(Some(content)) => self.add_platforms(&digest, &content),
+                Ok(None) => {}
+                Err(RegistryError::Store(StoreError::TooLarge { .. })) => {
+                    self.add_platforms(&digest, &[])
+                }
+                Err(error) => {
+                    tracing::warn!(%digest, %error, "could not read a blocked digest; if it is an index, its platforms are not blocked yet")
+                }
+            }
+        };
+        let mut tried = HashSet::new();
+        loop {
+            let mut unread = self.unread();
+            unread.retain(|it| tried.insert(it.clone()));
+            if unread.is_empty() {
+                return;
+            }
+            futures::stream::iter(unread)
+                .for_each_concurrent(AT_ONCE, read)
+                .await;
+        }
+    }
+
+    /// Reads platforms after each change of the list, and of indexes that arrive later.
+    pub async fn watch(&self, reader: &ManifestReader, disk: &DiskCache) {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let round = async {
+                self.read_platforms(reader, disk).await;
+                tokio::time::sleep(pause).await;
+            };
+            pause = tokio::select! {
+                () = round => LONGEST_PAUSE.min(pause * 2),
+                () = self.changed.notified() => FIRST_PAUSE,
+            };
+        }
+    }
+}
+
+/// The span of the request gives the line its user and address.
+fn refuse(repository: &Name, blocked: Option<BlockedContent>) -> Result<(), RegistryError> {
+    let Some(blocked) = blocked else {
+        return Ok(());
+    };
+    let BlockedContent {
+        digest,
+        listed,
+        reason,
+    } = &blocked;
+    tracing::warn!(audit = "blocked", %repository, %digest, %listed, reason, "refused blocked content");
+    Err(blocked.into())
+}

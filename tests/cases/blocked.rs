@@ -1,0 +1,209 @@
+//! `access.blocked`: each way in which content enters or leaves the registry.
+
+use std::path::Path;
+
+use roadstead_tests::registry::command;
+use roadstead_tests::site::EVERYTHING;
+use roadstead_tests::{
+    Answer, Content, Document, Family, Image, MockUpstream, Options, Registry, Run, Site,
+    UpstreamRequest, scratch, wait_until,
+};
+use rustix::process::Signal;
+
+use crate::cluster::nodes::DEADLINE;
+
+const REASON: &str = "<b>steals tokens</b>";
+
+pub(crate) fn platforms(seed: u64) -> Content {
+    let image = |seed, architecture| Image::new(seed).architecture(architecture).build();
+    Content::index(
+        Family::Oci,
+        &[image(seed, "amd64"), image(seed + 1, "arm64")],
+    )
+}
+
+fn blocking(document: &Document) -> String {
+    format!(
+        "access: {{blocked: [{{digest: '{}', reason: '{REASON}'}}]}}\n",
+        document.digest
+    )
+}
+
+/// Replaces the section `access` in the file, and waits for this line of the log.
+fn reload(registry: &mut Registry, access: &str, logged: &str) {
+    let text = std::fs::read_to_string(registry.config()).expect("a configuration");
+    let kept: Vec<_> = text
+        .lines()
+        .filter(|it| !it.starts_with("access:"))
+        .collect();
+    let before = registry.log().matches(logged).count();
+    std::fs::write(registry.config(), kept.join("\n") + "\n" + access).expect("a configuration");
+    registry.process().signal(Signal::HUP);
+    wait_until("the file is read again", DEADLINE, || {
+        registry.log().matches(logged).count() > before
+    });
+}
+
+pub(crate) fn block(registry: &mut Registry, document: &Document) {
+    reload(registry, &blocking(document), "blocked digests reloaded");
+}
+
+#[track_caller]
+pub(crate) fn assert_blocked(answer: Answer) {
+    let answer = answer.expect_status(403);
+    assert_eq!(answer.codes(), ["DENIED"]);
+    let message = answer.json()["errors"][0]["message"].to_string();
+    assert!(message.contains(REASON), "{message}");
+}
+
+fn run(config: &Path, arguments: &[&str]) -> Run {
+    command().args(arguments).arg("--config").arg(config)
+}
+
+#[track_caller]
+fn assert_refused(run: Run) {
+    let printed = run.fails().printed();
+    assert!(printed.contains(REASON), "{printed}");
+}
+
+#[test]
+fn an_index_and_its_platforms_are_refused_until_the_entry_is_removed() {
+    let mut registry = Registry::roadstead(Options::default());
+    let (app, client) = (registry.repository("app"), registry.client());
+    let (index, other) = (platforms(1), Image::new(9).build());
+    app.push("v1", &index);
+    app.push("v2", &other);
+    app.assert_serves("v1", &index);
+    block(&mut registry, index.root());
+    let platform = &index.root_and_children().1[0];
+    wait_until("the platform is blocked", DEADLINE, || {
+        app.manifest(platform.digest.as_str()).status == 403
+    });
+    for reference in ["v1", index.root().digest.as_str(), platform.digest.as_str()] {
+        let path = app.path(&format!("manifests/{reference}"));
+        assert_blocked(app.manifest(reference));
+        client.head(&path).expect_status(403);
+        assert_blocked(
+            client
+                .call("GET", &path)
+                .header("if-none-match", "*")
+                .send(),
+        );
+    }
+    assert_blocked(app.push_manifest("v3", index.root()));
+    assert_blocked(registry.repository("copy").push_manifest("v1", platform));
+    app.assert_serves("v2", &other);
+    wait_until("the log names the client", DEADLINE, || {
+        let log = registry.log();
+        log.lines()
+            .any(|it| it.contains("audit=blocked") && it.contains("remoteaddr=\"127.0.0.1"))
+    });
+
+    reload(
+        &mut registry,
+        "access: {blocked: ['app:v1']}",
+        "is not one digest",
+    );
+    assert_blocked(app.manifest("v1"));
+    reload(&mut registry, "", "blocked digests reloaded");
+    app.assert_serves("v1", &index);
+
+    block(&mut registry, index.root());
+    registry.stop();
+    registry.restart();
+    assert_blocked(
+        registry
+            .repository("app")
+            .manifest(platform.digest.as_str()),
+    );
+}
+
+#[test]
+fn a_layer_is_refused_with_its_images_and_the_web_ui_says_why() {
+    let mut registry = Registry::roadstead(Options::default());
+    let (app, client, image) = (
+        registry.repository("app"),
+        registry.client(),
+        Image::new(1).build(),
+    );
+    app.push("v1", &image);
+    let layer = &image.blobs()[1];
+    block(&mut registry, layer);
+    let path = app.path(&format!("blobs/{}", layer.digest));
+    assert_blocked(app.blob(&layer.digest));
+    client.head(&path).expect_status(403);
+    assert_blocked(
+        client
+            .call("GET", &path)
+            .header("range", "bytes=0-1")
+            .send(),
+    );
+    assert_blocked(client.post(&format!(
+        "/v2/copy/blobs/uploads/?from=app&mount={}",
+        layer.digest
+    )));
+    let copy = registry.repository("copy");
+    assert_blocked(copy.close_upload(&copy.open_upload(), &layer.bytes, &layer.digest));
+    assert_blocked(app.manifest("v1"));
+    let page = client.get("/ui/app:v1").expect_status(200).text();
+    assert!(
+        page.contains("steals tokens") && !page.contains(REASON),
+        "{page}"
+    );
+    client
+        .get(&format!("/ui/-/download/app@{}", layer.digest))
+        .expect_status(403);
+    block(&mut registry, image.root());
+    assert!(client.get("/ui/app").text().contains(">blocked</span>"));
+}
+
+#[test]
+fn export_import_and_restore_refuse_a_blocked_image() {
+    let (mut registry, home) = (Registry::roadstead(Options::default()), scratch());
+    let (app, config, index) = (registry.repository("app"), registry.config(), platforms(1));
+    let layout = home.path().join("layout");
+    app.push("v1", &index);
+    run(&config, &["export"]).arg(&layout).ok();
+    block(&mut registry, index.root());
+    assert_refused(run(&config, &["export"]).arg(home.path().join("again")));
+    assert_refused(run(&config, &["import", "--to", "copy"]).arg(&layout));
+    assert_eq!(registry.client().catalog(), ["app"]);
+    app.delete_manifest("v1").expect_status(202);
+    assert_refused(run(&config, &["restore", "app:v1"]));
+}
+
+#[test]
+fn a_mirror_refuses_an_index_that_it_had_not_seen_and_downloads_no_layer() {
+    let (hub, index) = (MockUpstream::start(), platforms(1));
+    hub.push("a/b", "v1", &index);
+    let yaml = format!(
+        "mirrors: {{hub: {{remoteurl: '{}'}}}}\n{}",
+        hub.url(),
+        blocking(index.root())
+    );
+    let registry = Registry::roadstead(Options::default().yaml(&yaml));
+    let repository = registry.repository("hub/a/b");
+    assert_blocked(repository.manifest("v1"));
+    assert_blocked(repository.manifest(index.root_and_children().1[0].digest.as_str()));
+    assert_refused(run(
+        &registry.config(),
+        &["mirror", "prefetch", "hub/a/b:v1"],
+    ));
+    assert_eq!(hub.count(UpstreamRequest::BlobGet), 0);
+}
+
+#[test]
+fn replication_copies_other_images_and_reads_no_blocked_one_through() {
+    let (source, mut receiver) = Site::one_way(EVERYTHING);
+    let (bad, good) = (Image::new(1).build(), Image::new(2).build());
+    block(&mut receiver, bad.root());
+    source.repository("team/app").push("bad", &bad);
+    source.repository("team/app").push("good", &good);
+    receiver.wait_for_tag("team/app", "good", &good);
+    assert_blocked(receiver.repository("team/app").manifest("bad"));
+    receiver.wait_for("the status has the reason", || {
+        let status = receiver.command(&["replication", "status"]).ends();
+        status.printed().contains(REASON)
+    });
+    assert_eq!(receiver.repository("team/app").tags(), ["good"]);
+}
