@@ -5,6 +5,7 @@ mod bytes;
 mod clients;
 mod cluster;
 mod credentials;
+mod delay;
 mod doubtful;
 mod migration;
 mod operators;

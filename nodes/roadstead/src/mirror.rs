@@ -24,12 +24,12 @@ use output::{MirrorOutput, UNMANAGED};
 pub(crate) enum MirrorSubcommand {
     /// Show the number of cached images, their size and its limit, and the traffic of each mirror.
     Status,
-    /// List cached images with their size, last use and pins.
+    /// List cached images with their size, last use and pins, and the tags that wait for `delay`.
     List {
         /// Only this repository or image.
         image: Option<ImageName>,
     },
-    /// Compare tags with the mirrored registry now, without waiting for `freshness` to pass.
+    /// Compare tags with the mirrored registry now, without waiting for `freshness` or `delay` to pass.
     Refresh {
         /// The images, as in docker.io/library/nginx:1.27.
         #[arg(required = true, value_name = "IMAGE")]

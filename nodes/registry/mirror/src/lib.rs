@@ -9,6 +9,7 @@ mod eviction;
 mod image_name;
 mod pull;
 mod traffic;
+mod waiting;
 
 pub use admin::{
     ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply, PlatformError,
@@ -28,3 +29,4 @@ pub use pull::{
 pub use roadstead_upstream::{PARTIAL_LIST, PullError};
 pub use roadstead_upstream::{basic_login, docker_login};
 pub use traffic::MirrorTraffic;
+pub use waiting::WaitingImage;

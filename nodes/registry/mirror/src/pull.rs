@@ -7,6 +7,7 @@ mod blobs;
 mod claims;
 mod cncf_tags;
 mod counting;
+mod delay;
 mod downloads;
 mod expiring_map;
 mod failed_pulls;

@@ -185,7 +185,24 @@ fn image_table(images: &[CachedImage]) -> String {
         ]
     }));
     rows[1..].sort();
-    columns(&rows, [false, true, true, false])
+    let mut table = columns(&rows, [false, true, true, false]);
+    let mut waiting = vec![["WAITING", "NEXT IMAGE", "LEFT"].map(str::to_owned)];
+    waiting.extend(images.iter().filter_map(|image| {
+        let next = image.waiting.as_ref()?;
+        Some([
+            image.image.to_string(),
+            next.digest.to_string(),
+            period(next.seconds_left),
+        ])
+    }));
+    if waiting.len() > 1 {
+        waiting[1..].sort();
+        table = format!(
+            "{table}\n\n{}\n\n`roadstead mirror refresh IMAGE` ends the wait of a tag.",
+            columns(&waiting, [false, false, true])
+        );
+    }
+    table
 }
 
 #[cfg(test)]
@@ -200,6 +217,7 @@ mod tests {
             bytes,
             unused_seconds: digest.map(|_| 7200),
             pinned,
+            waiting: None,
         };
         let digest = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         let images = [

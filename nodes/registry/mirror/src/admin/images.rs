@@ -12,6 +12,7 @@ use super::{
 use crate::eviction::pins::PinnedImages;
 use crate::eviction::requested::{CacheSnapshot, CachedImage, RequestedEviction, TaggedImages};
 use crate::eviction::{CachedAmount, MirrorSpaceStatus, pins};
+use crate::waiting::WaitRecord;
 
 impl MirrorAdmin {
     pub(super) async fn tagged_images(
@@ -66,13 +67,16 @@ impl MirrorAdmin {
             pins: &pins,
             now: caches.now(),
         };
+        let (waiting, _ended) = WaitRecord::read_all(store).await?;
         let mut uncached = pins.names.clone();
         uncached.retain(|pin| scope.contains(&pin.repository) && is_wanted(pin));
         let repositories = content.repositories.into_iter();
         let reads = repositories.map(|it| async move { (self.tagged_images(&it.name).await, it) });
         let mut reads = side_by_side(reads);
         while let Some((tags, repository)) = reads.next().await {
-            for image in self.evictor.images(repository, tags?, &read) {
+            for mut image in self.evictor.images(repository, tags?, &read) {
+                let wait = waiting.iter().find(|it| it.image == image.image);
+                image.waiting = wait.map(|it| it.at(read.now));
                 uncached.retain(|pin| !pin.includes(&image.image));
                 if is_wanted(&image.image) {
                     replies(MirrorReply::Cached(image));

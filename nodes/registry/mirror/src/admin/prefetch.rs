@@ -31,7 +31,7 @@ impl MirrorAdmin {
         }
         let digest = match &image.reference {
             Some(Reference::Digest(digest)) => digest.clone(),
-            Some(Reference::Tag(tag)) => self.compare(&repository, tag).await?.1,
+            Some(Reference::Tag(tag)) => self.compare(&repository, tag, false).await?.1,
             None => return Err(OperatorError::NotCached),
         };
         let blobs = repository

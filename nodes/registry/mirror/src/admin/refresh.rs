@@ -36,7 +36,7 @@ impl MirrorAdmin {
             Some(Reference::Digest(_)) => return Err(OperatorError::DigestRefreshed),
             None => return Err(OperatorError::NotCached),
         };
-        let (before, now) = self.compare(&repository, tag).await?;
+        let (before, now) = self.compare(&repository, tag, true).await?;
         let (outcome, text) = match before {
             Some(before) if before == now => {
                 (ImageOutcome::Unchanged, "unchanged upstream".to_owned())
@@ -58,6 +58,7 @@ impl MirrorAdmin {
         &self,
         repository: &MirroredRepository,
         tag: &Tag,
+        skips_delay: bool,
     ) -> Result<(Option<Digest>, Digest), OperatorError> {
         let before = self.backend().tagged(&repository.name, tag).await?;
         if let Some(before) = &before
@@ -65,7 +66,7 @@ impl MirrorAdmin {
         {
             return Err(OperatorError::Unmanaged);
         }
-        let digest = repository.refresh_tag(tag).await?.digest;
+        let digest = repository.refresh_tag(tag, skips_delay).await?.digest;
         let now = self.backend().tagged(&repository.name, tag).await?;
         if now.as_ref() == Some(&digest) {
             Ok((before, digest))

@@ -16,6 +16,7 @@ use super::plan::{MirrorPlan, UsedRepository};
 use super::schedule::{EvictionSchedule, PassSummary, SpaceChange};
 use super::scheduler_state::read_scheduler_state;
 use super::{Evictor, evicted_data};
+use crate::waiting::WaitRecord;
 
 /// Pulls of content that the last listing did not find are kept for this time: it may have been stored since.
 const KEPT_PULLS: Duration = Duration::from_hours(1);
@@ -81,7 +82,15 @@ impl Evictor {
     ) -> Result<(), RegistryError> {
         pass.planned_at = self.content.backend.metadata.now().await?;
         let _removal = self.caches.removals.lock().await;
-        let pins = PinnedImages::read(store).await?;
+        let mut pins = PinnedImages::read(store).await?;
+        // Without its former image, a waiting tag would count as new, and get the upstream's at once.
+        let (waiting, ended) = WaitRecord::read_all(store).await?;
+        for wait in waiting.into_iter().filter(|it| it.until > pass.planned_at) {
+            pins.keep(wait.image.repository, wait.served);
+        }
+        for path in ended {
+            let _or_next_pass = store.remove_if_exists(&path).await;
+        }
         let sentence = "Mirrors evict nothing, since a pin is damaged; the log names its file";
         let problems = &self.content.backend.problems;
         problems.set("damaged pins", pins.unreadable, sentence);

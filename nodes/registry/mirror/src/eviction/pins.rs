@@ -70,6 +70,15 @@ impl PinnedImages {
         Ok(pinned)
     }
 
+    /// Keeps an image like a pinned one.
+    pub(super) fn keep(&mut self, repository: Name, digest: Digest) {
+        self.repositories
+            .entry(repository)
+            .or_default()
+            .images
+            .push(digest);
+    }
+
     pub(crate) fn has_all_of(&self, repository: &Name) -> bool {
         let pins = self.repositories.get(repository);
         self.unreadable > 0 || pins.is_some_and(|pins| pins.has_all)

@@ -14,6 +14,7 @@ use super::plan::{EvictedLinks, UsedRepository};
 use super::{CachedAmount, Evictor, evicted_data};
 use crate::error::OperatorError;
 use crate::image_name::ImageName;
+use crate::waiting::WaitingImage;
 
 /// The tags of a repository, with the digests of their manifests.
 pub(crate) type TaggedImages = Vec<(Tag, Digest)>;
@@ -28,6 +29,8 @@ pub struct CachedImage {
     pub bytes: u64,
     pub unused_seconds: Option<u64>,
     pub pinned: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<WaitingImage>,
 }
 
 impl CachedImage {
@@ -39,6 +42,7 @@ impl CachedImage {
             bytes: 0,
             unused_seconds: None,
             pinned: true,
+            waiting: None,
         }
     }
 }
@@ -118,6 +122,7 @@ impl Evictor {
                 bytes: images.size(at, read.sizes),
                 unused_seconds: Some(read.now.0.saturating_sub(manifest.used.0) / 1000),
                 pinned: used.is_pinned || manifest.is_pinned,
+                waiting: None,
             })
         });
         found.collect()

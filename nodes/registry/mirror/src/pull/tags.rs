@@ -13,6 +13,7 @@ use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::SingleFlight;
 use tokio::time::{Instant, timeout};
 
+use super::delay::unreadable;
 use super::expiring_map::ExpiringMap;
 use super::manifests::PulledManifest;
 use super::upstream_health::WAIT_WITH_CACHED;
@@ -112,7 +113,7 @@ impl MirroredRepository {
     async fn compare_tag(&self, tag: &Tag, is_forced: bool) -> Result<PulledManifest, PullError> {
         // No other node's response is recent enough.
         if is_forced || self.mirror.settings.freshness.is_zero() {
-            return self.refresh_tag(tag).await;
+            return self.refresh_tag(tag, false).await;
         }
         let reference = &Reference::Tag(tag.clone());
         let find = || async {
@@ -122,11 +123,17 @@ impl MirroredRepository {
         };
         let key = format!("tag {} {tag}", self.name);
         let claims = &self.mirror.shared.downloads.claims;
-        claims.once(&key, find, || self.refresh_tag(tag)).await
+        claims
+            .once(&key, find, || self.refresh_tag(tag, false))
+            .await
     }
 
-    /// Compares a tag with the upstream registry now.
-    pub(crate) async fn refresh_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
+    /// Compares a tag with the upstream registry now. `skips_delay`: an operator accepts its new image.
+    pub(crate) async fn refresh_tag(
+        &self,
+        tag: &Tag,
+        skips_delay: bool,
+    ) -> Result<PulledManifest, PullError> {
         // Before the request: a node that is paused after it does not undo a later comparison.
         let tags = &self.content().tags;
         let moves = tags.begin_moves(&self.name, std::slice::from_ref(tag));
@@ -134,31 +141,44 @@ impl MirroredRepository {
         let freshness = self.mirror.settings.freshness;
         let backend = &self.content().backend;
         let link = layout::tag_current(&self.name, tag);
-        // A tag that cannot be read may have been pushed: it is not written.
-        let Ok(pointed) = backend.read_link(&link).await else {
-            return Ok(pulled);
+        let is_delayed = self.is_delayed(tag);
+        let pointed = match backend.read_link(&link).await {
+            Ok(pointed) => pointed,
+            Err(error) if is_delayed => return Err(unreadable(&error)),
+            // A tag that cannot be read may have been pushed: it is not written.
+            Err(_) => return Ok(pulled),
         };
+        let moved_from = pointed.as_ref().filter(|it| **it != pulled.digest);
+        if is_delayed && (moved_from.is_none() || skips_delay) {
+            Box::pin(self.forget_wait(tag)).await;
+        }
         // Without `freshness`, no request needs the time of this comparison.
-        if freshness.is_zero() && pointed.as_ref() == Some(&pulled.digest) {
+        let needs_no_write = |it: &Digest| freshness.is_zero() && pointed.as_ref() == Some(it);
+        if needs_no_write(&pulled.digest) {
             return Ok(pulled);
         }
         let moves = moves.replacing(pointed.clone());
-        let pushed = match pointed {
-            None => None,
-            Some(digest) => match Box::pin(self.is_pushed_tag(tag, &digest)).await {
-                Ok(is_pushed) => is_pushed.then_some(digest),
+        let mut pushed = pointed.clone();
+        if let Some(digest) = &pointed {
+            match Box::pin(self.is_pushed_tag(tag, digest)).await {
+                Ok(is_pushed) => pushed = pushed.filter(|_| is_pushed),
                 Err(error) => {
                     tracing::warn!(%error, name = %self.name, %tag, "could not find out whether a mirror has fetched a tag: it stays as it is");
-                    Some(digest)
                 }
-            },
-        };
+            }
+        }
         let served = if let Some(digest) = pushed {
             let stored = self.cached_manifest(&Reference::Digest(digest)).await;
             PulledManifest::cached(&stored.ok_or(PullError::NotFound)?)
         } else {
+            let pulled = match moved_from.filter(|_| is_delayed && !skips_delay) {
+                Some(former) => Box::pin(self.after_delay(tag, former, pulled)).await?,
+                None => pulled,
+            };
             let PulledManifest { digest, bytes, .. } = &pulled;
-            self.store_manifest(digest, bytes, Some((tag, moves))).await;
+            if !needs_no_write(digest) {
+                self.store_manifest(digest, bytes, Some((tag, moves))).await;
+            }
             pulled
         };
         let key = (self.name.clone(), tag.clone());

@@ -118,6 +118,8 @@ pub const MIRROR_PUBLIC: StorePath = StorePath::literal("/roadstead/mirror/publi
 pub const MIRROR_LOGINS: StorePath = StorePath::literal("/roadstead/mirror/logins");
 /// Pinned images.
 pub const MIRROR_PINS: StorePath = StorePath::literal("/roadstead/mirror/pins");
+/// Tags whose move upstream is held back.
+pub const MIRROR_WAITING: StorePath = StorePath::literal("/roadstead/mirror/waiting");
 /// Evicted content that awaits the collection.
 pub const MIRROR_EVICTED: StorePath = StorePath::literal("/roadstead/mirror/evicted");
 /// Each node's report of sizes and traffic.
