@@ -55,6 +55,20 @@ fn the_history_has_each_change_and_outlasts_its_repository() {
 }
 
 #[test]
+fn reading_the_history_leaves_the_storage_as_it_is() {
+    let mut registry = Registry::roadstead(Options::default());
+    registry.repository(APP).push("v1", &image(1));
+    registry.stop();
+    let own = registry.root().join("roadstead");
+    fs::remove_dir_all(&own).expect("removed");
+    assert_eq!(
+        history(&registry.config(), "team/app:v1")[0]["cause"],
+        "outside"
+    );
+    assert!(!own.exists());
+}
+
+#[test]
 fn nodes_compact_the_history_to_its_bound() {
     let (mut cluster, keys) = (Cluster::start(0), "http: {addr: '127.0.0.1:0'}\n");
     let images = [image(1), image(2)];

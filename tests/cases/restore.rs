@@ -155,6 +155,39 @@ fn collections_spare_deleted_and_overwritten_images_until_they_are_forgotten() {
 }
 
 #[test]
+fn a_collection_spares_the_losers_of_simultaneous_pushes_to_one_tag() {
+    let mut registry = Registry::roadstead(Options::default().yaml(UNDO));
+    let (app, images) = (
+        registry.repository("app"),
+        Vec::from_iter((1..=16).map(image)),
+    );
+    for content in &images {
+        app.push(&digest(content), content);
+    }
+    // The first round creates the tag, and the second overwrites it.
+    for round in images.chunks(8) {
+        let together = std::sync::Barrier::new(round.len());
+        std::thread::scope(|threads| {
+            for content in round {
+                let (app, together) = (registry.repository("app"), &together);
+                threads.spawn(move || {
+                    together.wait();
+                    app.push_manifest("v1", content.root()).expect_status(201);
+                });
+            }
+        });
+    }
+    registry.stop();
+    collect(&registry, &["-m"]);
+    registry.restart();
+    for content in &images {
+        let restore = format!("restore app:v1 --digest {}", digest(content));
+        succeeds(&registry.config(), &restore);
+        registry.repository("app").assert_serves("v1", content);
+    }
+}
+
+#[test]
 fn the_present_undo_decides() {
     let root = scratch();
     let start = |history: &str, undo: &str| {

@@ -73,7 +73,8 @@ pub(crate) fn run(
     let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
     let mut changes = process::block_on(async {
-        let journal = Journal::new(storage::open_unclaimed(&config).await?);
+        let store = storage::open_to_read(&config).await?;
+        let journal = Journal::new(store.context(storage::NO_DRIVER)?);
         Ok(journal.changes(name, tag.as_ref()).await?)
     })?;
     hide_details(name, &mut changes);

@@ -212,6 +212,31 @@ fn the_later_push_wins_a_conflict_and_the_loser_outlasts_a_collection() {
 }
 
 #[test]
+fn the_present_undo_decides_whether_a_loser_is_restored() {
+    let undo = |period: &str| Options::default().yaml(&format!("history: {{undo: {period}}}\n"));
+    let (mut eu, us) = Site::pair_with(&undo("1ms"), FOLLOWING);
+    apart(&eu, &us, || {
+        eu.repository(APP).push("prod", &image(1));
+        us.repository(APP).push("prod", &image(2));
+    });
+    eu.wait_for_tag(APP, "prod", &image(2));
+    status_when(&eu, "the conflict is shown", |peer| {
+        peer["recent_conflicts"] == 1
+    });
+    let restore = ["replication", "restore", "team/app:prod"];
+    for (period, seed) in [("7d", 1), ("1ms", 1), ("7d", 2)] {
+        eu.start(undo(period), &[us.as_peer(FOLLOWING)]);
+        if (period, seed) == ("7d", 1) {
+            status_when(&eu, "the loser is offered", |peer| {
+                !peer["conflicts"][0]["restorable_until"].is_null()
+            });
+        }
+        eu.command(&restore).output();
+        eu.repository(APP).assert_serves("prod", &image(seed));
+    }
+}
+
+#[test]
 fn an_immutable_tag_keeps_its_image_at_each_site_until_a_client_deletes_one() {
     let immutable = Options::default().yaml("immutable: [{repositories: ['**'], tags: ['v*']}]");
     let (eu, us) = Site::pair_with(&immutable, FOLLOWING);

@@ -95,6 +95,24 @@ fn each_node_shows_that_the_bucket_refuses_writes() {
 }
 
 #[test]
+fn a_refused_record_shows_until_it_is_written() {
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "refusing-records");
+    let (registry, debug) = with_metrics(Options::default().storage(storage));
+    let client = registry.client();
+    proxy.set(ProxyFault::Denied("PUT", "/replication/notes/"));
+    registry
+        .repository("app")
+        .push("v1", &Image::new(1).build());
+    shows(&client, "/readyz", "permission denied");
+    shows(&client, STATUS, "The storage refuses writes");
+    shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 1");
+    proxy.set(ProxyFault::None);
+    shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 0");
+}
+
+#[test]
 fn a_waiting_retention_shows_after_a_restart_and_until_it_is_confirmed() {
     let rules = "retention: {interval: 1s, rules: [{repositories: [app], tags: ['x*'], keep: {newest: 1}}]}";
     let mut first = Registry::roadstead(Options::default());

@@ -119,6 +119,12 @@ impl Backend {
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
             begun.unless_full().map_err(Unavailable::because)?;
         }
+        let problems = Arc::<Problems>::default();
+        let store = if config.storage.read_only {
+            store
+        } else {
+            problems.watch(store)
+        };
         let reads = match config.storage.driver {
             DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
                 SharedReads::new(Arc::clone(&store), &BUFFERS)
@@ -152,7 +158,7 @@ impl Backend {
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
             redirects: Redirects::default(),
-            problems: Arc::default(),
+            problems,
             refuses_writes,
         })
     }
@@ -171,7 +177,7 @@ impl Backend {
         !matches!(self.store.name(), "filesystem" | "inmemory")
     }
 
-    /// Reports the error of a write as a problem, if the storage has refused it.
+    /// Reports a refusal that is no result of a call to the store: that of a stream, a removal, or the log of sessions.
     pub fn write_failed(&self, error: &RegistryError) {
         let refusal = match error {
             RegistryError::Store(error) => PushRefusal::of(error),

@@ -2,9 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{
+    Driver, DriverCall, Intercepted, Interceptor, Operation, StoreError, StorePath,
+};
+use tokio::time::Instant;
+
+const DENIED: &str = "permission denied";
+
+/// Records that are written regularly are tried again within this time.
+const RETRIED_WITHIN: Duration = Duration::from_mins(10);
 
 /// Why the storage takes no push. Pulls work, so the node stays in service.
 #[derive(Debug, Clone)]
@@ -23,7 +33,7 @@ impl PushRefusal {
             StoreError::ReadOnly(source) | StoreError::Io { source, .. }
                 if source.kind() == ErrorKind::PermissionDenied =>
             {
-                "permission denied"
+                DENIED
             }
             StoreError::ReadOnly(_) => "read-only",
             StoreError::Io { source, .. } if source.raw_os_error().is_some() => "disk error",
@@ -44,17 +54,29 @@ pub struct Problems {
     pub of_trial: Mutex<Option<PushRefusal>>,
     /// Until a new blob or a manifest is stored. Records and removals also succeed on a full disk.
     pub(crate) of_write: Mutex<Option<PushRefusal>>,
+    /// The last refusal of each [kind](record_kind) of Roadstead's own records, until one of that kind is written.
+    of_records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,
     others: Mutex<BTreeMap<&'static str, (usize, String)>>,
 }
 
 impl Problems {
     pub fn push_refusal(&self) -> Option<PushRefusal> {
         let of_write = self.of_write.lock().clone();
-        of_write.or_else(|| self.of_trial.lock().clone())
+        let of_push = of_write.or_else(|| self.of_trial.lock().clone());
+        of_push.or_else(|| Some(self.of_records.lock().values().next()?.0.clone()))
     }
 
+    /// The store, with each of its refused writes reported here.
+    pub(crate) fn watch(self: &Arc<Self>, store: Arc<dyn Driver>) -> Arc<dyn Driver> {
+        Arc::new(Intercepted::with(store, RefusalWatch(Arc::clone(self))))
+    }
+
+    /// A new blob or a manifest was stored. That speaks for all writes, except where a permission is missing for some paths.
     pub(crate) fn write_succeeded(&self) {
-        *self.of_write.lock() = None;
+        let had_refused_all = self.of_write.lock().take().is_some();
+        self.of_records.lock().retain(|_, (refusal, at)| {
+            !had_refused_all && refusal.cause == DENIED && at.elapsed() < RETRIED_WITHIN
+        });
     }
 
     /// `kind` is the label in the metrics, and `sentence` the line in Status. A count of 0 ends the problem.
@@ -66,4 +88,39 @@ impl Problems {
     pub fn all(&self) -> BTreeMap<&'static str, (usize, String)> {
         self.others.lock().clone()
     }
+}
+
+#[derive(derive_more::Debug)]
+#[debug("RefusalWatch")]
+struct RefusalWatch(Arc<Problems>);
+
+impl Interceptor for RefusalWatch {
+    fn ended(&self, call: &DriverCall<'_>, result: Result<(), &StoreError>) {
+        use Operation as Op;
+        let is_file = matches!(
+            call.operation,
+            Op::Put | Op::PutNew | Op::PutFenced | Op::Ensure
+        );
+        if !is_file && !matches!(call.operation, Op::Stage | Op::StageWhole | Op::Publish) {
+            return;
+        }
+        let kind = call.paths.first().and_then(record_kind);
+        match (kind, result.map_err(PushRefusal::of)) {
+            (Some(kind), Ok(())) => drop(self.0.of_records.lock().remove(&kind)),
+            (Some(kind), Err(Some(refusal))) => {
+                let refused = (refusal, Instant::now());
+                self.0.of_records.lock().insert(kind, refused);
+            }
+            (None, Err(Some(refusal))) => *self.0.of_write.lock() = Some(refusal),
+            (None, Ok(())) | (_, Err(None)) => {}
+        }
+    }
+}
+
+/// The directory of one of Roadstead's own records, without ids and at most two deep: so there are few kinds.
+fn record_kind(path: &StorePath) -> Option<String> {
+    let own = path.as_str().strip_prefix("/roadstead/")?;
+    let directory = own.rsplit_once('/').map_or(own, |it| it.0);
+    let is_word = |it: &&str| it.bytes().all(|it| it.is_ascii_lowercase() || it == b'-');
+    Some(directory.split('/').take(2).take_while(is_word).collect())
 }

@@ -136,7 +136,7 @@ pub(crate) struct Listed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loser {
     pub(crate) digest: Digest,
-    /// An undo list keeps the image until then.
+    /// The end of the undo by the setting of that time. The undo lists tell the end that holds now.
     pub(crate) until: Timestamp,
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use roadstead_config::RetentionSettings;
-use roadstead_content::{Backend, RegistryError};
+use roadstead_content::{Backend, RegistryError, hold_periods};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Tag};
 use roadstead_repository::{ListKind, RemovedTag, store_time};
@@ -190,13 +190,11 @@ impl Step<'_> {
         changed.unwrap_or_else(|| self.writer.site.records.get(&image.0, &image.1))
     }
 
-    fn set(&mut self, image: &ImageKey, mut record: Record) {
+    fn set(&mut self, image: &ImageKey, record: Record) {
         let before = self.get(image);
         if record == before {
             return;
         }
-        let time = now();
-        record.losers.retain(|it| time < it.until);
         // The former image of a tag is an untagged manifest now.
         if let (Key::Tag(_), Some(digest)) = (&image.1, before.digest())
             && record.digest().is_some_and(|it| it != digest)
@@ -329,6 +327,16 @@ fn report_losers(site: &Replication) {
                 status.add_conflict(conflict);
             }
         });
+    }
+    // The period may have changed since a conflict was saved.
+    if let Some(undo) = hold_periods(&site.content.backend.config).undo {
+        for peer in &site.peers {
+            site.status.update(&peer.name, |status| {
+                for it in &mut status.conflicts {
+                    it.restorable_until = it.restorable_until.map(|_| it.at.plus(undo));
+                }
+            });
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //!   <repository> <tag> <digest> <pushed> <removed> <until> <released>
 //! ```
 //! Times are milliseconds since 1970, by the clock of the store. `<released>` has digests, separated by commas, or `-`.
+//! In a list `undo-`, `<pushed>` after `<removed>` marks the image that a push was about to give the tag.
 //!
 //! A tag is listed before it is removed, and a mark reads the lists after the tags: so it finds the image in one of them.
 
@@ -41,7 +42,7 @@ pub struct HoldPeriods {
 pub enum ListKind {
     /// Removals of retention and replication. Afterwards their images may go, also where other untagged ones stay.
     Retention,
-    /// Overwrites and deletions of clients. They keep the bytes of deleted manifests, too.
+    /// Pushes, overwrites and deletions of clients. They keep the bytes of deleted manifests, too.
     Undo,
     /// Images whose undo has ended, unless they were pushed later. `pushed` is that moment by the clock of the journal.
     Forgotten,
@@ -73,6 +74,18 @@ impl RemovedTag {
             until: now,
             released: Vec::new(),
         })
+    }
+
+    /// The entry for an image that gets the tag after it is listed.
+    #[must_use]
+    pub fn into_push(mut self) -> Self {
+        self.pushed = self.removed.plus(Duration::from_millis(1));
+        self
+    }
+
+    /// Whether this entry of an [`Undo`](ListKind::Undo) list is no loss, but guards against one that nothing lists.
+    pub fn is_push(&self) -> bool {
+        self.pushed > self.removed
     }
 
     /// The name under which a manifest without a tag is listed, and restored.
@@ -235,7 +248,29 @@ pub async fn removed_tags(
         }
     }
     end_forgotten(&mut lists);
+    end_pushes(&mut lists);
     Ok(lists)
+}
+
+/// Once the loss of a pushed image is listed, that entry decides: `retention.undo` may be the shorter period.
+fn end_pushes(lists: &mut [RemovedTagList]) {
+    let key = |it: &RemovedTag| (it.repository.clone(), it.tag.clone(), it.digest.clone());
+    let (mut pushes, mut losses) = (HashMap::<_, Vec<_>>::new(), Vec::new());
+    for list in lists.iter_mut().filter(|it| it.kind != ListKind::Forgotten) {
+        for tag in &mut list.tags {
+            if list.kind == ListKind::Undo && tag.is_push() {
+                pushes.entry(key(tag)).or_default().push(tag);
+            } else {
+                losses.push(&*tag);
+            }
+        }
+    }
+    for loss in losses {
+        let pushes = pushes.get_mut(&key(loss)).into_iter().flatten();
+        for push in pushes.filter(|it| it.removed <= loss.removed) {
+            push.until = Timestamp(0);
+        }
+    }
 }
 
 fn end_forgotten(lists: &mut [RemovedTagList]) {

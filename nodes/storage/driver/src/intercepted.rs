@@ -73,6 +73,7 @@ impl<I: Interceptor> Intercepted<I> {
         let began = Instant::now();
         let result = work.await;
         let took = began.elapsed();
+        self.interceptor.ended(&call, result.as_ref().map(drop));
         let (names, bytes) = result.as_ref().map_or((0, 0), size);
         let stats = CallStats { took, names, bytes };
         self.interceptor.after(&call, &stats).await;
@@ -134,7 +135,8 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
     }
 
     async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
-        let call = self.other(Op::Put, writes.len());
+        let paths: Vec<_> = writes.iter().map(|it| it.path.clone()).collect();
+        let call = self.each(Op::Put, &paths);
         self.run(call, self.driver.put(writes)).await
     }
 
@@ -160,7 +162,8 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
     }
 
     async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
-        let call = self.other(Op::Ensure, writes.len());
+        let paths: Vec<_> = writes.iter().map(|it| it.path.clone()).collect();
+        let call = self.each(Op::Ensure, &paths);
         self.run(call, self.driver.ensure(writes)).await
     }
 
@@ -179,7 +182,8 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
 #[async_trait]
 impl<I: Interceptor> FencedWrites for Intercepted<I> {
     async fn put_new(&self, write: Put) -> Result<bool, StoreError> {
-        let call = self.other(Op::PutNew, 1);
+        let path = write.path.clone();
+        let call = self.one(Op::PutNew, &path);
         self.run(call, self.driver.put_new(write)).await
     }
 
@@ -231,7 +235,8 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
     ) -> Result<(), StoreError> {
-        let call = self.other(Op::PutFenced, writes.len());
+        let paths: Vec<_> = writes.iter().map(|it| it.put.path.clone()).collect();
+        let call = self.each(Op::PutFenced, &paths);
         self.run(call, self.driver.put_fenced(token, writes)).await
     }
 

@@ -33,6 +33,9 @@ pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
         ready(())
     }
 
+    /// Learns the result of a call that was not refused.
+    fn ended(&self, _call: &DriverCall<'_>, _result: Result<(), &StoreError>) {}
+
     /// The most paths that one call of [`Operation::GetEach`] or [`Operation::RemoveFenced`] may have: longer ones are split.
     fn most_paths(&self, _operation: Operation) -> usize {
         usize::MAX
@@ -83,7 +86,7 @@ pub enum Operation {
 pub struct DriverCall<'a> {
     pub driver: &'static str,
     pub operation: Operation,
-    /// Files to read or remove, or directories to list. Empty for calls about something else.
+    /// Files to read, write or remove, or directories to list. Empty for calls about something else.
     pub paths: &'a [StorePath],
     /// Files, names or directories that the call is about.
     pub count: usize,

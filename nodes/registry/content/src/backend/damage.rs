@@ -69,9 +69,7 @@ impl Backend {
     ) -> Result<(), RegistryError> {
         self.damage.catch_up().await;
         let path = layout::blob_data(digest);
-        let published = self.store.publish(staged, &path, attempt).await;
-        let published = published.map_err(RegistryError::from);
-        let outcome = published.inspect_err(|it| self.write_failed(it))?;
+        let outcome = self.store.publish(staged, &path, attempt).await?;
         self.problems.write_succeeded();
         match outcome {
             PublishOutcome::New => self.damage.remove_record(digest).await,

@@ -155,9 +155,7 @@ impl Backend {
             drop(entered);
             written
         }));
-        let written = writing.await.map_err(Unavailable::because)?;
-        let written = written.map_err(RegistryError::from);
-        written.inspect_err(|it| self.write_failed(it))
+        Ok(writing.await.map_err(Unavailable::because)??)
     }
 
     /// The digest that a link contains. The link is durable afterwards, even if another request has just written it.

@@ -355,7 +355,7 @@ impl Manifests {
             ))
             .await
         };
-        tokio::try_join!(data, link).inspect_err(|it| self.backend.write_failed(it))?;
+        tokio::try_join!(data, link)?;
         self.backend.problems.write_succeeded();
         let indexed = self.referrers.stored(name, digest, pushed.manifest, bytes);
         indexed.await?;

@@ -110,21 +110,19 @@ impl Tags {
             // After the versions were read: the store detects what the client pushes elsewhere from then on.
             refuse_abandoned(&self.backend, origin.client).await?;
         }
-        let old = tags.iter().cloned().zip(moves.old.clone());
-        let lost = old.filter_map(|(tag, old)| Some((Some(tag), old.filter(|it| it != digest)?)));
-        let lost = lost.collect();
-        Box::pin(self.keep_undoable(name, lost)).await?;
         editor.are_new = moves.are_new();
-        let (mut created, mut replaced) = (Vec::new(), Vec::new());
+        let (mut created, mut replaced, mut moved) = (Vec::new(), Vec::new(), Vec::new());
         for (at, tag) in tags.iter().cloned().enumerate() {
             let is_fixed = moves.respects_immutable(origin.cause) && self.is_immutable(name, &tag);
             if is_fixed || moves.is_retagging {
                 created.push(tag);
             } else {
+                moved.push((tag.clone(), moves.old.get(at).cloned().flatten()));
                 let seen = moves.seen.get(at).cloned();
                 replaced.push((tag, seen.map_or(Existing::Replace, Existing::KeepNewer)));
             }
         }
+        Box::pin(self.keep_moves_undoable((name, digest), moved)).await?;
         // First: if another image has one of them, no tag moves.
         let creation = self.create(editor, guard, (name, digest, &created));
         let creation = creation.await;

@@ -36,9 +36,10 @@ impl Tags {
             .store
             .modified(&layout::tag_current(name, tag))
             .await?;
-        origin.pushed = history
-            .last_push(tag, digest)
-            .or_else(|| file.map(Into::into));
+        origin.pushed = file.map(|file| match history.entry_of(tag, digest, file) {
+            Some(entry) => entry.pushed.unwrap_or(entry.at),
+            None => file.into(),
+        });
         let change = LinkChange::new(Reference::Tag(tag.clone()), current, Some(digest.clone()));
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {

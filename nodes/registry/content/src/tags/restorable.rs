@@ -39,7 +39,33 @@ impl Tags {
         name: &Name,
         lost: Vec<(Option<Tag>, Digest)>,
     ) -> Result<(), RegistryError> {
-        let Some(period) = self.undo_period(name).filter(|_| !lost.is_empty()) else {
+        self.list_images(name, lost, Vec::new()).await
+    }
+
+    /// Lists the images that a push takes from its tags, and its own: a simultaneous push may replace that without having seen it.
+    pub(super) async fn keep_moves_undoable(
+        &self,
+        (name, digest): (&Name, &Digest),
+        moves: Vec<(Tag, Option<Digest>)>,
+    ) -> Result<(), RegistryError> {
+        let (mut lost, mut pushed) = (Vec::new(), Vec::new());
+        for (tag, old) in moves {
+            if old.as_ref() != Some(digest) {
+                lost.extend(old.map(|old| (Some(tag.clone()), old)));
+                pushed.push((tag, digest));
+            }
+        }
+        self.list_images(name, lost, pushed).await
+    }
+
+    async fn list_images(
+        &self,
+        name: &Name,
+        lost: Vec<(Option<Tag>, Digest)>,
+        pushes: Vec<(Tag, &Digest)>,
+    ) -> Result<(), RegistryError> {
+        let has_images = !lost.is_empty() || !pushes.is_empty();
+        let Some(period) = self.undo_period(name).filter(|_| has_images) else {
             return Ok(());
         };
         let (store, mut entries) = (&*self.backend.store, Vec::<RemovedTag>::new());
@@ -50,10 +76,15 @@ impl Tags {
                 Some(same) => same.pushed,
                 None => store.modified(&link).await?.map_or(now, Timestamp::from),
             };
-            if let Some(mut entry) = RemovedTag::new(name, tag, &digest, now) {
-                (entry.pushed, entry.until) = (pushed, now.plus(period));
-                entries.push(entry);
-            }
+            let (entry, pushed) = (RemovedTag::new(name, tag, &digest, now), pushed.min(now));
+            entries.extend(entry.map(|it| RemovedTag { pushed, ..it }));
+        }
+        for (tag, digest) in pushes {
+            let entry = RemovedTag::new(name, Some(tag), digest, now);
+            entries.extend(entry.map(RemovedTag::into_push));
+        }
+        for entry in &mut entries {
+            entry.until = now.plus(period);
         }
         Ok(ListKind::Undo.record(store, &entries).await?)
     }

@@ -122,7 +122,7 @@ impl UsageCounter {
         total: &mut KeptContent,
     ) -> Result<u64, RegistryError> {
         for removed in reader.records().await?.undoable.values() {
-            for image in removed {
+            for image in removed.iter().filter(|it| !it.is_push()) {
                 for digest in self.reader.tree(&image.digest).await? {
                     unlinked.push((digest, Hold::Restorable(Duration::ZERO)));
                 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError};
+use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError, hold_periods};
 use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_repository::{ListKind, removed_tags};
 use roadstead_util::counted;
 
 use super::ReplicationWriter;
@@ -114,9 +115,15 @@ impl ReplicationWriter {
         let (image, mut step) = ((name.clone(), Key::Tag(tag.clone())), self.step().await);
         let mut record = step.reconcile(&image, self.read_link(&image).await?.as_ref(), now());
         let (present, time) = (record.state.clone(), self.store_time().await?);
+        let backend = self.backend();
+        let mut lists = removed_tags(&*backend.store, hold_periods(&backend.config)).await?;
+        lists.retain(|it| it.kind == ListKind::Retention);
+        let listed = lists.into_iter().flat_map(|it| it.tags);
+        let kept = listed.filter(|it| it.repository == *name && it.tag == *tag && time < it.until);
+        let kept: Vec<Digest> = kept.map(|it| it.digest).collect();
         let loser = record.losers.iter().rfind(|it| {
             let is_meant = digest.is_none_or(|wanted| *wanted == it.digest);
-            is_meant && time < it.until && present.digest() != Some(&it.digest)
+            is_meant && kept.contains(&it.digest) && present.digest() != Some(&it.digest)
         });
         let Some(loser) = loser.map(|it| it.digest.clone()) else {
             return Ok(Err(format!(

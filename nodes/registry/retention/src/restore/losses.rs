@@ -75,6 +75,8 @@ pub(crate) fn find(
             .take_if(|it| RemovedTag::name_of_untagged(&entry.digest).as_ref() == Some(it));
         if *kind == ListKind::Forgotten && !is_pushed_since(&entry.digest, entry.pushed) {
             former.forgotten.insert(loss.digest);
+        } else if *kind == ListKind::Undo && entry.is_push() {
+            former.all.insert(loss.digest);
         } else if *kind != ListKind::Forgotten && !recorded.contains(&key(&loss)) {
             losses.push(loss);
         }
