@@ -20,6 +20,8 @@ pub enum ProxyFault {
     Refused(usize, u16, &'static str),
     /// Requests with this method (`COPY` for copies) and this text in their target get 403, as from a policy.
     Denied(&'static str, &'static str),
+    /// From the first request with this text in its target on, those for images get 403.
+    DeniedFrom(&'static str),
     /// Each `PUT` is refused, as by a bucket at its quota.
     Full,
     /// Another server answers all requests: with this status, content type and body.
@@ -185,6 +187,13 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
             }
             ProxyFault::Denied(only, text) => denial(only == shown && target.contains(text)),
+            ProxyFault::DeniedFrom(text) => {
+                let is_denied = target.contains(text) && is_for_image(target);
+                if is_denied {
+                    *fault = ProxyFault::DeniedFrom("");
+                }
+                denial(is_denied)
+            }
             ProxyFault::Full => first
                 .starts_with("PUT")
                 .then(|| refusal(400, "QuotaExceeded")),

@@ -103,3 +103,27 @@ fn a_deletion_that_fails_midway_reports_the_removed_tags() {
     assert!(!is_audited("b"));
     repository.assert_serves("b", &image);
 }
+
+#[test]
+fn a_removed_tag_is_reported_although_the_store_fails_from_then_on() {
+    let (seaweed, receiver) = (Seaweed::start(), Receiver::start());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "onward");
+    let options = Options::default().storage(storage);
+    let registry = Registry::roadstead(options.yaml(&receiver.endpoint_settings()));
+    let (repository, image) = (registry.repository("app"), Image::new(1).build());
+    repository.push("a", &image);
+    // The tag's link is removed before this directory.
+    proxy.set(ProxyFault::DeniedFrom("tags%2Fa%2Findex"));
+    let digest = image.root().digest.as_str();
+    assert_ne!(repository.delete_manifest(digest).status, 202);
+    proxy.set(ProxyFault::None);
+    repository.manifest("a").expect_status(404);
+    wait_until("the audit log has the tag", SOON, || {
+        let is_it = |line: &str| line.contains("audit=delete") && line.contains(" tag=a ");
+        registry.log().lines().any(is_it)
+    });
+    let mut events = std::iter::repeat_with(|| receiver.next());
+    let deleted = events.find(|it| it["action"] == "delete");
+    assert_eq!(deleted.expect("an event")["target"]["tag"], "a");
+}

@@ -1,9 +1,12 @@
 //! Requests about a repository with many tags cost listings, and no request for each tag.
 
+use std::time::Duration;
+
 use roadstead_mock_http::{BucketOptions, MockBucket};
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::{
-    Content, Family, Image, Options, Registry, Seaweed, registry, seaweed, wait_until,
+    Client, Content, Family, Image, Options, Registry, Seaweed, registry, seaweed, wait_for_work,
+    wait_until,
 };
 use serde_json::json;
 
@@ -13,6 +16,7 @@ use crate::web::{Visitor, between};
 
 const LAYOUT: &str = "root/docker/registry/v2";
 const MANIFESTS: &str = "root/docker/registry/v2/repositories/app/_manifests";
+const SAVED_SEARCH: &str = "root/roadstead/referrers/app/searched";
 
 fn manifest(number: usize) -> (String, Digest) {
     let text = format!(
@@ -30,18 +34,28 @@ fn history(tag: &str, digest: &Digest) -> String {
     format!("{MANIFESTS}/tags/{tag}/index/sha256/{}/link", digest.hex())
 }
 
+/// As another registry would.
+fn store(bucket: &MockBucket, manifest: &[u8], digest: &Digest) {
+    let (hex, shard) = (digest.hex(), digest.hex().split_at(2).0);
+    let data = format!("{LAYOUT}/blobs/sha256/{shard}/{hex}/data");
+    bucket.put(&data, manifest);
+    let link = format!("{MANIFESTS}/revisions/sha256/{hex}/link");
+    bucket.put(&link, digest.as_str());
+}
+
+fn saved_search(bucket: &MockBucket) -> String {
+    let client = Client::new(&format!("http://{}", bucket.server.addr()));
+    let saved = client.get(&format!("/bucket/{SAVED_SEARCH}"));
+    saved.expect_status(200).text()
+}
+
 /// Each tag has a manifest of its own. Every third has no history, and every fifth link ends in a newline.
 fn filled(options: BucketOptions, tags: usize) -> MockBucket {
     let bucket = MockBucket::start(options);
     for number in 0..tags {
         let ((text, digest), tag) = (manifest(number), format!("v{number}"));
-        let (hex, ending) = (digest.hex(), if number % 5 == 0 { "\n" } else { "" });
-        let shard = hex.split_at(2).0;
-        bucket.put(&format!("{LAYOUT}/blobs/sha256/{shard}/{hex}/data"), text);
-        bucket.put(
-            &format!("{MANIFESTS}/revisions/sha256/{hex}/link"),
-            digest.as_str(),
-        );
+        let ending = if number % 5 == 0 { "\n" } else { "" };
+        store(&bucket, text.as_bytes(), &digest);
         bucket.put(&current(&tag), format!("{digest}{ending}"));
         if number % 3 != 0 {
             bucket.put(&history(&tag, &digest), digest.as_str());
@@ -74,6 +88,13 @@ fn within<T>(bucket: &MockBucket, most: usize, work: impl FnOnce() -> T) -> T {
     result
 }
 
+fn wait_for_search(registry: &Registry, subject: &Digest) {
+    let path = format!("/v2/app/referrers/{subject}");
+    wait_for_work("the search has ended", SOON, || {
+        registry.client().get(&path).status == 200
+    });
+}
+
 fn by_digest(number: usize) -> String {
     format!("/v2/app/manifests/{}", manifest(number).1)
 }
@@ -92,6 +113,21 @@ fn a_tag_list_costs_listings_and_skips_a_long_history() {
         app.client().get("/v2/app/tags/list?n=2&last=v7")
     });
     assert_eq!(page.json()["tags"], json!(["v70", "v700"]));
+}
+
+#[test]
+fn a_history_reads_only_the_tags_that_it_shows() {
+    let bucket = filled(BucketOptions::default(), 300);
+    let registry = serve_mock(&bucket, "");
+    registry
+        .client()
+        .delete("/v2/app/manifests/v1")
+        .expect_status(202);
+    bucket.put(&current("v1"), manifest(2).1.as_str());
+    for path in ["/ui/-/history/app", "/ui/-/history/app:v7"] {
+        let page = within(&bucket, 10, || registry.client().get(path));
+        assert_eq!(page.text().matches("changed outside").count(), 1);
+    }
 }
 
 #[test]
@@ -176,8 +212,7 @@ fn an_export_of_one_image_reads_no_other() {
     let signature = Image::new(2).subject(image.root()).build();
     app.push("one", &image);
     app.push("signature", &signature);
-    let referrers = format!("/v2/app/referrers/{}", image.root().digest);
-    app.client().get(&referrers).expect_status(200);
+    wait_for_search(&registry, &image.root().digest);
     let home = tempfile::tempdir().expect("a directory");
     let export = registry::command().args(["export", "--repositories", "app:one", "--config"]);
     let export = export.arg(registry.config()).arg(home.path().join("out"));
@@ -198,7 +233,7 @@ fn searched(yaml: &str) -> (MockBucket, Registry, [Content; 3]) {
         &Content::index(Family::Oci, std::slice::from_ref(&shared)),
     );
     app.push("going", &going);
-    app.referrers(&going.root().digest);
+    wait_for_search(&registry, &going.root().digest);
     registry.stop();
     registry.restart();
     (bucket, registry, [shared, own, going])
@@ -216,6 +251,43 @@ fn a_deletion_beside_many_undeletable_tags_costs_listings() {
         let path = format!("/v2/app/blobs/{}", blob.digest);
         app.client().delete(&path).expect_status(403);
     }
+}
+
+#[test]
+fn a_wrong_saved_search_hides_no_entry_of_an_index() {
+    let rule = "immutable: [{repositories: [app], tags: ['v*'], deletable: false}]\n";
+    let (bucket, registry, [shared, own, _]) = searched(rule);
+    let [shared, own] = [&shared, &own].map(|it| it.root().digest.as_str());
+    let saved = saved_search(&bucket);
+    let wrong = saved.replace(&format!("[\"{shared}\"]"), &format!("[\"{own}\"]"));
+    assert_ne!(wrong, saved);
+    bucket.put(SAVED_SEARCH, wrong.as_str());
+    let app = registry.repository("app");
+    app.delete_manifest(shared).expect_status(403);
+    assert_ne!(saved_search(&bucket), wrong, "the search replaces it");
+}
+
+/// The search takes at least 22 s, and a request waits for 20 s.
+#[test]
+fn referrers_are_refused_until_each_manifest_has_been_read() {
+    let bucket = filled(BucketOptions::default(), 600);
+    let mut registry = serve_mock(&bucket, "");
+    let image = Image::new(1).build();
+    let signature = Image::new(2).subject(image.root()).build();
+    let (subject, signature) = (&image.root().digest, signature.root());
+    store(&bucket, &signature.bytes, &signature.digest);
+    bucket.set_delay(Duration::from_secs(2));
+    let path = format!("/v2/app/referrers/{subject}");
+    let refused = registry.client().get(&path).expect_status(503);
+    assert!(refused.header("retry-after").is_some());
+    assert!(refused.text().contains("still being read"));
+    bucket.set_delay(Duration::ZERO);
+    wait_for_search(&registry, subject);
+    assert_eq!(registry.repository("app").referrers(subject).len(), 1);
+    registry.stop();
+    registry.restart();
+    let app = registry.repository("app");
+    assert_eq!(within(&bucket, 15, || app.referrers(subject)).len(), 1);
 }
 
 #[test]

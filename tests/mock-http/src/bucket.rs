@@ -50,12 +50,17 @@ impl MockBucket {
         let objects = Arc::new(Mutex::new(Objects { options, by_key }));
         let served = Arc::clone(&objects);
         let server = MockServer::start(move |request| {
-            std::thread::sleep(options.delay);
+            let delay = served.lock().options.delay;
+            std::thread::sleep(delay);
             let response = served.lock().respond(request).keep_alive();
             let response = response.header("Date", fmt_http_date(now()));
             response.header("x-amz-request-id", "1")
         });
         Self { server, objects }
+    }
+
+    pub fn set_delay(&self, delay: Duration) {
+        self.objects.lock().options.delay = delay;
     }
 
     pub fn put(&self, key: &str, content: impl Into<Vec<u8>>) {

@@ -11,7 +11,6 @@ use http::{Response, header};
 use parking_lot::Mutex;
 use roadstead_auth::ListedRepositories;
 use roadstead_content::{MemoryBudget, Page, RegistryError, SMALL};
-use roadstead_mirror::PARTIAL_LIST;
 use roadstead_oci::Name;
 use roadstead_sharing::{SharedCalls, SharedReads};
 use serde::Serialize;
@@ -65,7 +64,6 @@ pub(crate) struct ListBody {
     json: Bytes,
     /// The last item, if there are more.
     pub(crate) last: Option<String>,
-    is_partial: bool,
 }
 
 impl ListBody {
@@ -73,9 +71,6 @@ impl ListBody {
     pub(crate) fn response(&self, media_type: &'static str) -> Response<Body> {
         let mut response = Response::new(Body::from(self.json.clone()));
         set(&mut response, header::CONTENT_TYPE, media_type);
-        if self.is_partial {
-            set(&mut response, header::WARNING, PARTIAL_LIST);
-        }
         response
     }
 }
@@ -137,7 +132,6 @@ impl ListResponses {
         Ok(ListBody {
             json: self.held(json_line(document))?,
             last: page.items.last().filter(|_| page.more).map(name_of),
-            is_partial: page.is_partial,
         })
     }
 

@@ -147,7 +147,7 @@ impl ImageReader {
 
     async fn load_indexed(&self, inventory: &mut Inventory, view: &RepositoryView) {
         if let (Some(index), Some(name)) = (&self.index, &view.name)
-            && let Ok(Some((index, _))) = Box::pin(index.searched(name, false)).await
+            && let Ok(Some(index)) = Box::pin(index.searched(name, false)).await
         {
             for id in view.revisions.iter().map(|it| it.content) {
                 if let Some(references) = index.references(&inventory.digest(id)) {

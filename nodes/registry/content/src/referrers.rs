@@ -53,8 +53,7 @@ impl Referrers {
         let pushed = self.pushed(name, query.subject).await?;
         candidates.extend(pushed.iter().cloned());
         let (mut page, mut bytes, mut candidates_read) = (Page::default(), 0, 0);
-        if let Some((index, is_partial)) = self.0.searched(name, false).await? {
-            page.is_partial = is_partial;
+        if let Some(index) = self.0.searched(name, false).await? {
             candidates.extend(index.referrers(query.subject, query.artifact_type));
         }
         candidates.retain(|it| Some(it.as_str()) > query.last);
@@ -87,7 +86,7 @@ impl Referrers {
         &self,
         name: &Name,
     ) -> Result<Option<Arc<RepositorySubjects>>, RegistryError> {
-        Ok(self.0.searched(name, true).await?.map(|it| it.0))
+        self.0.searched(name, true).await
     }
 
     /// The referrers that were pushed to a bucket, at any node. They need no search; some may be deleted.

@@ -29,8 +29,6 @@ const SHORT_LIST: usize = 1000;
 pub struct Page<T> {
     pub items: Vec<T>,
     pub more: bool,
-    /// Items may be missing, since the search for them has not ended.
-    pub is_partial: bool,
 }
 
 impl<T> Default for Page<T> {
@@ -44,11 +42,7 @@ impl<T> Page<T> {
     pub fn cut(mut items: Vec<T>, limit: usize) -> Self {
         let more = items.len() > limit;
         items.truncate(limit);
-        Self {
-            items,
-            more,
-            is_partial: false,
-        }
+        Self { items, more }
     }
 }
 

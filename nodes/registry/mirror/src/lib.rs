@@ -26,7 +26,6 @@ pub use pull::{
     BlobSource, DownloadEvent, Downloads, MirroredRepository, Mirrors, RemoteBlobs,
     RepositoryRoute, RequestedContent, Upstreams, merged_referrers,
 };
-pub use roadstead_upstream::{PARTIAL_LIST, PullError};
-pub use roadstead_upstream::{basic_login, docker_login};
+pub use roadstead_upstream::{PullError, basic_login, docker_login};
 pub use traffic::MirrorTraffic;
 pub use waiting::WaitingImage;

@@ -29,7 +29,6 @@ use roadstead_config::MirrorSettings;
 pub use blob::BlobDownload;
 pub use error::{InvalidUpstream, PullError};
 pub use exchange::LoginTrial;
-pub use listing::PARTIAL_LIST;
 pub use login::docker::{basic_login, docker_login};
 pub use manifest::{FetchedManifest, ResolvedManifest};
 

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use http::{Method, Uri, header};
+use http::{Method, Uri};
 use roadstead_oci::{Descriptor, Digest, MediaType, Name, Reference, Tag};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -15,9 +15,6 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::exchange::PullRequest;
 use crate::origin::OtherHost;
 use crate::{PullError, PullIdentity, UpstreamRegistry, document};
-
-/// The `Warning` of this registry with referrers whose search has not ended. Other versions compare the text.
-pub const PARTIAL_LIST: &str = r#"299 - "the list may be incomplete; try again later""#;
 
 /// Tags or repositories that are requested at a time: Amazon's registries refuse more.
 const TAGS_AT_ONCE: usize = 1000;
@@ -89,7 +86,6 @@ struct ListPage<T> {
     document: T,
     bytes: usize,
     next: Option<Uri>,
-    is_partial: bool,
 }
 
 /// The end of a list, as far as links lead.
@@ -263,9 +259,6 @@ impl UpstreamRegistry {
         let (mut referrers, mut seen) = (Vec::new(), BTreeSet::new());
         let (mut bytes, mut idle) = (0, 0);
         loop {
-            if page.is_partial {
-                return Err(PullError::Failed("its list is still incomplete".to_owned()));
-            }
             let known = referrers.len();
             let listed = page.document.manifests.into_iter().flatten();
             referrers.extend(listed.filter(|it| seen.insert(it.digest.clone())));
@@ -328,12 +321,10 @@ impl UpstreamRegistry {
         let (head, body) = document::read(response, "list", limit).await?;
         let document = serde_json::from_slice(&body);
         let host = OtherHost::of(&head.extensions);
-        let warnings = head.headers.get_all(header::WARNING);
         Ok(ListPage {
             document: document
                 .map_err(|error| host.blame(PullError::Invalid(format!("list: {error}"))))?,
             bytes: body.len(),
-            is_partial: warnings.iter().any(|it| it == PARTIAL_LIST),
             next: link::next_page(&head.headers, &self.exchange.url(request)?)?,
         })
     }

@@ -202,12 +202,13 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         file: &str,
         content: &[u8],
         beside: &str,
-    ) -> Result<Vec<bool>, StoreError> {
+        removed: &mut [bool],
+    ) -> Result<(), StoreError> {
         let call = self.each(Op::RemoveEachIf, directories);
-        let removed = self
+        let removal = self
             .driver
-            .remove_each_if(directories, file, content, beside);
-        self.run(call, removed).await
+            .remove_each_if(directories, file, content, beside, removed);
+        self.run(call, removal).await
     }
 
     async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {

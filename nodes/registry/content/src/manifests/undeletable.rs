@@ -31,15 +31,15 @@ impl Manifests {
         tags.retain(|(tag, image, _)| {
             rules.is_undeletable(name, tag) && seen.insert(image.clone())
         });
-        // The index knows no layers.
+        // The index knows no layers. Without it, each image is read.
         let (layer, mut index) = (layout::layer_link(name, digest), None);
         if tags.len() > AT_ONCE && !self.backend.exists(&layer).await? {
-            index = self.referrers.searched(name, false).await?;
+            index = self.referrers.searched(name, false).await.ok().flatten();
         }
         let index = index.as_ref();
         // Whether the digest is that of this manifest, or of its configuration or a layer.
         let read = move |manifest: Digest| async move {
-            let named = match index.and_then(|it| it.0.references(&manifest)) {
+            let named = match index.and_then(|it| it.references(&manifest)) {
                 Some(known) => known,
                 None => self.reader.references(&manifest).await?.unwrap_or_default(),
             };

@@ -1,4 +1,4 @@
-//! The records of the subject index. They only name candidates, and a search replaces any that is lost.
+//! The records of the subject index. A search replaces any that is lost or damaged.
 //!
 //! ```text
 //! /roadstead/referrers/<name, with S for each slash>/
@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::list_revisions;
 use roadstead_storage_driver::{Driver, JsonRecord, PathError, Put, StoreError, StorePath, layout};
 use serde::{Deserialize, Serialize};
@@ -20,10 +20,31 @@ const SAVED_BYTES: usize = 64 << 20;
 const SLASH: &str = "S";
 
 /// The manifests that a search has read.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedSearch {
     pub(super) outlines: Vec<(Digest, Outline)>,
     pub(super) others: Vec<Digest>,
+    /// Of both lists. Damage that still parses could hide a referrer, or an index that needs a manifest.
+    checksum: Digest,
+}
+
+impl SavedSearch {
+    pub(super) fn new(outlines: Vec<(Digest, Outline)>, others: Vec<Digest>) -> Self {
+        Self {
+            checksum: checksum(&outlines, &others),
+            outlines,
+            others,
+        }
+    }
+
+    pub(super) fn is_intact(&self) -> bool {
+        self.checksum == checksum(&self.outlines, &self.others)
+    }
+}
+
+fn checksum(outlines: &[(Digest, Outline)], others: &[Digest]) -> Digest {
+    let json = serde_json::to_vec(&(outlines, others)).unwrap_or_default();
+    Digest::of(Algorithm::Sha256, &json)
 }
 
 /// A manifest's subject, and the manifests in it: `None` if they are many, or if it names some in an unusual place.

@@ -27,7 +27,7 @@ use crate::manifest_reader::ManifestReader;
 const REPOSITORIES: usize = 1024;
 const MANIFESTS: usize = 1_000_000;
 
-/// Manifests that all searches together read at a time.
+/// Manifests that all searches together read at a time: 20,000 take 6 s in a bucket that is 20 ms away.
 const AT_ONCE: usize = 64;
 
 /// A repository with more manifests is not searched for each request. A bucket lists so many at once.
@@ -38,7 +38,7 @@ const LARGE_IN_BUCKET: usize = 1000;
 const MANY: usize = 1000;
 const MANY_IN_BUCKET: usize = 16;
 
-/// A request waits this long for a search of a bucket. Gateways and containerd wait for 30 s.
+/// A request is refused after waiting this long for a search of a bucket. Gateways and containerd wait for 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The search of a large repository is used no longer than this, unless it took longer.
@@ -150,12 +150,12 @@ impl SubjectIndex {
     }
 
     /// `None` if the repository has no manifests. Unless `is_exact`, the index of a large one may lack manifests of other
-    /// programs, and in a bucket those that have an entry. With it, whether the search is still running.
+    /// programs, and in a bucket those that have an entry.
     pub(crate) async fn searched(
         self: &Arc<Self>,
         name: &Name,
         is_exact: bool,
-    ) -> Result<Option<(Arc<RepositorySubjects>, bool)>, RegistryError> {
+    ) -> Result<Option<Arc<RepositorySubjects>>, RegistryError> {
         let (is_on_bucket, mut modified) = (self.backend.is_on_bucket(), None);
         if !is_on_bucket || !self.repositories.lock().contains_key(name) {
             let times = revision_times(&*self.backend.store, name).await?;
@@ -178,13 +178,11 @@ impl SubjectIndex {
                 || (modified.is_some() && last.value.modified == modified)
         };
         let searched = index.searches.read_unless(&(), suffices, wait, search);
-        let is_partial = searched.await?.is_none();
-        if is_partial && is_exact {
-            return Err(RegistryError::Busy("the registry is stopping"));
-        } else if is_partial {
-            tracing::warn!(%name, "the search for referrers is still running: until it ends, lists may lack those that another registry stored");
-        }
-        Ok(Some((index, is_partial)))
+        // Clients would take a part of a list for the whole, and an empty one for an unsigned image.
+        searched.await?.ok_or(RegistryError::Busy(
+            "the manifests of the repository are still being read for their referrers",
+        ))?;
+        Ok(Some(index))
     }
 
     fn search(
@@ -204,6 +202,7 @@ impl SubjectIndex {
             let mut unread = known.lock().unread(&listed);
             if unread.len() >= many
                 && let Ok(Some(saved)) = record.load_lenient(store).await
+                && saved.is_intact()
             {
                 known.lock().load(saved, &listed);
                 unread = known.lock().unread(&listed);
@@ -252,8 +251,7 @@ impl RepositorySubjects {
             found.subjects.extend(subject.clone());
             found.manifests = entries.clone()?;
         }
-        // An unknown entry may be damage in the saved search.
-        (known.has(digest) && found.manifests.iter().all(|it| known.has(it))).then_some(found)
+        known.has(digest).then_some(found)
     }
 
     /// Without `manifest`, only another registry accepts it, and an export must not leave it out in silence.
@@ -315,9 +313,7 @@ impl KnownManifests {
         self.unsaved = 0;
         let outlines = self.outlines.clone().into_iter();
         let others = listed.iter().filter(|it| self.others.find(it).is_some());
-        SavedSearch {
-            outlines: outlines.map(|(digest, it)| (digest, it.0)).collect(),
-            others: others.cloned().collect(),
-        }
+        let outlines = outlines.map(|(digest, it)| (digest, it.0));
+        SavedSearch::new(outlines.collect(), others.cloned().collect())
     }
 }

@@ -86,8 +86,12 @@ fn the_records_keep_their_format() {
     // The first format has indexes among `others`, so a search replaces it.
     let first = include_str!("../../tests/golden/searched-1.json");
     serde_json::from_str::<records::SavedSearch>(first).unwrap_err();
-    let golden = include_str!("../../tests/golden/searched-2.json");
+    // The second has no checksum.
+    let second = include_str!("../../tests/golden/searched-2.json");
+    serde_json::from_str::<records::SavedSearch>(second).unwrap_err();
+    let golden = include_str!("../../tests/golden/searched-3.json");
     let saved: records::SavedSearch = serde_json::from_str(golden).unwrap();
+    assert!(saved.is_intact());
     assert_eq!(serde_json::to_string(&saved).unwrap(), golden.trim_end());
     let (referrer, (subject, _)) = &saved.outlines[0];
     let subject = subject.as_ref().unwrap();

@@ -240,25 +240,27 @@ impl TagEditor<'_> {
         let (store, name) = (&self.backend.store, self.name);
         let directories: Vec<_> = tags.iter().map(|tag| layout::tag(name, tag)).collect();
         let (file, content) = (layout::CURRENT_LINK, digest.as_str().as_bytes());
-        let removal = store.remove_each_if(&directories, file, content, layout::INDEXES);
-        let (removal, mut read) = (removal.await, Vec::new());
+        let (mut removed, mut read) = (vec![false; tags.len()], Vec::new());
+        let removal = store
+            .remove_each_if(&directories, file, content, layout::INDEXES, &mut removed)
+            .await;
         if removal.is_err() {
-            // A repeated deletion would not find and report the tags that are gone.
+            // A failed request may have removed its tag, which a repeated deletion would not find and report.
             let (links, limit) = (currents(name, tags), layout::LINK_LIMIT);
             read = store.get_each(&links, limit).await.unwrap_or_default();
         }
         let mut others = Vec::new();
-        for (at, tag) in tags.iter().cloned().enumerate() {
-            if matches!(&removal, Ok(removed) if removed.get(at) != Some(&true)) {
+        for (at, (tag, is_removed)) in tags.iter().cloned().zip(removed).enumerate() {
+            if removal.is_ok() && !is_removed {
                 others.push(tag);
                 continue;
             }
             let is_gone = matches!(read.get(at), Some(Err(StoreError::NotFound(_))));
             let mut change = LinkChange::new(Reference::Tag(tag), Some(digest.clone()), None);
-            change.is_confirmed = removal.is_ok() || is_gone;
+            change.is_confirmed = is_removed || is_gone;
             self.changes.push(change);
         }
-        removal.map(|_| others)
+        removal.map(|()| others)
     }
 }
 

@@ -263,6 +263,5 @@ pub fn merged_referrers(
     let more = stored.more || all.len() < found;
     let mut page = Page::cut(all.into_values().collect(), query.limit);
     page.more |= more;
-    page.is_partial = stored.is_partial;
     page
 }

@@ -138,20 +138,6 @@ async fn an_invalid_or_refused_list_of_referrers_is_not_empty() {
     }
 }
 
-#[tokio::test]
-async fn a_partial_list_of_referrers_is_a_failure() {
-    let subject = digest(b"image");
-    for (warning, fails) in [(crate::PARTIAL_LIST, true), (r#"299 - "other""#, false)] {
-        let server = MockServer::start(move |_| {
-            let list = Response::new(200).body(index(b"first"));
-            list.header("warning", warning)
-        });
-        let registry = registry(&server);
-        let listed = registry.referrers(PullIdentity::Configured, name(), &subject);
-        assert_eq!(matches!(listed.await, Err(PullError::Failed(_))), fails);
-    }
-}
-
 fn repositories(names: &[&str]) -> Response {
     Response::json(200, serde_json::json!({ "repositories": names }))
 }

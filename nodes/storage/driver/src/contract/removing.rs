@@ -35,8 +35,9 @@ pub(super) async fn removal_of_many(driver: &dyn Driver) {
     }
     put(driver, "/many/e/index/x/link", b"old").await;
     let all = ["a", "b", "c", "d", "e", "f"].map(directory);
-    let removed = driver.remove_each_if(&all, "current/link", b"old", "index");
-    let removed = removed.await.expect("remove_each_if succeeds");
+    let mut removed = [false; 6];
+    let removal = driver.remove_each_if(&all, "current/link", b"old", "index", &mut removed);
+    removal.await.expect("remove_each_if succeeds");
     assert_eq!(removed, [true, false, true, false, false, false]);
     for name in ["a", "c"] {
         for file in ["current/link", "index/x/link"] {
@@ -82,7 +83,7 @@ pub(super) async fn racing_replacements(driver: &dyn Driver) {
         put(driver, "/r/link", b"old").await;
         let directory = [path("/r")];
         let (removed, ()) = futures::future::join(
-            driver.remove_each_if(&directory, "link", b"old", "index"),
+            driver.remove_each_if(&directory, "link", b"old", "index", &mut [false]),
             put(driver, "/r/link", b"new"),
         )
         .await;

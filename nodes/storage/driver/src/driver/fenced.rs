@@ -27,34 +27,42 @@ pub trait FencedWrites: FileStore {
     -> Result<bool, StoreError>;
 
     /// Removes the file of that path from each of these directories if it has this content, and then the directory `beside`
-    /// it; returns which it removed. Directories that are empty then go as well. Like [`remove_if`](Self::remove_if), but
-    /// faster for many: a file that another writer puts there meanwhile stays, or is put back. After a failure it
-    /// finishes the requests that it began, so the caller can read which files are gone.
+    /// it. Directories that are empty then go as well. Like [`remove_if`](Self::remove_if), but faster for many: a file that
+    /// another writer puts there meanwhile stays, or is put back.
+    ///
+    /// `removed` has a flag for each directory, which is set when its file is removed: so it also holds after a failure.
+    /// The call then finishes the requests that it began, and the caller can read whether the failed ones had an effect.
     async fn remove_each_if(
         &self,
         directories: &[StorePath],
         file: &str,
         content: &[u8],
         beside: &str,
-    ) -> Result<Vec<bool>, StoreError> {
-        let remove = |directory: StorePath| async move {
-            let below = |rest: &str| format!("{directory}/{rest}").parse::<StorePath>();
-            let (Ok(file), Ok(beside)) = (below(file), below(beside)) else {
-                return Ok(false);
-            };
-            let removed = self.remove_if(&file, Expected::Content(content)).await?;
-            if removed {
-                self.remove(&beside).await.optional()?;
-                self.prune(&directory).await?;
-            }
-            Ok::<_, StoreError>(removed)
-        };
-        let mut removed = Vec::new();
-        for some in directories.chunks(super::bulk::CONCURRENCY) {
-            let results = join_all(some.iter().cloned().map(remove)).await;
-            removed.extend(results.into_iter().collect::<Result<Vec<_>, _>>()?);
+        removed: &mut [bool],
+    ) -> Result<(), StoreError> {
+        let mut removals = Vec::new();
+        for (directory, removed) in directories.iter().zip(removed) {
+            removals.push(async move {
+                let below = |rest: &str| format!("{directory}/{rest}").parse::<StorePath>();
+                let (Ok(file), Ok(beside)) = (below(file), below(beside)) else {
+                    return Ok(());
+                };
+                *removed = self.remove_if(&file, Expected::Content(content)).await?;
+                if *removed {
+                    self.remove(&beside).await.optional()?;
+                    self.prune(directory).await?;
+                }
+                Ok::<_, StoreError>(())
+            });
         }
-        Ok(removed)
+        while !removals.is_empty() {
+            let some = removals.drain(..removals.len().min(super::bulk::CONCURRENCY));
+            join_all(some)
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
+        }
+        Ok(())
     }
 
     /// Whether the store keeps an existing file in [`put_new`](Self::put_new) and for [`Existing::Keep`], for all writers.

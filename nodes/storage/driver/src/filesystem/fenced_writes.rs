@@ -52,11 +52,18 @@ impl FencedWrites for FilesystemDriver {
         file: &str,
         content: &[u8],
         _beside: &str,
-    ) -> Result<Vec<bool>, StoreError> {
+        removed: &mut [bool],
+    ) -> Result<(), StoreError> {
         let (directories, file, content) =
             (directories.to_vec(), file.to_owned(), content.to_vec());
-        let removing = self.on_disk(move |tree| tree.remove_each_if(&directories, &file, &content));
-        let (removed, trash) = removing.await?;
+        let mut flags = removed.to_vec();
+        let removing = self.on_disk(move |tree| {
+            let trash = tree.remove_each_if(&directories, &file, &content, &mut flags);
+            Ok((flags, trash))
+        });
+        let (flags, trash) = removing.await?;
+        removed.copy_from_slice(&flags);
+        let trash = trash?;
         let (tree, emptying) = (Arc::clone(&self.tree), Arc::clone(&self.emptying));
         let is_large = trash.len() > EMPTIED_AT_ONCE;
         let empty = move || {
@@ -74,7 +81,7 @@ impl FencedWrites for FilesystemDriver {
         } else {
             drop(tokio::task::spawn_blocking(empty));
         }
-        Ok(removed)
+        Ok(())
     }
 
     async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {

@@ -88,30 +88,27 @@ impl Tree {
         directories: &[StorePath],
         file: &str,
         content: &[u8],
-    ) -> Result<(Vec<bool>, Vec<Trash>), StoreError> {
-        let (mut removed, mut trash) = (Vec::with_capacity(directories.len()), Vec::new());
-        for directory in directories {
+        removed: &mut [bool],
+    ) -> Result<Vec<Trash>, StoreError> {
+        let mut trash = Vec::new();
+        for (directory, removed) in directories.iter().zip(removed) {
             let link = StorePath::of(format_args!("{directory}/{file}"));
             if !self.holds(&link, content)? {
-                removed.push(false);
                 continue;
             }
             let aside = match self.set_aside(directory) {
                 Ok(aside) => aside,
-                Err(StoreError::NotFound(_)) => {
-                    removed.push(false);
-                    continue;
-                }
+                Err(StoreError::NotFound(_)) => continue,
                 // It is in a lower layer of a container's image, or on a full disk. The rest of it means nothing without the file.
                 Err(error) if is_apart(&error) || error.is_full() => {
-                    removed.push(self.remove_if(&link, content)?);
+                    *removed = self.remove_if(&link, content)?;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
             let is_it = self.take_moved((&aside, file), &link, content);
             trash.push(Trash(aside));
-            removed.push(is_it?);
+            *removed = is_it?;
         }
         self.listings.forget_files();
         let mut above: Vec<&str> = directories.iter().map(|it| parent(relative(it))).collect();
@@ -119,7 +116,7 @@ impl Tree {
         for above in above {
             self.sync_names_in(above)?;
         }
-        Ok((removed, trash))
+        Ok(trash)
     }
 
     /// Removes the file from a directory that was moved away if it has this content, and otherwise returns it to `path`.
@@ -260,9 +257,11 @@ mod tests {
         (root, tree)
     }
 
-    fn remove(tree: &Tree, tag: &str) -> Vec<bool> {
-        let removed = tree.remove_each_if(&[tag.parse().unwrap()], "current/link", b"old");
-        removed.unwrap().0
+    fn remove(tree: &Tree, tag: &str) -> [bool; 1] {
+        let (tag, mut removed) = ([tag.parse().unwrap()], [false]);
+        let removal = tree.remove_each_if(&tag, "current/link", b"old", &mut removed);
+        removal.unwrap();
+        removed
     }
 
     /// As in a system call that resolved the directory before the removal and continues afterwards.
