@@ -1,5 +1,7 @@
 //! `roadstead history`, and the push times that it records.
 
+mod rows;
+
 use std::fs;
 use std::path::Path;
 
@@ -16,7 +18,7 @@ const NEWEST: &str =
     "retention: {interval: 0, rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 1}}]}\n";
 
 fn history(config: &Path, of: &str) -> Vec<Value> {
-    let run = command().args(["history", of, "--json", "--config"]);
+    let run = command().args(["history", of, "-n0", "--json", "--config"]);
     let document = run.arg(config).ok().json();
     document["changes"].as_array().expect("a list").clone()
 }

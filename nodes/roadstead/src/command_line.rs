@@ -101,7 +101,8 @@ enum RoadsteadCommand {
     Usage(usage::UsageArguments),
     /// Show who changed which tag when, from which image to which, and why.
     ///
-    /// Reads the storage; the registry may be running. The newest change comes first.
+    /// Reads the storage; the registry may be running. The newest change comes first. In the table, an image's row stands
+    /// for its platforms and signatures, too; --json lists each change, with whole digests.
     #[command(args = remote_capable())]
     History(history::HistoryArguments),
     /// Preview, remove and restore the tags that no retention rule keeps.

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use roadstead_admin::TagSelection;
-use roadstead_content::{Journal, JournalEntry};
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_content::{HistoryQuery, HistoryRow, Journal, short_digest};
+use roadstead_oci::{Name, Reference, Tag};
 use roadstead_server::{Right, storage};
+use roadstead_util::counted;
 use serde_json::{Value, json};
 
 use crate::output::{Output, rfc3339};
@@ -18,9 +18,12 @@ use crate::{admin, caller, configuration, process, restore};
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 pub(crate) struct HistoryArguments {
-    /// A repository, also a deleted one, or one of its tags.
-    #[arg(value_name = "REPOSITORY[:TAG]", required = true)]
-    image: Option<TagSelection>,
+    /// A repository, also a deleted one; one of its tags; or an image, to see which tags had it.
+    #[arg(value_name = "REPOSITORY[:TAG|@DIGEST]", required = true, value_parser = restore::image)]
+    image: Option<restore::Image>,
+    /// Show this many changes; 0 shows all.
+    #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = 50)]
+    limit: usize,
     #[command(subcommand)]
     action: Option<Action>,
 }
@@ -42,17 +45,17 @@ impl HistoryArguments {
     /// The repository, if the command only shows its history.
     pub(crate) fn shown(&self) -> Option<&Name> {
         let image = self.image.as_ref().filter(|_| self.action.is_none());
-        image.map(|it| &it.repository)
+        image.map(|it| &it.0.repository)
     }
 }
 
 /// A remote client sees as much as in the web UI.
-fn hide_details(name: &Name, changes: &mut [JournalEntry]) {
+fn hide_details(name: &Name, rows: &mut [HistoryRow]) {
     let (actors, reasons) = (
         caller::has(Right::SeeActors(name)),
         caller::has(Right::Administer),
     );
-    for it in changes {
+    for HistoryRow { change: it, .. } in rows {
         it.reason.take_if(|_| !reasons);
         if !actors {
             (it.user, it.token, it.peer) = (None, None, None);
@@ -68,54 +71,90 @@ pub(crate) fn run(
     if let Some(Action::Forget { image }) = &arguments.action {
         return restore::forget(image.clone(), path, output);
     }
-    let image = arguments.image.as_ref().context("name a repository")?;
-    let (name, tag) = (&image.repository, &image.tag);
-    let config = configuration::load_for_command(path)?;
+    let (image, digest) = arguments.image.clone().context("name a repository")?;
+    let (name, config) = (&image.repository, configuration::load_for_command(path)?);
     admin::check_storage(&config)?;
-    let mut changes = process::block_on(async {
+    let digest = digest.map(|it| it.resolve(&config, name)).transpose()?;
+    let tag = image.tag.map(Reference::Tag);
+    let query = HistoryQuery {
+        name,
+        only: digest.map(Reference::Digest).or(tag),
+        from: 0,
+        rows: Some(arguments.limit)
+            .filter(|it| *it > 0)
+            .unwrap_or(usize::MAX),
+        is_grouped: !output.is_json,
+    };
+    let mut page = process::block_on(async {
         let store = storage::open_to_read(&config).await?;
         let journal = Journal::new(store.context(storage::NO_DRIVER)?);
-        Ok(journal.changes(name, tag.as_ref()).await?)
+        let page = journal.page(&query).await?;
+        match &query.only {
+            _ if !page.rows.is_empty() => Ok(page),
+            None if journal.has_tags(name).await? => Ok(page),
+            None => bail!("{name} has no history; `roadstead usage` lists the repositories"),
+            Some(it) => {
+                bail!("{name} has no history of {it}; `roadstead history {name}` lists its changes")
+            }
+        }
     })?;
-    hide_details(name, &mut changes);
-    ensure!(
-        !changes.is_empty(),
-        "{image} has no history; `roadstead usage` lists the repositories"
-    );
-    let mut rows = vec![["TIME", "TAG", "BY", "FROM", "TO", "CHANGE"].map(str::to_owned)];
-    rows.extend(changes.iter().map(row));
-    let changes: Value = changes.iter().map(object).collect();
-    let document = json!({"repository": name, "changes": changes});
-    output.report(columns(&rows, [false; 6]), &document)?;
+    let more = page.next.is_some() || page.rows.len() > query.rows;
+    page.rows.truncate(query.rows);
+    hide_details(name, &mut page.rows);
+    let changes: Value = page.rows.iter().map(object).collect();
+    let document = json!({"repository": name, "changes": changes, "more": more});
+    output.report(table(&page.rows, more), &document)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Digests are whole, so that they can be pulled and restored.
-fn row(change: &JournalEntry) -> [String; 6] {
-    let reason = change.reason.as_ref().map(|it| format!(": {it}"));
+/// Details have a line of their own, so that the table fits a terminal.
+fn table(rows: &[HistoryRow], more: bool) -> String {
+    if rows.is_empty() {
+        return "No changes are recorded.".to_owned();
+    }
+    let mut all = vec![["TIME", "TAG", "CHANGE", "FROM", "TO", "BY"].map(str::to_owned)];
+    all.extend(rows.iter().map(cells));
+    let table = columns(&all, [false; 6]);
+    let indent = " ".repeat(table.find("TAG").unwrap_or(0));
+    let mut lines = Vec::from_iter(table.lines().take(1).map(str::to_owned));
+    for (line, row) in table.lines().skip(1).zip(rows) {
+        lines.push(line.to_owned());
+        let parts = counted(row.parts, "more manifest", "more manifests");
+        lines.extend((row.parts > 0).then(|| format!("{indent}with {parts}")));
+        lines.extend(row.change.reason.iter().map(|it| format!("{indent}{it}")));
+    }
+    if rows.iter().any(|it| it.is_collected) {
+        lines.push("\n* collected: the image can no longer be restored".to_owned());
+    }
+    if more {
+        lines.push("\nThere are older changes; --limit 0 shows all.".to_owned());
+    }
+    lines.join("\n")
+}
+
+fn cells(row: &HistoryRow) -> [String; 6] {
+    let (change, mark) = (&row.change, if row.is_collected { "*" } else { "" });
     let cells = [
         change
             .time()
             .map_or_else(|| Some("unknown".to_owned()), rfc3339),
-        change.tag().map(Tag::to_string),
+        row.tag_label(),
+        Some(change.cause.label().to_owned()),
+        change.former().map(|it| short_digest(it) + mark),
+        change.new.as_ref().map(short_digest),
         change.actor(),
-        change.former().map(Digest::to_string),
-        change.new.as_ref().map(Digest::to_string),
-        Some(format!(
-            "{}{}",
-            change.cause.label(),
-            reason.unwrap_or_default()
-        )),
     ];
     cells.map(|it| it.unwrap_or_else(|| "-".to_owned()))
 }
 
-fn object(it: &JournalEntry) -> Value {
+fn object(row: &HistoryRow) -> Value {
+    let it = &row.change;
     let pushed = it.pushed.map(Into::into).or_else(|| it.time());
     json!({
         "time": it.time().and_then(rfc3339),
         "tag": it.tag().map(Tag::as_str),
         "old": it.former(),
+        "collected": row.is_collected,
         "new": it.new,
         "cause": it.cause,
         "reason": it.reason,

@@ -141,7 +141,7 @@ fn images_that_run_survive_retention_and_collection() {
         "{output}"
     );
     assert!(
-        output.contains("1 images marked as in use for 30d"),
+        output.contains("1 image marked as in use for 30d"),
         "{output}"
     );
 

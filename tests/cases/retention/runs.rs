@@ -69,7 +69,7 @@ fn is_removed_and_restored(client: &Client, config: &Path) {
     let listed = retention(config, &["restore"]);
     assert!(listed.contains("2 tags can be restored"), "{listed}");
     let restored = retention(config, &["restore", "team/app:v1"]);
-    assert!(restored.contains("1 tags restored"), "{restored}");
+    assert!(restored.contains("1 tag restored"), "{restored}");
     assert_eq!(repository.tags(), ["v1", "v3"]);
     repository.assert_serves("v1", &images[0]);
 }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use roadstead_content::short_digest;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_util::{Age, counted};
@@ -40,6 +41,10 @@ pub enum RestoreSelection {
     Digest(Digest),
     /// The images that were overwritten or deleted within this time.
     Since(Duration),
+    /// The same, from this time on.
+    SinceTime(Timestamp),
+    /// The images that were deleted between these times.
+    Deletions(RangeInclusive<Timestamp>),
     /// The images that the same user deleted in the web UI between these times.
     WebDeletion(RangeInclusive<Timestamp>),
 }
@@ -51,16 +56,25 @@ pub struct RestoredImage {
     pub tag: Option<String>,
     pub digest: Digest,
     pub error: Option<String>,
+    /// The image that the tag had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Digest>,
 }
 
-impl fmt::Display for RestoredImage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, digest) = (&self.repository, &self.digest);
-        match (&self.tag, &self.error) {
-            (Some(tag), None) => write!(f, "{name}:{tag} restored: {digest}"),
-            (Some(tag), Some(error)) => write!(f, "{name}:{tag} not restored: {error}"),
-            (None, None) => write!(f, "{name}@{digest} restored"),
-            (None, Some(error)) => write!(f, "{name}@{digest} not restored: {error}"),
+impl RestoredImage {
+    pub fn line(&self, dry_run: bool) -> String {
+        let (name, digest) = (&self.repository, short_digest(&self.digest));
+        let (image, target) = match &self.tag {
+            Some(tag) => (format!("{name}:{tag}"), format!(": {digest}")),
+            None => (format!("{name}@{digest}"), String::new()),
+        };
+        let replaced = self.replaced.iter().map(short_digest);
+        let replaced: String = replaced.map(|it| ", replacing ".to_owned() + &it).collect();
+        match (&self.error, dry_run) {
+            (None, false) => format!("{image} restored{target}{replaced}"),
+            (None, true) => format!("{image} would be restored{target}{replaced}"),
+            (Some(error), false) => format!("{image} not restored: {error}"),
+            (Some(error), true) => format!("{image} would not be restored: {error}"),
         }
     }
 }
@@ -77,18 +91,19 @@ pub enum RetentionReply {
     RunEnded(usize, Duration),
     #[display("{_0} {_1}, for another {}", Age(*_2))]
     Restorable(TagSelection, Digest, Duration),
-    #[display("{_0} tags can be restored")]
+    #[display("{} can be restored", counted(*_0, "tag", "tags"))]
     ListEnded(usize),
     #[display("{_0} restored: {_1}")]
     Restored(TagSelection, Digest),
     #[display("{_0} not restored: {_1}")]
     NotRestored(TagSelection, String),
-    #[display("{_0} tags restored, {_1} failed")]
+    #[display("{} restored, {_1} failed", counted(*_0, "tag", "tags"))]
     RestoreEnded(usize, usize),
     #[display("{_0} is not in the registry")]
     UnknownImage(ImageReference),
     #[display("{_0} images marked as in use for {}", Age(*_1))]
     Marked(usize, Duration),
+    #[display("{}", _0.line(false))]
     Image(RestoredImage),
     #[display("{_0}@{_1} can no longer be restored")]
     Forgotten(Name, Digest),
@@ -98,6 +113,10 @@ impl RetentionReply {
     /// The text of the next reply. `untagged` counts the removed untagged images, since `RunEnded` has only tags.
     pub fn line(&self, untagged: &mut usize) -> String {
         *untagged += usize::from(matches!(self, Self::UntaggedRemoved(..)));
+        // Commands of release 1.0.0 parse the plural, so `Display` keeps it.
+        if let Self::Marked(1, period) = self {
+            return format!("1 image marked as in use for {}", Age(*period));
+        }
         let (Self::RunEnded(tags, undo), 1..) = (self, *untagged) else {
             return self.to_string();
         };

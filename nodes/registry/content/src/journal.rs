@@ -8,6 +8,8 @@
 pub(crate) mod batches;
 pub(crate) mod entry;
 pub(crate) mod history;
+pub(crate) mod page;
+pub(crate) mod rows;
 mod segments;
 mod writer;
 
@@ -20,11 +22,10 @@ use parking_lot::Mutex;
 use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_repository::{StoreCopy, TagEntry, read_tags};
-use roadstead_storage_driver::{Driver, StoreError, layout};
+use roadstead_repository::StoreCopy;
+use roadstead_storage_driver::{Driver, StoreError};
 
 use batches::{PendingChange, changes_in};
-use entry::JournalEntry;
 use history::History;
 
 /// Files that are read or removed at a time.
@@ -90,25 +91,6 @@ impl Journal {
                 History::new(name, Vec::new())
             }
         }
-    }
-
-    /// The changes that operators see, the newest first, with those that other programs have made.
-    pub async fn changes(
-        &self,
-        name: &Name,
-        tag: Option<&Tag>,
-    ) -> Result<Vec<JournalEntry>, StoreError> {
-        let (store, began) = (&*self.store, now());
-        let links = if let Some(tag) = tag {
-            let link = layout::tag_current(name, tag);
-            let content = store.get_lenient(&link, layout::LINK_LIMIT).await?;
-            let target = content.and_then(|it| layout::link_target(&it));
-            Vec::from_iter(target.map(|it| (tag.clone(), it, None)))
-        } else {
-            let tags = read_tags(store, name).await?.into_iter();
-            tags.filter_map(TagEntry::valid).collect()
-        };
-        Ok(self.read(name, tag).await?.changes(links, began))
     }
 }
 

@@ -3,9 +3,11 @@
 mod losses;
 mod undo;
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, HashSet};
+use std::iter::from_fn;
+use std::time::{Duration, SystemTime};
 
+use futures::future::join_all;
 use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
 use roadstead_content::{Cause, ImageRestorer, RegistryError};
 use roadstead_metadata_client::Timestamp;
@@ -13,9 +15,9 @@ use roadstead_oci::{Name, Tag};
 use roadstead_repository::{ListKind, RemovedTag, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 
-use crate::Retention;
 use crate::restored::{Restoration, TAGS_IN_RECORD};
 use crate::run::RetentionOutput;
+use crate::{AT_ONCE, Retention};
 use losses::Loss;
 
 /// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
@@ -93,7 +95,7 @@ impl Retention {
         let mut count = 0;
         for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
             let (manifests, name) = (&self.content.manifests, &repository[0].repository);
-            let mut restorer = ImageRestorer::new(manifests, name, Origin::of(Cause::Restore));
+            let mut restorer = ImageRestorer::new(manifests, name, self.origin(Cause::Restore));
             restorer.origin.has_own_audit = true;
             let images: Vec<Loss> = repository.iter().map(Loss::listed).collect();
             let print = &|reply| print(self.report_tag(reply));
@@ -137,7 +139,7 @@ impl Retention {
         images: &[Loss],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let (store, name, mut restorer) = (self.store(), restorer.name, restorer.clone());
+        let (store, name) = (self.store(), restorer.name);
         let stay = self.settings().map(|it| it.in_use);
         let stay = stay.filter(|it| !it.is_zero()).unwrap_or(STAY);
         let mut count = 0;
@@ -149,28 +151,62 @@ impl Retention {
             if !restorer.dry_run {
                 file.save(store, &record).await?;
             }
-            for (image, place) in images.iter().zip(places) {
-                let tag = image.tag.as_ref();
-                restorer.origin.pushed = image.pushed;
-                let result = Box::pin(restorer.restore(&image.digest, tag)).await;
-                // Without this time, the tag has no rank either.
-                if let (Ok(()), Some((tag, at))) = (&result, tag.zip(place))
-                    && let Ok(Some(written)) = store.modified(&layout::tag_current(name, tag)).await
-                {
-                    record.set_written(at, written);
+            let mut pending = images.iter().zip(places).peekable();
+            while pending.peek().is_some() {
+                // Side by side, but for tags of one image: its parts are pushed once.
+                let mut digests = HashSet::new();
+                let is_other = |it: &(&Loss, _), digests: &mut HashSet<_>| {
+                    digests.len() < AT_ONCE && digests.insert(it.0.digest.clone())
+                };
+                let together = from_fn(|| pending.next_if(|it| is_other(it, &mut digests)));
+                let (together, places): (Vec<_>, Vec<_>) = together.unzip();
+                let each = together
+                    .into_iter()
+                    .map(|it| self.restore_image(restorer, it));
+                for ((image, written), place) in join_all(each).await.into_iter().zip(places) {
+                    // Without this time, the tag has no rank either.
+                    if let Some((at, written)) = place.zip(written) {
+                        record.set_written(at, written);
+                    }
+                    count += usize::from(image.error.is_none());
+                    print(RetentionReply::Image(image));
                 }
-                count += usize::from(result.is_ok());
-                print(RetentionReply::Image(RestoredImage {
-                    repository: name.clone(),
-                    tag: tag.map(Tag::to_string),
-                    digest: image.digest.clone(),
-                    error: result.err().map(|it| it.to_string()),
-                }));
             }
             if !restorer.dry_run {
                 file.save(store, &record).await?;
             }
         }
         Ok(count)
+    }
+
+    /// Also returns the time of the restored tag's link.
+    async fn restore_image(
+        &self,
+        restorer: &ImageRestorer<'_>,
+        image: &Loss,
+    ) -> (RestoredImage, Option<SystemTime>) {
+        let (name, tag, mut restorer) = (restorer.name, image.tag.as_ref(), restorer.clone());
+        restorer.origin.pushed = image.pushed;
+        let replaced = match tag.filter(|_| restorer.overwrites) {
+            Some(tag) => self.content.backend.read_tag(name, tag).await.ok(),
+            None => None,
+        };
+        let result = Box::pin(restorer.restore(&image.digest, tag)).await;
+        let written = match tag.filter(|_| result.is_ok() && !restorer.dry_run) {
+            Some(tag) => self
+                .store()
+                .modified(&layout::tag_current(name, tag))
+                .await
+                .ok(),
+            None => None,
+        };
+        let restored = RestoredImage {
+            repository: name.clone(),
+            tag: tag.map(Tag::to_string),
+            digest: image.digest.clone(),
+            error: result.err().map(|it| it.to_string()),
+            replaced: replaced.flatten().filter(|it| *it != image.digest),
+        };
+        (restored, written.flatten())
     }
 }

@@ -111,7 +111,7 @@ pub(crate) fn machine_date(time: impl Borrow<SystemTime>) -> String {
 
 /// The first twelve hexadecimal digits, by which people and docker distinguish images.
 pub(crate) fn short(digest: &Digest) -> String {
-    digest.hex().chars().take(12).collect()
+    roadstead_content::short_digest(digest)
 }
 
 /// A text of at most this many bytes.

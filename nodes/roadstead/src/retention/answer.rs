@@ -48,8 +48,10 @@ pub(crate) async fn run(
     let untagged = Mutex::new(0);
     let print = |reply: Reply| {
         if !output.is_json {
-            let prefix = if dry_run { "dry run: " } else { "" };
-            return output::line(format!("{prefix}{}", reply.line(&mut untagged.lock())));
+            return output::line(match reply {
+                Reply::Image(image) => image.line(dry_run),
+                other => other.line(&mut untagged.lock()),
+            });
         }
         add(&mut document.lock(), reply);
         Ok(())

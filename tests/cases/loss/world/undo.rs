@@ -199,7 +199,7 @@ impl World {
     pub(super) fn read_history(&mut self) {
         for repository in self.model.repositories() {
             let difference = || {
-                let output = self.command(&["history", repository, "--json", "--config"]);
+                let output = self.command(&["history", repository, "-n0", "--json", "--config"]);
                 self.model
                     .compare_history(repository, &list(&output, "changes"))
             };

@@ -1,7 +1,6 @@
 //! The entries of one repository: its push times, its changes, and their bounds. Without I/O.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use roadstead_metadata_client::Timestamp;
@@ -124,25 +123,24 @@ impl History {
         (written.contains(&file) || self.copy.contains(file)).then_some(entry)
     }
 
-    /// `links` are the present tags, whose reading began at the time `read`.
-    pub(super) fn changes(
-        self,
-        links: Vec<(Tag, Digest, Option<SystemTime>)>,
+    /// The change of another program, if no entry explains a link whose reading began at the time `read`.
+    pub(super) fn unexplained(
+        &self,
+        tag: &Tag,
+        link: Option<Digest>,
         read: Timestamp,
-    ) -> Vec<JournalEntry> {
-        let recorded = self.entries.iter().filter_map(JournalEntry::tag);
-        let mut tags: BTreeMap<_, _> = recorded.map(|it| (it.clone(), (None, None))).collect();
-        tags.extend(links.into_iter().map(|it| (it.0, (Some(it.1), it.2))));
-        let (mut changes, origin) = (Vec::new(), Origin::of(Cause::Outside));
-        for (tag, (link, file)) in tags {
-            // Its time only gives it a place in the list.
-            let outside = |last: Option<&JournalEntry>, new, at: Timestamp| {
-                let old = last.and_then(|it| it.new.clone());
-                let at = last.map_or(at, |it| it.at.max(at));
-                let change = LinkChange::new(Reference::Tag(tag.clone()), old, new);
-                JournalEntry::new(&origin, change, at, at)
-            };
-            let (entries, mut last) = (self.of_tag(&tag), None::<&JournalEntry>);
+    ) -> Option<JournalEntry> {
+        let entries = self.of_tag(tag);
+        let is_explained =
+            explains(entries, link.as_ref(), read, NEVER) || (entries.is_empty() && link.is_none());
+        (!is_explained).then(|| outside(Reference::Tag(tag.clone()), entries.last(), link, read))
+    }
+
+    /// The changes that operators see, the newest first, with those that other programs have made between two entries.
+    pub(super) fn changes(&self) -> Vec<JournalEntry> {
+        let mut changes = Vec::new();
+        for entries in self.entries.chunk_by(|a, b| a.reference == b.reference) {
+            let mut last = None::<&JournalEntry>;
             for entry in entries {
                 let follows = last.map_or_else(
                     || !entry.is_repetition(),
@@ -151,26 +149,31 @@ impl History {
                             || explains(entries, entry.old.as_ref(), entry.began, entry.at)
                     },
                 );
-                if !follows {
-                    changes.push(outside(last, entry.old.clone(), entry.began));
+                if !follows && entry.tag().is_some() {
+                    let (tag, found) = (entry.reference.clone(), entry.old.clone());
+                    changes.push(outside(tag, last, found, entry.began));
                 }
                 changes.push(entry.clone());
                 last = Some(entry);
             }
-            if !explains(entries, link.as_ref(), read, NEVER) {
-                changes.push(outside(
-                    last,
-                    link,
-                    file.map(Into::into).unwrap_or_default(),
-                ));
-            }
         }
-        changes.extend(self.entries.into_iter().filter(|it| it.tag().is_none()));
         changes.retain(|it| !it.is_repetition() && !it.is_untagged_push());
         changes.reverse();
-        changes.sort_by_key(|it| Reverse(it.at));
+        changes.sort_by_key(|it| (Reverse(it.at), it.tag().is_some()));
         changes
     }
+}
+
+/// The change of another program. Its time only gives it a place in the list.
+fn outside(
+    tag: Reference,
+    last: Option<&JournalEntry>,
+    new: Option<Digest>,
+    at: Timestamp,
+) -> JournalEntry {
+    let change = LinkChange::new(tag, last.and_then(|it| it.new.clone()), new);
+    let at = last.map_or(at, |it| it.at.max(at));
+    JournalEntry::new(&Origin::of(Cause::Outside), change, at, at)
 }
 
 /// Applies the bounds to all entries of a repository, which are sorted.

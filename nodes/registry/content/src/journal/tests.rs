@@ -1,6 +1,7 @@
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::MemoryDriver;
 
+use super::entry::JournalEntry;
 use super::history::{prune, sort};
 use super::segments::directory;
 use super::*;
@@ -46,8 +47,9 @@ fn only_a_link_that_no_entry_explains_has_changed_outside() {
         (&[(0, 1, 10), (0, 2, 12), (1, 3, 30)], 3, "ppp"),
         (&[(0, 1, 200)], 0, "p"),
     ] {
-        let links = Vec::from_iter(image(link).map(|it| ("v1".parse().unwrap(), it, None)));
-        let changes = history(moves).changes(links, Timestamp(100));
+        let (history, tag) = (history(moves), "v1".parse().unwrap());
+        let mut changes = Vec::from_iter(history.unexplained(&tag, image(link), Timestamp(100)));
+        changes.extend(history.changes());
         let kinds = changes.iter().map(|it| it.time().map_or('o', |_| 'p'));
         assert_eq!(kinds.collect::<String>(), expected, "{moves:?}");
     }

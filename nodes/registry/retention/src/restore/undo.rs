@@ -38,7 +38,10 @@ impl Retention {
         let (history, losses, former) = self.read_losses(name).await?;
         let mut restorer = ImageRestorer::new(&self.content.manifests, name, origin);
         (restorer.former, restorer.dry_run) = (Some(&former), dry_run);
-        restorer.overwrites = matches!(selection, Selection::Tag(..) | Selection::Since(_));
+        restorer.overwrites = matches!(
+            selection,
+            Selection::Tag(..) | Selection::Since(_) | Selection::SinceTime(_)
+        );
         let mut images = self.select(&restorer, selection, &history, &losses).await?;
         let first = images.first().ok_or(NO_MATCH)?.clone();
         self.date(&history, &mut images).await?;
@@ -106,6 +109,13 @@ impl Retention {
             }
             Selection::Since(age) => {
                 first_of_each(&mut losses.iter().filter(|it| it.at >= now.minus(*age)))
+            }
+            Selection::SinceTime(time) => {
+                first_of_each(&mut losses.iter().filter(|it| it.at >= *time))
+            }
+            Selection::Deletions(times) => {
+                let deleted = losses.iter().filter(|it| it.deleter.is_some());
+                first_of_each(&mut deleted.filter(|it| times.contains(&it.at)))
             }
             Selection::WebDeletion(times) => {
                 let deleter = Some((Cause::WebDeletion, restorer.origin.actor.user.name.clone()));

@@ -1,8 +1,8 @@
 //! The history of a tag or repository.
 
 use roadstead_api::{Api, ApiRequest};
-use roadstead_content::RegistryError;
-use roadstead_oci::{Name, Tag};
+use roadstead_content::HistoryQuery;
+use roadstead_oci::{Name, Reference, Tag};
 
 use super::PageError;
 use super::content::{check_pull, may_restore};
@@ -25,18 +25,22 @@ pub(super) async fn history(
     tag: Option<&Tag>,
 ) -> Result<String, PageError> {
     check_pull(api, request, name)?;
-    let all = api.registry.content.backend.journal.changes(name, tag);
-    let all = Box::pin(all).await.map_err(RegistryError::from)?;
     let from = request.query.get("from").and_then(|it| it.parse().ok());
-    let from = all.len().min(from.unwrap_or(0));
+    let query = HistoryQuery {
+        name,
+        only: tag.cloned().map(Reference::Tag),
+        from: from.unwrap_or(0),
+        rows: ROWS,
+        is_grouped: true,
+    };
+    let page = Box::pin(api.registry.content.backend.journal.page(&query)).await?;
     Ok(render(&HistoryView {
         frame,
         name,
         tag,
         shows_actors: shows_actors(request, name),
         may_restore: may_restore(api, request, name),
-        previous: (from > 0).then(|| from.saturating_sub(ROWS)),
-        next: (from + ROWS < all.len()).then_some(from + ROWS),
-        changes: all.into_iter().skip(from).take(ROWS).collect(),
+        is_first: query.from == 0,
+        page,
     }))
 }

@@ -75,6 +75,9 @@ fn selection(form: &Form) -> Option<RestoreSelection> {
     Some(match (tag, digest) {
         (Ok(tag), Ok(digest)) => RestoreSelection::Tag(tag, Some(digest)),
         (_, Ok(digest)) => RestoreSelection::Digest(digest),
+        _ if form.field("by") == "anyone" => {
+            RestoreSelection::Deletions(time("from")?..=time("to")?)
+        }
         _ => RestoreSelection::WebDeletion(time("from")?..=time("to")?),
     })
 }

@@ -1,7 +1,7 @@
 //! The changes of a tag, or of all tags of a repository.
 
 use askama::Template;
-use roadstead_content::JournalEntry;
+use roadstead_content::HistoryPage;
 use roadstead_oci::{Name, Tag};
 
 use crate::frame::Frame;
@@ -12,10 +12,19 @@ pub(crate) struct HistoryView<'a> {
     pub frame: &'a Frame,
     pub name: &'a Name,
     pub tag: Option<&'a Tag>,
-    pub changes: Vec<JournalEntry>,
+    pub page: HistoryPage,
+    pub is_first: bool,
     pub shows_actors: bool,
     pub may_restore: bool,
-    /// The numbers of changes before the neighbouring pages.
-    pub previous: Option<usize>,
-    pub next: Option<usize>,
+}
+
+impl HistoryView<'_> {
+    /// The times of the deletion that "Restore all" undoes.
+    fn restorable_deletion(&self) -> Option<(u64, u64)> {
+        let times = self.page.emptied.as_ref()?;
+        let rows = self.page.rows.iter();
+        let mut deleted = rows.filter(|it| times.contains(&it.change.at));
+        (self.may_restore && deleted.any(|it| it.restorable().is_some()))
+            .then(|| (times.start().0, times.end().0))
+    }
 }

@@ -25,7 +25,7 @@ const LEGEND: [(&str, &str); 6] = [
     ("restorable", "Removed, and kept for undo."),
     (
         "untagged",
-        "Still pullable by digest, until they are deleted or gc.untagged frees them.",
+        "Still pullable by digest. Freed by a collection that also removes untagged images.",
     ),
     ("garbage", "A garbage collection frees it."),
     ("uploads", "In progress, or abandoned and not yet purged."),

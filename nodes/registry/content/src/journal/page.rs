@@ -1,0 +1,211 @@
+//! A page of the history, as the command and the web UI show it. It reads the tags and manifests of its own rows only.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Name, Reference, References, Tag};
+use roadstead_repository::list_tags;
+use roadstead_storage_driver::{StoreError, layout};
+
+use super::entry::JournalEntry;
+use super::rows::{self, HistoryRow, ReadManifests};
+use super::{AT_ONCE, Journal, now};
+use crate::changes::Cause;
+use crate::error::RegistryError;
+use crate::manifest_reader::ManifestReader;
+
+#[derive(Debug)]
+pub struct HistoryQuery<'a> {
+    pub name: &'a Name,
+    /// Only the changes of this tag or image.
+    pub only: Option<Reference>,
+    /// 0, or [`HistoryPage::next`].
+    pub from: usize,
+    /// The page ends with the action that reaches this number of rows.
+    pub rows: usize,
+    /// Whether an image's row stands for its platforms and attachments.
+    pub is_grouped: bool,
+}
+
+impl HistoryQuery<'_> {
+    fn tag(&self) -> Option<&Tag> {
+        match &self.only {
+            Some(Reference::Tag(tag)) => Some(tag),
+            _ => None,
+        }
+    }
+
+    fn has(&self, change: &JournalEntry) -> bool {
+        let Some(Reference::Digest(digest)) = &self.only else {
+            return true;
+        };
+        [change.former(), change.new.as_ref()].contains(&Some(digest))
+    }
+}
+
+#[derive(Debug)]
+pub struct HistoryPage {
+    /// The newest first.
+    pub rows: Vec<HistoryRow>,
+    pub next: Option<usize>,
+    /// The times of the last deletion, if it has left the repository without tags.
+    pub emptied: Option<RangeInclusive<Timestamp>>,
+}
+
+impl Journal {
+    pub async fn page(&self, query: &HistoryQuery<'_>) -> Result<HistoryPage, RegistryError> {
+        let mut changes = self.read(query.name, query.tag()).await?.changes();
+        changes.retain(|it| query.has(it));
+        let batches = if query.is_grouped {
+            rows::batches(&changes)
+        } else {
+            changes.chunks(1).map(<[_]>::to_vec).collect()
+        };
+        let (mut rows, mut manifests) = (Vec::new(), ReadManifests::new());
+        let from = query.from.min(batches.len());
+        let mut end = from;
+        while rows.len() < query.rows && end < batches.len() {
+            let (start, mut size) = (end, rows.len());
+            while size < query.rows && end < batches.len() {
+                (size, end) = (size + batches[end].len(), end + 1);
+            }
+            let some = &batches[start..end];
+            let wanted = some.iter().flat_map(|it| needed_manifests(it)).collect();
+            self.read_manifests(wanted, &mut manifests).await?;
+            rows.extend(some.iter().flat_map(|it| rows::group(it, &manifests)));
+        }
+        let mut tags = tags_in(&batches[from..end]);
+        tags.extend(query.tag().cloned());
+        let (mut rows, links) = self.compare(query, tags, &batches[..from], rows).await?;
+        let formers = rows.iter().filter_map(|it| it.change.former().cloned());
+        let formers = formers.collect();
+        self.read_manifests(formers, &mut manifests).await?;
+        self.mark(query.name, &mut rows, &links, &manifests).await?;
+        Ok(HistoryPage {
+            rows,
+            next: (end < batches.len()).then_some(end),
+            emptied: self.emptied(query, &changes).await?,
+        })
+    }
+
+    /// From the store: a cache may have a manifest that was collected.
+    async fn read_manifests(
+        &self,
+        mut wanted: BTreeSet<Digest>,
+        manifests: &mut ReadManifests,
+    ) -> Result<(), RegistryError> {
+        wanted.retain(|it| !manifests.contains_key(it));
+        let reader = ManifestReader::uncached(Arc::clone(&self.store));
+        let wanted = Vec::from_iter(wanted);
+        for digests in wanted.chunks(AT_ONCE) {
+            let read = try_join_all(digests.iter().map(|it| reader.references(it))).await?;
+            let without_layers = |it| References {
+                blobs: Vec::new(),
+                ..it
+            };
+            let read = read.into_iter().map(|it| it.map(without_layers));
+            manifests.extend(digests.iter().cloned().zip(read));
+        }
+        Ok(())
+    }
+
+    /// Reads these tags, and puts those that another program has changed before the rows, unless a `newer` page has them.
+    async fn compare(
+        &self,
+        query: &HistoryQuery<'_>,
+        tags: BTreeSet<Tag>,
+        newer: &[Vec<JournalEntry>],
+        rows: Vec<HistoryRow>,
+    ) -> Result<(Vec<HistoryRow>, Links), StoreError> {
+        let (began, tags, mut links) = (now(), Vec::from_iter(tags), Links::new());
+        for tags in tags.chunks(AT_ONCE) {
+            let read = try_join_all(tags.iter().map(|it| self.link(query.name, it))).await?;
+            links.extend(tags.iter().cloned().zip(read));
+        }
+        // Only a later reading has the entries of all pushes that the links show.
+        let (history, newer) = (self.read(query.name, query.tag()).await?, tags_in(newer));
+        let own = tags.iter().filter(|it| !newer.contains(it));
+        let outside = own.filter_map(|it| history.unexplained(it, links.get(it)?.clone(), began));
+        let outside = outside.filter(|it| query.has(it)).map(HistoryRow::new);
+        let rows = outside.chain(rows).collect();
+        Ok((rows, links))
+    }
+
+    async fn link(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, StoreError> {
+        let link = layout::tag_current(name, tag);
+        let content = self.store.get_lenient(&link, layout::LINK_LIMIT).await?;
+        Ok(content.and_then(|it| layout::link_target(&it)))
+    }
+
+    /// Finds out what has become of each row's former image.
+    async fn mark(
+        &self,
+        name: &Name,
+        rows: &mut [HistoryRow],
+        links: &Links,
+        manifests: &ReadManifests,
+    ) -> Result<(), StoreError> {
+        let (mut deleted, mut revisions) = (Vec::new(), Vec::new());
+        for row in rows {
+            let Some(former) = row.change.former() else {
+                continue;
+            };
+            row.is_collected = matches!(manifests.get(former), Some(None));
+            if let Some(tag) = row.change.tag() {
+                row.is_undone = links.get(tag).and_then(Option::as_ref) == Some(former);
+            } else if row.change.cause != Cause::PeerDeletion {
+                // A peer's deletion leaves the link to the collection.
+                revisions.push(layout::revision_link(name, former));
+                deleted.push(row);
+            }
+        }
+        let exist = self.store.which_exist(&revisions).await?;
+        for (row, exists) in deleted.into_iter().zip(exist) {
+            row.is_undone = exists;
+        }
+        Ok(())
+    }
+
+    async fn emptied(
+        &self,
+        query: &HistoryQuery<'_>,
+        changes: &[JournalEntry],
+    ) -> Result<Option<RangeInclusive<Timestamp>>, StoreError> {
+        // In a large repository, a pause lies between the deletion of the tags and that of the manifests.
+        let mut last = Vec::new();
+        for action in changes.chunk_by(rows::is_same_action) {
+            last.extend(action);
+            if action.iter().any(|it| it.tag().is_some()) {
+                break;
+            }
+        }
+        let [newest, .., oldest] = last[..] else {
+            return Ok(None);
+        };
+        let is_deletion = query.only.is_none() && last.iter().all(|it| it.new.is_none());
+        let is_empty = is_deletion && !self.has_tags(query.name).await?;
+        Ok(is_empty.then_some(oldest.at..=newest.at))
+    }
+
+    pub async fn has_tags(&self, name: &Name) -> Result<bool, StoreError> {
+        Ok(!list_tags(&*self.store, name, None, 1).await?.is_empty())
+    }
+}
+
+/// The present image of each tag that was read.
+type Links = HashMap<Tag, Option<Digest>>;
+
+fn tags_in(batches: &[Vec<JournalEntry>]) -> BTreeSet<Tag> {
+    let changes = batches.iter().flatten();
+    changes.filter_map(JournalEntry::tag).cloned().collect()
+}
+
+/// The manifests that tell which changes of a batch belong together.
+fn needed_manifests(batch: &[JournalEntry]) -> Vec<Digest> {
+    let has_parts = batch.len() > 1 && batch.iter().any(rows::may_be_part);
+    let images = batch.iter().filter(|_| has_parts).filter_map(rows::image);
+    images.cloned().collect()
+}
