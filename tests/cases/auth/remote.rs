@@ -10,7 +10,7 @@ use roadstead_tests::gateway::unused_address;
 use roadstead_tests::image::layout;
 use roadstead_tests::proxy::certificate;
 use roadstead_tests::registry::command;
-use roadstead_tests::{Client, Gateway, Image, Options, Run, scratch};
+use roadstead_tests::{Client, Gateway, Image, Options, Registry, Run, scratch};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -65,19 +65,22 @@ fn assert_fails(run: Run, reason: &str) {
     assert_eq!(ended.text(), "");
 }
 
+fn push(url: &str, image: &str, seed: u64) {
+    let from = scratch();
+    layout::write(from.path(), "v1", &Image::new(seed).build());
+    let source = format!("oci:{}:v1", from.path().display());
+    let login = format!("--dest-creds=root:{}", password("root"));
+    copy(
+        &source,
+        &format!("docker://{}/{image}", host(url)),
+        &[&login],
+    );
+}
+
 /// Overwrites a tag once.
 fn push_twice(url: &str, image: &str) {
-    for seed in [1, 2] {
-        let from = scratch();
-        layout::write(from.path(), "v1", &Image::new(seed).build());
-        let source = format!("oci:{}:v1", from.path().display());
-        let login = format!("--dest-creds=root:{}", password("root"));
-        copy(
-            &source,
-            &format!("docker://{}/{image}", host(url)),
-            &[&login],
-        );
-    }
+    push(url, image, 1);
+    push(url, image, 2);
 }
 
 fn with_an_image() -> Guarded {
@@ -157,6 +160,39 @@ fn a_change_names_its_user_and_the_log_has_no_secret() {
 }
 
 #[test]
+fn retention_and_mirrors_are_managed_remotely() {
+    let upstream = Registry::roadstead(Options::default());
+    upstream
+        .repository("base")
+        .push("v1", &Image::new(3).build());
+    let yaml = format!(
+        "mirrors: {{up.example: {{remoteurl: '{}'}}}}\n\
+         retention: {{interval: 0, inuse: 0, rules: [{{repositories: [app], tags: ['*'], keep: {{newest: 1}}}}]}}\n",
+        upstream.url()
+    );
+    let guarded = guarded(&["root"], &yaml);
+    let root = Laptop::of("root", &guarded.registry.url());
+    root.run("mirror prefetch up.example/base:v1").ok();
+    assert!(
+        root.run("mirror list")
+            .ok()
+            .text()
+            .contains("up.example/base:v1")
+    );
+    for (seed, image) in [(1, "app:v1"), (2, "app:v2")] {
+        push(&root.url, image, seed);
+    }
+    for (words, cause) in [
+        ("retention run", "retention"),
+        ("retention restore app", "restore"),
+    ] {
+        root.run(words).ok();
+        let last = &root.run("history app --json").ok().json()["changes"][0];
+        assert_eq!([&last["cause"], &last["user"]], [cause, "root"]);
+    }
+}
+
+#[test]
 fn each_node_and_the_gateway_take_commands() {
     let (home, mut cluster) = (scratch(), Cluster::start(0));
     let (users, hash) = (
@@ -192,6 +228,7 @@ fn each_node_and_the_gateway_take_commands() {
         root.run(&format!("token create t{n} --owner root --expires 1h"))
             .ok();
         assert!(root.run("gc --dry-run").ok().text().contains("would free"));
+        root.run("gc --cancel").ok();
         let status = root.run("status").output().text();
         for node in nodes {
             assert!(
