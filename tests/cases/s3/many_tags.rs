@@ -320,22 +320,3 @@ fn a_deletion_in_the_web_ui_costs_listings() {
     app.manifest(shared.root().digest.as_str())
         .expect_status(200);
 }
-
-#[test]
-fn zz_far() {
-    let bucket = filled(BucketOptions::default(), 640);
-    let registry = serve_mock(&bucket, "");
-    bucket.set_delay(Duration::from_secs(1));
-    let (began, client) = (std::time::Instant::now(), registry.client());
-    let mut counts = Vec::new();
-    std::thread::scope(|scope| {
-        let it = scope.spawn(|| client.get(&format!("/v2/app/referrers/{}", manifest(1).1)).status);
-        while !it.is_finished() {
-            std::thread::park_timeout(Duration::from_secs(1));
-            counts.push(bucket.server.log().len());
-        }
-    });
-    let mut log = bucket.server.log();
-    log.retain(|it| !it.contains("/data"));
-    panic!("MEASURED {:?} {counts:?} {:#?}", began.elapsed(), &log[log.len().saturating_sub(22)..]);
-}
