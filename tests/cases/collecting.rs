@@ -6,6 +6,7 @@
 mod bucket;
 mod damaged;
 pub(crate) mod full;
+mod full_bucket;
 mod notifications;
 mod now;
 mod read_only;

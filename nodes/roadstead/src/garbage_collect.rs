@@ -261,8 +261,10 @@ impl Collection<'_> {
             }
         };
         let collecting = async {
+            let used = storage::full::unsaved_uses(config)?;
             let summary =
-                roadstead_gc::collect(&*store, options, &mirrors, periods, &mut print).await?;
+                roadstead_gc::collect(&*store, options, &mirrors, periods, &used, &mut print)
+                    .await?;
             if ends_uploads {
                 let content = Box::pin(storage.content(config)).await?;
                 let ended = roadstead_gc::end_abandoned_uploads(&content.backend).await;

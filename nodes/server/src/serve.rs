@@ -145,6 +145,7 @@ async fn serve_from(
     }
     backend.notifier = notifications::notifier(config, &process.instance, &listeners, &events);
     let registry = Registry::new(Content::new(backend), &upstreams, metrics.retention(), log).await;
+    storage::full::keep_unsaved_pulls(&registry.content)?;
     let registry = registry.with_replication(peers);
     let registry = registry.with_last_known(metrics.last_known()).await;
     let options = server_options(config, &signals, metrics, &membership);

@@ -111,6 +111,7 @@ impl OpenStorage {
     pub async fn content(&self, config: &Config) -> Result<Arc<Content>> {
         let (driver, metadata) = (Arc::clone(&self.driver), Arc::clone(&self.metadata));
         let content = Content::open(driver, metadata, config.clone()).await?;
+        full::keep_unsaved_pulls(&content)?;
         content.backend.collection.begin_alone().await?;
         Ok(content)
     }
@@ -295,15 +296,7 @@ async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<
     let (claim, postponed) = if is_postponed {
         (None, Some(AbortOnDropHandle::new(tokio::spawn(claiming))))
     } else {
-        match (Box::pin(claiming).await, claimant) {
-            (Err(error), Some(claimant)) if full::is_full(&error) => {
-                if is_command && Claim::is_made(&*driver).await? {
-                    return Err(error);
-                }
-                (None, full::claim_later(&driver, claimant, &lease))
-            }
-            (claimed, _) => (claimed?, None),
-        }
+        Box::pin(claim_or_postpone(claiming, &driver, claimant, &lease)).await?
     };
     let claim_lease = may_write.then_some(lease);
     let driver: Arc<dyn Driver> = match &claim_lease {
@@ -321,6 +314,32 @@ async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<
         postponed,
         ..store
     })
+}
+
+/// A bucket that is full, or was a moment ago, is claimed while the server serves pulls.
+async fn claim_or_postpone(
+    claiming: impl Future<Output = Result<Option<Claim>>>,
+    driver: &Arc<dyn Driver>,
+    claimant: Option<Claimant>,
+    lease: &ClaimLease,
+) -> Result<(Option<Claim>, Option<PostponedClaim>)> {
+    let Some(claimant) = claimant else {
+        return Ok((claiming.await?, None));
+    };
+    if claimant.is_command || !full::is_being_freed(&**driver).await {
+        let refusal = match claiming.await {
+            Err(error) if full::is_full(&error) => error,
+            claimed => return Ok((claimed?, None)),
+        };
+        if !claimant.is_command {
+            tracing::warn!("{}", full::NO_ROOM);
+        } else if let Some(holder) = Claim::holder(&**driver).await? {
+            return Err(refusal.context(full::where_to_run(&holder)));
+        }
+    } else {
+        tracing::warn!("{}", full::WAS_FULL);
+    }
+    Ok((None, full::claim_later(driver, claimant, lease).await?))
 }
 
 /// Completes the start of a single registry. A read-only one has no claimant.

@@ -40,7 +40,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(super) fn addr(&self) -> SocketAddr {
+    pub(crate) fn addr(&self) -> SocketAddr {
         self.addr
     }
 

@@ -80,7 +80,7 @@ fn takes_pushes(client: &Client) -> bool {
     client.repository("new").push_blob(b"new", &digest).status == 201
 }
 
-fn push(client: &Client, seeds: std::ops::Range<u64>) {
+pub(super) fn push(client: &Client, seeds: std::ops::Range<u64>) {
     wait_until("pushes work", DEADLINE, || takes_pushes(client));
     for seed in seeds {
         client
@@ -103,7 +103,7 @@ fn delete(client: &Client, seed: u64) {
     });
 }
 
-fn collect(config: &Path, store: BlobStore<'_>, seed: u64) {
+pub(super) fn collect(config: &Path, store: BlobStore<'_>, seed: u64) {
     let output = output_of(config, &["-m", "--now"]);
     let data = format!("{}/data", Image::new(seed).build().root().digest.hex());
     assert!(

@@ -112,8 +112,13 @@ async fn answer(
     }
     let backend = handler.backend();
     if !backend.collection.is_leader(&backend.lease).await {
-        let text = "the storage is too full to carry the command; run it at the leading node";
-        let refusal = codec.write_reply(&envelope.command, &AdminReply::End(Err(text.into())))?;
+        let leader = backend.collection.leader_address().await;
+        let text = format!(
+            "the bucket has no room for a message to the leading node; run this command on the machine or in the container of that node ({})",
+            leader.as_deref().unwrap_or("none leads at the moment")
+        );
+        let refusal = AdminReply::End(Err(text.as_str().into()));
+        let refusal = codec.write_reply(&envelope.command, &refusal)?;
         return stream.write_all(&refusal).await;
     }
     let mut replies = handler.start(envelope.clone(), None);

@@ -141,6 +141,15 @@ impl CollectionTracker {
         }
     }
 
+    /// The address of the node that leads, or is the first to.
+    pub async fn leader_address(&self) -> Option<String> {
+        let nodes = self.0.metadata.cluster_view().await.ok()?.nodes;
+        let holder = self.view().holder;
+        let rank = |epoch: u64| (Some(epoch) != holder, epoch);
+        let leader = nodes.values().min_by_key(|node| rank(node.epoch));
+        leader.map(|node| node.address.clone())
+    }
+
     /// An empty state. It is loaded when an epoch begins, before the first request.
     pub(crate) fn new(store: Arc<dyn Driver>, metadata: Arc<dyn Metadata>, cache: Cache) -> Self {
         let in_flight = InFlightRequests::default();

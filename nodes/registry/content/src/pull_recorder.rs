@@ -1,7 +1,9 @@
 //! Records pulls: in memory at once, in the store now and then.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -10,7 +12,7 @@ use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::{
-    CollectError, ManifestKey, ManifestUse, PullFormat, PullTimes, store_time,
+    CollectError, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls, store_time,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
@@ -51,6 +53,8 @@ pub struct PullRecorder {
     ignored: Vec<String>,
     is_in_cluster: bool,
     unsaved: Mutex<HashMap<ManifestKey, RecentPull>>,
+    /// A copy of `unsaved` while the store refuses it.
+    local: OnceLock<Arc<Mutex<UnsavedPulls>>>,
     /// The times in the store, and when they were read.
     saved: Mutex<(Arc<PullTimes>, Option<Instant>)>,
     /// Held during a save or merge, which would otherwise undo another one in `saved`.
@@ -76,6 +80,7 @@ impl PullRecorder {
             ignored: Vec::new(),
             is_in_cluster: false,
             unsaved: Mutex::default(),
+            local: OnceLock::new(),
             saved: Mutex::new((Arc::new(PullTimes::new(format)), None)),
             saving: tokio::sync::Mutex::default(),
         }
@@ -93,6 +98,33 @@ impl PullRecorder {
                 .as_ref()
                 .is_some_and(|it| !it.metadata.is_empty()),
             ..Self::new(store, PullFormat::Manifests, system_clock())
+        }
+    }
+
+    /// Adopts the pulls in a local directory, and leaves there those that the store refuses. Only with rules.
+    pub fn keep_unsaved_in(&self, directory: &Path) -> io::Result<()> {
+        if self.rules.is_some() {
+            let (local, pulls) = UnsavedPulls::read(directory)?;
+            for (key, pins) in pulls {
+                self.record_key(key, pins);
+            }
+            self.local.get_or_init(|| Arc::new(Mutex::new(local)));
+        }
+        Ok(())
+    }
+
+    /// Replaces the local copy by the unsaved pulls, or after a save by none.
+    async fn update_local(&self, is_saved: bool) {
+        let Some(local) = self.local.get().cloned() else {
+            return;
+        };
+        let mut pulls = Vec::new();
+        if !is_saved {
+            pulls.extend(self.unsaved.lock().iter().map(|(key, it)| (*key, it.pins)));
+        }
+        let replaced = tokio::task::spawn_blocking(move || local.lock().replace(&pulls)).await;
+        if let Ok(Err(error)) = replaced {
+            tracing::debug!(%error, "could not keep the unsaved pulls in metadata.dir");
         }
     }
 
@@ -169,6 +201,7 @@ impl PullRecorder {
         self.unsaved
             .lock()
             .retain(|key, pull| recent.get(key) != Some(pull));
+        self.update_local(true).await;
         Ok(())
     }
 
@@ -213,6 +246,9 @@ impl PullRecorder {
             loop {
                 if last.is_none_or(|last| self.is_due(last.elapsed())) {
                     let saved = self.save(&[]).await;
+                    if saved.is_err() {
+                        self.update_local(false).await;
+                    }
                     match failures.first(&saved) {
                         Some(error) => self.report(error),
                         None if saved.is_ok() => last = Some(Instant::now()),
@@ -229,10 +265,11 @@ impl PullRecorder {
                 PullFormat::Mirror => Duration::MAX,
             };
             match timeout(within, self.save(&[])).await {
-                Ok(Ok(())) => {}
+                Ok(Ok(())) => return,
                 Ok(Err(error)) => self.report(&error),
                 Err(_elapsed) => self.report(&"the storage does not answer"),
             }
+            self.update_local(false).await;
         }
     }
 
@@ -240,11 +277,14 @@ impl PullRecorder {
         tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
     }
 
-    /// Whether a pull by digest that is not saved yet keeps the manifest in use.
-    pub fn has_unsaved_use(&self, name: &Name, digest: &Digest) -> bool {
-        let unsaved = self.unsaved.lock();
-        let pull = unsaved.get(&ManifestKey::of(name, digest));
-        pull.is_some_and(|it| it.pins && it.at.elapsed() < self.in_use)
+    /// The manifests whose use is due to be saved, and is not. Ask before the saved ones are read.
+    pub fn unsaved_uses(&self) -> Vec<ManifestKey> {
+        let soon = Some(Timestamp::from((self.clock)()).plus(self.in_use / 2));
+        let (saved, unsaved) = (self.saved(), self.unsaved.lock());
+        let uses = unsaved.iter();
+        let uses = uses.filter(|(_, it)| it.pins && it.at.elapsed() < self.in_use);
+        let uses = uses.filter(|(key, _)| saved.find(**key).pinned_until < soon);
+        uses.map(|(key, _)| *key).collect()
     }
 
     fn has_unsaved(&self) -> bool {

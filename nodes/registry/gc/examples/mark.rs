@@ -88,6 +88,7 @@ fn policy() -> MarkPolicy<'static> {
         limit: usize::MAX,
         mirrors: &MirrorScope::None,
         periods: HoldPeriods::default(),
+        unsaved_uses: &[],
         may_be_empty: false,
     }
 }

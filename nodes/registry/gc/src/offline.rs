@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt as _;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
-    CollectError, CollectEvent, CollectOptions, Depth, HoldPeriods, Inventory, MirrorScope,
+    CollectError, CollectEvent, CollectOptions, Depth, HoldPeriods, Inventory, ManifestKey,
+    MirrorScope,
 };
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
@@ -35,6 +36,7 @@ pub async fn collect(
     options: CollectOptions,
     mirrors: &MirrorScope,
     periods: HoldPeriods,
+    unsaved_uses: &[ManifestKey],
     print: CollectOutput<'_>,
 ) -> Result<CollectSummary, CollectError> {
     let mut inventory = Inventory::default();
@@ -46,6 +48,7 @@ pub async fn collect(
         limit: usize::MAX,
         mirrors,
         periods,
+        unsaved_uses,
         may_be_empty: false,
     };
     let (depth, extent) = (Depth::WholeTrees, MarkExtent::All);

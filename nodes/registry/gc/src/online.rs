@@ -14,6 +14,7 @@ mod requests;
 mod schedule;
 mod survey;
 mod unlinked;
+mod unsaved_uses;
 
 pub use collector::Collector;
 pub use coordinator::Coordinator;

@@ -14,7 +14,8 @@ use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
     CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldPeriods, HoldRecords,
-    Inventory, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
+    Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds,
+    keep_moved_since,
 };
 use roadstead_storage_driver::{Driver, layout};
 
@@ -40,6 +41,8 @@ pub struct MarkPolicy<'a> {
     /// Repositories that cache another registry.
     pub mirrors: &'a MirrorScope,
     pub periods: HoldPeriods,
+    /// Manifests in use whose pulls are not in the store: a full bucket saves none.
+    pub unsaved_uses: &'a [ManifestKey],
     /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
     /// no such disks, and none of its directories outlives its content.
     pub may_be_empty: bool,
@@ -200,7 +203,8 @@ async fn read_views(
     let mut views = inventory.read_repositories(store, paths, mirrors).await?;
     // After the tags: retention lists a tag before it removes it.
     if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
-        let records = HoldRecords::read(store, policy.periods).await?;
+        let mut records = HoldRecords::read(store, policy.periods).await?;
+        records.add_unsaved_uses(policy.unsaved_uses, policy.periods);
         // In a bucket, a deleted repository may have no directory left.
         let listed: BTreeSet<_> = views.iter().flat_map(|it| &it.name).collect();
         let gone = records.undoable.keys().filter(|it| !listed.contains(it));

@@ -25,6 +25,7 @@ mod store_copy;
 mod stored;
 mod tag_history;
 mod tags;
+mod unsaved_pulls;
 mod view;
 pub mod walk;
 
@@ -52,4 +53,5 @@ pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;
 pub use tag_history::{keep_moved_since, read_index};
 pub use tags::{TagEntry, list_tags, read_tags, tag_names, tag_names_of_each};
+pub use unsaved_pulls::UnsavedPulls;
 pub use view::{Hold, ImpliedManifests, RepositoryView, Revision, Roots};

@@ -8,7 +8,7 @@ use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestIds;
-use crate::pull_times::{ManifestKey, PullTimes};
+use crate::pull_times::{ManifestKey, ManifestUse, PullTimes};
 use crate::refusal::CollectError;
 use crate::removed_tags::{HoldPeriods, ListKind, RemovedTag, removed_tags, store_time};
 use crate::store_copy::StoreCopy;
@@ -46,6 +46,16 @@ impl HoldRecords {
             records.copy = StoreCopy::find(store).await?;
         }
         Ok(records)
+    }
+
+    /// Counts these manifests as pulled by digest just now. Without a period, any keeps them in this collection.
+    pub fn add_unsaved_uses(&mut self, keys: &[ManifestKey], periods: HoldPeriods) {
+        let period = periods.in_use.unwrap_or(Duration::from_hours(24));
+        let used = ManifestUse {
+            pinned_until: Some(self.now.plus(period)),
+            ..ManifestUse::default()
+        };
+        self.pulls.add(keys.iter().map(|key| (*key, used)));
     }
 
     /// Whether a removed tag of this repository can no longer be restored.

@@ -8,6 +8,7 @@
 
 mod count;
 mod fingerprint;
+mod full;
 mod in_use;
 mod leftovers;
 mod node_settings;

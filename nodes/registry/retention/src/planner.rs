@@ -43,6 +43,8 @@ pub struct RetentionPlanner {
     /// Walks skip the other repositories.
     is_shown: Arc<dyn Fn(&Name) -> bool + Send + Sync>,
     leftovers: Arc<LeftoverSettings>,
+    /// False while the store refuses pulls: then any image may have been pulled just now.
+    pub(crate) knows_pulls: bool,
     pub(crate) records: Records,
     journal: Arc<Journal>,
 }
@@ -129,7 +131,11 @@ impl KnownPulls {
         let store = &*planner.store;
         let now = store_time(store).await?;
         let times = PullTimes::load(store, Some(planner.scope.settings.in_use)).await?;
-        let pulls_since = times.recorded_since(Timestamp::from(now)).into();
+        let pulls_since = if planner.knows_pulls {
+            times.recorded_since(Timestamp::from(now)).into()
+        } else {
+            now
+        };
         Ok(Self {
             time: DecisionTime { now, pulls_since },
             has_marks: times.has_marks(Timestamp::from(now)),
@@ -169,6 +175,7 @@ impl RetentionPlanner {
             reader,
             scope,
             is_shown: Arc::new(|_| true),
+            knows_pulls: true,
             leftovers: Arc::new(LeftoverSettings::new(config)),
         })
     }

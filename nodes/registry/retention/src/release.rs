@@ -40,7 +40,11 @@ impl Retention {
             released: it.manifests.clone(),
         });
         let entries: Vec<RemovedTag> = entries.collect();
-        ListKind::Retention.record(store, &entries).await?;
+        let listed = ListKind::Retention.record(store, &entries).await;
+        match listed.map_err(RegistryError::from) {
+            Err(error) if self.goes_on_unlisted(name, &error, print) => return Ok(()),
+            listed => listed?,
+        }
         for (it, tag, reason) in to_remove {
             let digest = &it.image.digest;
             tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");

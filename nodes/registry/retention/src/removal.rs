@@ -41,21 +41,37 @@ impl Retention {
             return Ok(0);
         }
         let graph = self.content.image_reader().read_untagged(name).await?;
-        let (tags, origin, mut removed) = (&self.content.tags, self.origin(Cause::Retention), 0);
+        let mut removed = 0;
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;
-            let mut update = TagUpdate::new(name, &origin);
-            update.undo = &entries;
-            update.announced = tags.any_tags();
-            let mut edits = Vec::new();
-            for together in batch.chunks(AT_ONCE) {
-                edits.push(TagEdit::new(move |editor| {
-                    Box::pin(self.remove_printed(editor, name, together, print))
-                }));
-            }
-            removed += tags.apply(update, edits).await?.len();
+            removed += match self.remove_batch(name, batch, &entries, print).await {
+                Err(error) if self.goes_on_unlisted(name, &error, print) => {
+                    self.remove_batch(name, batch, &[], print).await?
+                }
+                count => count?,
+            };
         }
         Ok(removed)
+    }
+
+    async fn remove_batch(
+        &self,
+        name: &Name,
+        batch: &[TagToRemove<'_>],
+        entries: &[RemovedTag],
+        print: RetentionOutput<'_>,
+    ) -> Result<usize, RegistryError> {
+        let (tags, origin) = (&self.content.tags, self.origin(Cause::Retention));
+        let mut update = TagUpdate::new(name, &origin);
+        update.undo = entries;
+        update.announced = tags.any_tags();
+        let mut edits = Vec::new();
+        for together in batch.chunks(AT_ONCE) {
+            edits.push(TagEdit::new(move |editor| {
+                Box::pin(self.remove_printed(editor, name, together, print))
+            }));
+        }
+        Ok(tags.apply(update, edits).await?.len())
     }
 
     /// Each removal is printed, also if another one fails.

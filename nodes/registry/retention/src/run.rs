@@ -5,9 +5,11 @@ use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_repository::{StoreCopy, store_time};
+use roadstead_storage_driver::Optional as _;
 
 use crate::Retention;
 use crate::count::TagCount;
+use crate::full::{self, is_full};
 use crate::planner::{RepositoryDecisions, RetentionPlanner};
 use crate::state::{RetentionState, identity};
 use crate::unreliable_times::UnreliableRecord;
@@ -56,6 +58,7 @@ impl Retention {
             return Ok(());
         }
         let _only_run = self.running.lock().await;
+        self.save_evidence().await?;
         let mut state = self.begin_run().await?;
         let rules = Some(identity(settings, &self.config().immutable));
         let mut result = self.pass(planner, RunMode::DryRun, &drop).await?;
@@ -120,8 +123,15 @@ impl Retention {
             return Err(RegistryError::Unsupported(NO_RULES));
         };
         let _only_run = self.running.lock().await;
+        let mut planner = planner.clone();
+        match self.save_evidence().await {
+            Err(error) if is_full(&error) => planner.knows_pulls = false,
+            saved => saved?,
+        }
         let mut state = self.begin_run().await?;
-        let result = self.pass(planner, RunMode::Requested, print).await?;
+        let result = self.pass(&planner, RunMode::Requested, print).await?;
+        let advice = full::advice(settings, planner.knows_pulls, result.failure.as_ref());
+        advice.map(RetentionReply::Warning).for_each(print);
         let rules = Some(identity(settings, &self.config().immutable));
         if state.rules != rules {
             let warnings = result.counted.unmatched.iter().cloned();
@@ -130,7 +140,10 @@ impl Retention {
         }
         state.confirmed = state.confirmed.max(Some(result.removed));
         state.add_run(result.removed);
-        self.end_run(state, &result).await?;
+        match self.end_run(state, &result).await {
+            Err(error) if is_full(&error) => {}
+            ended => ended?,
+        }
         print(RetentionReply::RunEnded(result.removed_tags, settings.undo));
         result.failure.map_or(Ok(()), Err)
     }
@@ -159,7 +172,8 @@ impl Retention {
             }
         }
         if unreliable != walk.unreliable {
-            unreliable.save(self.store()).await?;
+            // Without it, they are found again.
+            unreliable.save(self.store()).await.unless_full()?;
         }
         if result.removed_tags > 0 {
             tracing::info!(removed = result.removed_tags, "retention: removed tags");
@@ -204,13 +218,18 @@ impl Retention {
         Ok(())
     }
 
-    /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
-    async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
+    /// Saves what the decisions of a run rest on: the pulls of this node, a copy of the store, and repeated pushes.
+    async fn save_evidence(&self) -> Result<(), RegistryError> {
         let store = self.store();
         self.marked.lock().await.clear();
         self.content.pulls.save(&[]).await?;
         StoreCopy::record(store).await?;
-        self.keep_pushed_again().await?;
+        self.keep_pushed_again().await
+    }
+
+    /// The state for a run that begins now.
+    async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
+        let store = self.store();
         let mut state = RetentionState::load(store).await?;
         state.began = Timestamp::from(store_time(store).await?);
         Ok(state)

@@ -273,6 +273,7 @@ async fn an_interrupted_run_loses_no_image() {
             limit: 1000,
             mirrors: &MirrorScope::None,
             periods: HoldPeriods::default(),
+            unsaved_uses: &[],
             may_be_empty: false,
         };
         let marked = mark(&*store, &mut Inventory::default(), &policy, MarkExtent::All)

@@ -164,9 +164,9 @@ impl<'a> BucketLocation<'a> {
             ClaimError::Unreadable { .. } => {
                 anyhow::anyhow!("{section}.rootdirectory: {root:?} of the {kind} {name}: {error}")
             }
-ClaimError::Store(error) if error.is_full() => anyhow::Error::new(error).context(format!(
-"{section}.{kind}: {name} has no room for a message to its registry; run the command with the metadata.dir of that registry or its leading node, or stop all its servers and remove roadstead/server from the {kind}"
-)),
+            ClaimError::Store(error) if error.is_full() => {
+                anyhow::Error::new(error).context(format!("{section}.{kind}: {name}"))
+            }
             ClaimError::Store(error) if error.is_write_refused() => anyhow::anyhow!(
                 "{section}.{kind}: the {kind} {name} may not be written to with these credentials ({error}); \
                  for pulls alone write storage.maintenance.readonly.enabled: true"

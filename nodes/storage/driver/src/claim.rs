@@ -21,6 +21,7 @@ mod guard;
 mod lease;
 mod liveness_probe;
 mod record;
+mod removals;
 mod wakeup;
 
 use std::sync::Arc;
@@ -35,10 +36,11 @@ pub use lease::ClaimLease;
 use lease::UnreadName;
 use liveness_probe::LivenessProbe;
 use record::ClaimRecord;
+use removals::UnclaimedRemovals;
 pub use wakeup::{Addressee, IDLE_CHECK_INTERVAL, Wakeup};
 
 use crate::layout::own;
-use crate::{Driver, StoreError, StorePath};
+use crate::{Driver, Optional as _, StoreError, StorePath};
 
 /// From one beat to the next.
 const BEAT: Duration = Duration::from_secs(10);
@@ -112,6 +114,16 @@ impl Claim {
         Ok(record::read(store).await?.is_some())
     }
 
+    /// The host or the cluster that has claimed the store.
+    pub async fn holder(store: &dyn Driver) -> Result<Option<String>, ClaimError> {
+        Ok(record::read(store).await?.map(|it| it.host))
+    }
+
+    /// Whether the next claim of a bucket has to wait for a process that removes content without one.
+    pub async fn awaits_removals(store: &dyn Driver) -> Result<bool, StoreError> {
+        Ok(UnclaimedRemovals::read(store).await? == UnclaimedRemovals::Begun)
+    }
+
     /// Whether the store's claim is that of `owner`; false if there is none. Fails for another's claim, and writes nothing.
     pub async fn is_made_by(store: &dyn Driver, owner: &str) -> Result<bool, ClaimError> {
         match record::read(store).await? {
@@ -145,7 +157,7 @@ impl Claim {
             instance,
             host,
             liveness,
-            ..
+            is_command,
         } = claimant;
         let record = ClaimRecord {
             owner: owner.unwrap_or_else(|| instance.clone()),
@@ -170,11 +182,36 @@ impl Claim {
             // A server that released its claim removed this one with it.
             None => record::write(&*store, &record).await?,
         }
-        Ok(Self {
+        let claim = Self {
             store,
             record,
             lease: ClaimLease::begun(begun),
-        })
+        };
+        if claim.record.answers {
+            Box::pin(claim.outlast_removals(is_command)).await?;
+        }
+        Ok(claim)
+    }
+
+    /// A process without a claim may have signed removals just before it could see this one.
+    async fn outlast_removals(&self, is_command: bool) -> Result<(), ClaimError> {
+        match UnclaimedRemovals::read(&*self.store).await? {
+            UnclaimedRemovals::None => return Ok(()),
+            // A command leaves nothing in a bucket that no server has used.
+            UnclaimedRemovals::Unknown if is_command => return Ok(()),
+            UnclaimedRemovals::Unknown => {}
+            UnclaimedRemovals::Begun => {
+                let wait = scaled(DEAD_AFTER);
+                tracing::info!(
+                    "another process may still be freeing the storage, which was full; waiting {wait:?} before the first write"
+                );
+                if let Ok(lost) = timeout(wait, self.keep()).await {
+                    return Err(lost);
+                }
+            }
+        }
+        UnclaimedRemovals::end(&*self.store).await.unless_full()?;
+        Ok(())
     }
 
     /// As [`Self::take`]. In a full bucket, it continues the claim of the same owner, which needs no write.

@@ -7,8 +7,8 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason, is_posted};
 use roadstead_config::GcSettings;
-use roadstead_content::{Backend, CollectionTracker, hold_periods};
-use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
+use roadstead_content::{Backend, CollectionTracker, CollectionView, hold_periods};
+use roadstead_metadata_client::{CollectCommand, CollectOutcome, GcObject, Lease, Metadata};
 use roadstead_mirror::{Evictor, Mirrors};
 use roadstead_repository::{CollectEvent, HoldPeriods};
 use roadstead_storage_driver::Driver;
@@ -17,8 +17,8 @@ use tokio::sync::{MutexGuard, Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::open_pushes;
 use super::requests::{CollectRequest, RequestRecord, ResultSender};
+use super::{open_pushes, unsaved_uses};
 
 /// Collects garbage while the registry serves. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -199,11 +199,18 @@ impl Collector {
         }
     }
 
+    /// The condemned objects that only this node knows to be needed.
+    async fn vetoes(&self, view: Arc<CollectionView>) -> Vec<GcObject> {
+        let mut vetoes = unsaved_uses::vetoes(&self.evictor.content, &view).await;
+        vetoes.extend(open_pushes::vetoes(&self.backend, view).await);
+        vetoes
+    }
+
     /// Follows the collections and the deletions of all nodes, and protects the objects of requests in flight, until
     /// cancelled. Saves when mirrored images were last used.
     pub async fn follow(self, cancelled: CancellationToken) {
         let (lease, metrics) = (self.lease.clone(), self.metrics.clone());
-        let pushes = |view| open_pushes::vetoes(&self.backend, view).boxed();
+        let pushes = |view| self.vetoes(view).boxed();
         let collections =
             cancelled.run_until_cancelled(Box::pin(self.state.follow(lease, metrics, &pushes)));
         tokio::join!(collections, self.evictor.keep_reporting(&cancelled));

@@ -348,6 +348,7 @@ impl Coordinator {
             limit: CONDEMNED,
             mirrors: evictor.repositories(),
             periods: self.collector.periods,
+            unsaved_uses: &evictor.content.pulls.unsaved_uses(),
             may_be_empty: !evictor.is_directory(),
         };
         // A request would end without the garbage of a repository that this mark skips.
@@ -375,15 +376,7 @@ impl Coordinator {
         let marking = crate::mark(&*self.store, &mut self.inventory, policy, extent);
         let marking = Box::pin(marking);
         if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
-            // A full bucket saves no pulls.
-            let (mut marked, pulls) = (marked?, &self.collector.evictor.content.pulls);
-            marked.unneeded.retain(|it| match &it.object {
-                GcObject::Revision { repository, digest } => {
-                    !pulls.has_unsaved_use(repository, digest)
-                }
-                _ => true,
-            });
-            return Ok(marked);
+            return Ok(marked?);
         }
         // An interrupted mark leaves an incomplete inventory.
         self.inventory = Inventory::default();

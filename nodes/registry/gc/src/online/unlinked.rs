@@ -76,6 +76,7 @@ impl Coordinator {
             limit: CONDEMNED,
             mirrors: evictor.repositories(),
             periods: self.collector.periods,
+            unsaved_uses: &[],
             may_be_empty: !evictor.is_directory(),
         };
         Ok(self.mark_by(&policy, MarkExtent::All).await?.unneeded)

@@ -37,6 +37,7 @@ async fn keeps_all(store: &mut TestStore, warning: &str) {
             options,
             &store.mirrors,
             HoldPeriods::default(),
+            &[],
             &mut |_| {},
         )
         .await;
@@ -149,6 +150,7 @@ async fn no_wrong_byte_in_a_name_costs_a_blob() {
             options,
             &store.mirrors,
             HoldPeriods::default(),
+            &[],
             &mut |_| {},
         )
         .await;

@@ -165,6 +165,7 @@ impl TestStore {
             limit: usize::MAX,
             mirrors: &self.mirrors,
             periods: HoldPeriods::default(),
+            unsaved_uses: &[],
             may_be_empty: false,
         };
         let marked = mark(&*self.driver, &mut self.inventory, &policy, MarkExtent::All);
@@ -298,6 +299,7 @@ async fn a_mark_can_be_restricted_to_given_objects() {
             limit: 1000,
             mirrors: &MirrorScope::None,
             periods: HoldPeriods::default(),
+            unsaved_uses: &[],
             may_be_empty: false,
         };
         let marked = mark(

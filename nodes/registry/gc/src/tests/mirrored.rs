@@ -83,6 +83,7 @@ async fn missing_content_of_a_mirror_ends_no_collection() {
             options,
             &store.mirrors,
             HoldPeriods::default(),
+            &[],
             &mut |_| {},
         )
         .await;
@@ -120,6 +121,7 @@ async fn data_stays_for_links_and_for_references_of_pushed_images() {
             limit: 1000,
             mirrors: &store.mirrors,
             periods: HoldPeriods::default(),
+            unsaved_uses: &[],
             may_be_empty: false,
         };
         let marked = mark(

@@ -102,6 +102,7 @@ impl TestStore {
             options,
             mirrors,
             HoldPeriods::default(),
+            &[],
             &mut print,
         );
         collected.await.unwrap()

@@ -135,6 +135,7 @@ impl Store {
             options,
             &MirrorScope::None,
             HoldPeriods::default(),
+            &[],
             &mut |_| {},
         )
         .await

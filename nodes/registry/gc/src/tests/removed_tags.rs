@@ -68,6 +68,7 @@ impl TestStore {
             options,
             &self.mirrors,
             HoldPeriods::default(),
+            &[],
             &mut print,
         );
         collected.await.unwrap()

@@ -342,6 +342,7 @@ async fn a_mark_costs_listings_and_later_ones_nothing_else() {
             limit,
             mirrors: &MirrorScope::None,
             periods: HoldPeriods::default(),
+            unsaved_uses: &[],
             may_be_empty: false,
         };
         let marked = mark(&store, &mut inventory, &policy, MarkExtent::All)

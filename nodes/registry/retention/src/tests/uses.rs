@@ -126,6 +126,7 @@ async fn check(images: Vec<RandomImage>, has_undo: bool, delete_untagged: bool) 
         options,
         &MirrorScope::None,
         HoldPeriods::default(),
+        &[],
         &mut |_line| {},
     )
     .await

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ClaimError, ClaimLease, SOON, record};
+use super::{ClaimError, ClaimLease, SOON, UnclaimedRemovals, record};
 use crate::budget::RequestBudget;
 use crate::intercepted::Intercepted;
 use crate::interceptor::{DriverCall, Interceptor, Operation};
@@ -47,7 +47,14 @@ impl ClaimGuard {
             | (Op::Put | Op::PutNew, Ok(None)) => {
                 "it had no room for the claim of this process".to_owned()
             }
-            _ => return Ok(()),
+            (_, Ok(Some(_own))) => return Ok(()),
+            (_, Ok(None)) => {
+                if Box::pin(UnclaimedRemovals::read(&*self.store)).await? != UnclaimedRemovals::None
+                {
+                    return Ok(());
+                }
+                "another roadstead has used it since this process began; start it again".to_owned()
+            }
         };
         Err(StoreError::Full(io::Error::other(refusal)))
     }

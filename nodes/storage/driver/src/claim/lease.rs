@@ -9,7 +9,8 @@ use roadstead_util::scaled;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HELD_FOR, SOON};
+use super::{HELD_FOR, SOON, UnclaimedRemovals};
+use crate::{Driver, StoreError};
 
 /// Whether the claim is still valid.
 #[derive(Debug, Clone)]
@@ -49,8 +50,14 @@ impl ClaimLease {
     }
 
     /// For a store that is too full for a claim: admits removals while no other process has one.
-    pub fn admit_removals(&self, instance: &str) {
+    pub async fn admit_removals(
+        &self,
+        store: &dyn Driver,
+        instance: &str,
+    ) -> Result<(), StoreError> {
+        UnclaimedRemovals::begin(store).await?;
         *self.0.unclaimed.lock() = Some(instance.to_owned());
+        Ok(())
     }
 
     pub(super) fn begun(renewed: Instant) -> Self {

@@ -369,7 +369,7 @@ async fn a_claimed_driver_keeps_the_contract() {
 #[tokio::test(start_paused = true)]
 async fn a_process_without_room_for_a_claim_removes_until_another_has_one() {
     let (store, lease) = (store(), ClaimLease::pending());
-    lease.admit_removals("1");
+    lease.admit_removals(&*store, "1").await.unwrap();
     let guarded = ClaimedDriver::new(Arc::clone(&store), lease.clone());
     let path = "/x".parse().unwrap();
     store.put(put("a")).await.unwrap();
@@ -380,4 +380,23 @@ async fn a_process_without_room_for_a_claim_removes_until_another_has_one() {
     take(&store, None, "2").await.unwrap();
     assert!(guarded.remove(&path).await.unwrap_err().is_full());
     assert!(!fence().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_claim_outlasts_and_ends_removals_without_one() {
+    let (store, lease) = (store(), ClaimLease::pending());
+    let serve = async |instance| {
+        let began = Instant::now();
+        let claim = Claim::take(Arc::clone(&store), answering(None, instance));
+        claim.await.unwrap().release().await.unwrap();
+        began.elapsed()
+    };
+    assert!(serve("1").await < POLL_INTERVAL);
+    lease.admit_removals(&*store, "2").await.unwrap();
+    let guarded = ClaimedDriver::new(Arc::clone(&store), lease);
+    let fence = || crate::Interceptor::fence(guarded.interceptor(), Box::pin(async { true }));
+    assert!(fence().await);
+    assert!(serve("3").await >= DEAD_AFTER);
+    assert!(!fence().await, "its mark does not know the pushes");
+    assert!(serve("4").await < POLL_INTERVAL);
 }

@@ -10,6 +10,8 @@ use crate::StorePath;
 pub const NODE_REPORTS: StorePath = StorePath::literal("/roadstead/status");
 /// The claim of the single server.
 pub const SERVER: StorePath = StorePath::literal("/roadstead/server");
+/// Flags that tell whether a process has removed content without a claim.
+pub const UNCLAIMED_REMOVALS: StorePath = StorePath::literal("/roadstead/removals");
 /// Liveness probes to the owner of the claim, and wake-up files.
 pub const LIVENESS_PROBES: StorePath = StorePath::literal("/roadstead/questions");
 /// Written to read the store's clock.

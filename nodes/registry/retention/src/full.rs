@@ -1,0 +1,54 @@
+//! A run in a storage that has no room for its records. Only `undo: 0s` lets tags go without their list.
+
+use roadstead_admin::RetentionReply;
+use roadstead_config::RetentionSettings;
+use roadstead_content::RegistryError;
+use roadstead_oci::Name;
+
+use crate::Retention;
+use crate::run::RetentionOutput;
+
+const NO_UNDO: &str = "the storage is too full to record removals for their undo, and they would free nothing until it ends: \
+    set retention.undo to 0s, restart the registry, and run this command again";
+const NO_PULLS: &str =
+    "the storage is too full to record pulls, so the tags of rules with pulledwithin stay";
+
+pub(crate) fn is_full(error: &RegistryError) -> bool {
+    matches!(error, RegistryError::Store(error) if error.is_full())
+}
+
+/// Tells an operator why a run has removed less than its preview.
+pub(crate) fn advice(
+    settings: &RetentionSettings,
+    knows_pulls: bool,
+    failure: Option<&RegistryError>,
+) -> impl Iterator<Item = String> {
+    let needs_pulls = settings
+        .rules
+        .iter()
+        .any(|it| it.keep.pulled_within.is_some());
+    let no_pulls = (needs_pulls && !knows_pulls).then_some(NO_PULLS);
+    let no_undo = (failure.is_some_and(is_full) && !settings.undo.is_zero()).then_some(NO_UNDO);
+    no_pulls.into_iter().chain(no_undo).map(str::to_owned)
+}
+
+impl Retention {
+    /// Whether a run goes on after this failure of a list. Nothing then releases the images, which the operator learns.
+    pub(crate) fn goes_on_unlisted(
+        &self,
+        name: &Name,
+        error: &RegistryError,
+        print: RetentionOutput<'_>,
+    ) -> bool {
+        let goes_on = is_full(error) && self.settings().is_some_and(|it| it.undo.is_zero());
+        if goes_on {
+            let warning = format!(
+                "{name}: the storage is too full to list the images that go; `roadstead garbage-collect -m --now` frees them, \
+                 with all other untagged images that are not in use"
+            );
+            tracing::warn!("retention: {warning}");
+            print(RetentionReply::Warning(warning));
+        }
+        goes_on
+    }
+}
