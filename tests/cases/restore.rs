@@ -188,6 +188,28 @@ fn a_collection_spares_the_losers_of_simultaneous_pushes_to_one_tag() {
 }
 
 #[test]
+fn a_forgotten_image_goes_although_its_platform_was_pulled_until_it_is_pushed_again() {
+    let rules =
+        "retention: {interval: 0, rules: [{repositories: [ci], tags: ['*'], keep: {newest: 1}}]}\n";
+    let mut registry = Registry::roadstead(Options::default().yaml(rules));
+    let (index, platform) = (Content::index(Family::Oci, &[image(1)]), digest(&image(1)));
+    for is_forgotten in [true, false] {
+        let app = registry.repository("app");
+        app.push("v1", &index);
+        app.assert_serves(&platform, &image(1));
+        app.delete_manifest(&digest(&index)).expect_status(202);
+        if is_forgotten {
+            let words = format!("history forget app@{}", digest(&index));
+            succeeds(&registry.config(), &words);
+        }
+        registry.stop();
+        collect(&registry, &["-m"]);
+        assert_eq!(has_any(registry.root(), image(1).blobs()), !is_forgotten);
+        registry.restart();
+    }
+}
+
+#[test]
 fn the_present_undo_decides() {
     let root = scratch();
     let start = |history: &str, undo: &str| {

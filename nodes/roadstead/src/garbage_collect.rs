@@ -44,7 +44,7 @@ pub(crate) struct CollectArguments {
     /// Also remove manifests without a tag, unless they refer to a manifest that is kept (signatures, for example).
     #[arg(short = 'm', long)]
     pub(crate) delete_untagged: bool,
-    /// Free the space of a running registry within two minutes. Pushes in progress are spared.
+    /// Free the space of a running registry, usually within two minutes. Pushes in progress are spared.
     #[arg(long)]
     pub(crate) now: bool,
     /// Return as soon as a running registry has saved the request.
@@ -173,9 +173,6 @@ impl Collection<'_> {
         if self.document.totals.pending || self.text.is_none() {
             return Ok(());
         }
-        if self.timing.now && !self.options.delete_untagged && !self.config.gc.untagged {
-            self.print("images without a tag stay, unless you add --delete-untagged; `roadstead usage` shows what holds the space")?;
-        }
         let size = roadstead_util::format_size(self.document.totals.bytes);
         let verb = if self.options.dry_run {
             "would free"
@@ -254,7 +251,7 @@ impl Collection<'_> {
         let store = progress::metered(Arc::clone(&storage.driver));
         let (options, mirrors, mut unwritten) = (self.options, mirror_scope(self.config), None);
         let periods = hold_periods(self.config);
-        let (config, ends_uploads) = (self.config, self.timing.now && !options.dry_run);
+        let (config, is_now) = (self.config, self.timing.now);
         let mut print = |event| {
             if let Err(error) = self.add(event) {
                 unwritten.get_or_insert(error);
@@ -265,10 +262,15 @@ impl Collection<'_> {
             let summary =
                 roadstead_gc::collect(&*store, options, &mirrors, periods, &used, &mut print)
                     .await?;
-            if ends_uploads {
-                let content = Box::pin(storage.content(config)).await?;
-                let ended = roadstead_gc::end_abandoned_uploads(&content.backend).await;
-                ended.into_iter().for_each(&mut print);
+            if is_now {
+                let uploads = if options.dry_run {
+                    roadstead_gc::open_uploads(&*store).await
+                } else {
+                    let content = Box::pin(storage.content(config)).await?;
+                    roadstead_gc::end_abandoned_uploads(&content.backend).await
+                };
+                let held = CollectEvent::Held(summary.held);
+                uploads.into_iter().chain([held]).for_each(&mut print);
             }
             Ok(summary)
         };
@@ -292,10 +294,13 @@ impl Collection<'_> {
     }
 
     fn add(&mut self, event: CollectEvent) -> io::Result<()> {
-        self.print(&event)?;
-        if let Some(plan) = self.document.totals.add(&event) {
-            self.print(plan)?;
-        }
+        let totals = &mut self.document.totals;
+        let lines = match &event {
+            CollectEvent::UnneededManifest(..) if self.options.dry_run => vec![event.to_string()],
+            _ if self.timing.now => totals.summarize(&event),
+            _ => Vec::from_iter([event.to_string()].into_iter().chain(totals.add(&event))),
+        };
+        lines.iter().try_for_each(|line| self.print(line))?;
         let (document, grace) = (&mut self.document, self.config.gc.grace);
         match event {
             CollectEvent::UnneededManifest(repository, digest, _) if self.is_json => {

@@ -53,7 +53,7 @@ fn frees_beside_pushes([first, second]: [Client; 2], config: &Path, store: BlobS
     );
     let said = output_of(config, &["--now", "-m"]);
     for text in [
-        "will be freed after",
+        "will be freed",
         "pushes may be in progress",
         "\nfreed ",
     ] {
@@ -96,6 +96,29 @@ fn a_cluster_in_a_bucket_spares_the_open_pushes_of_all_nodes() {
         &config,
         BlobStore::Bucket(&seaweed, "now"),
     );
+}
+
+#[test]
+fn the_command_names_what_stays_and_its_dry_run_the_uploads() {
+    let mut registry = Registry::roadstead(Options::default().yaml("history: {undo: 7d}\n"));
+    let (repository, kept) = (registry.repository("asked"), Image::new(1).build());
+    repository.push(kept.root().digest.as_str(), &kept);
+    let deleted = lose(&registry.client(), 2).root().digest.to_string();
+    repository.delete_manifest(&deleted).expect_status(202);
+    let upload = "docker/registry/v2/repositories/asked/_uploads/1";
+    let upload = registry.root().join(upload);
+    std::fs::create_dir_all(&upload).unwrap();
+    std::fs::write(upload.join("data"), [0; 3000]).unwrap();
+    for is_serving in [true, false] {
+        if !is_serving {
+            registry.stop();
+        }
+        let said = output_of(&registry.config(), &["--now", "--dry-run"]);
+        for text in ["as untagged: 1;", "as restorable: 1;", "uploads hold 3.0 kB"] {
+            assert!(said.contains(text), "{said}");
+        }
+        assert!(!said.contains("in use"), "{said}");
+    }
 }
 
 #[test]

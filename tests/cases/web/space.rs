@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::registry::command;
-use roadstead_tests::{Image, Options, Registry, Seaweed, scratch, wait_until};
+use roadstead_tests::{Image, Options, Registry, Seaweed, scratch, wait_for, wait_until};
 use serde_json::Value;
 
 use super::assert_in_order;
@@ -51,7 +51,10 @@ fn shows_and_purges(options: impl Fn() -> Options, write: impl Fn(&str, &[u8])) 
     wait_until("all uploads count", DEADLINE, || {
         usage(&registry)["storage"]["uploads"] == 123
     });
-    let page = registry.client().get("/ui/-/usage");
+    let page = wait_for("the page has counted", DEADLINE, || {
+        let page = registry.client().get("/ui/-/usage");
+        (!page.text().contains("The registry is counting")).then_some(page)
+    });
     assert_in_order(&page, &["Garbage", ">77 B", "Unfinished uploads", ">123 B"]);
     registry.stop();
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_repository::CollectEvent;
+use roadstead_repository::{CollectEvent, HeldManifests};
 use roadstead_util::{Age, format_size};
 use serde::{Deserialize, Serialize};
 
@@ -47,4 +47,42 @@ impl CollectTotals {
         }
         None
     }
+
+    /// Adds the event of an immediate collection, and returns the sentences that a person wants of it.
+    pub fn summarize(&mut self, event: &CollectEvent) -> Vec<String> {
+        let plan = self.add(event);
+        let sentence = match *event {
+            CollectEvent::Waiting { .. } if plan.is_some() => {
+                let size = format_size(self.planned.unwrap_or_default());
+                format!("up to {size} will be freed, usually within two minutes")
+            }
+            CollectEvent::Spared { bytes, .. } => {
+                format!("{} stay, since pushes may be in progress", format_size(bytes))
+            }
+            CollectEvent::UploadsEnded(bytes) => {
+                format!("ended abandoned uploads of {}", format_size(bytes))
+            }
+            CollectEvent::UploadsOpen(bytes) => format!(
+                "unfinished uploads hold {}: those that are idle for ten minutes would go, too",
+                format_size(bytes)
+            ),
+            CollectEvent::Held(held) => return remedies(held),
+            CollectEvent::Requested => event.to_string(),
+            _ => return Vec::new(),
+        };
+        vec![sentence]
+    }
+}
+
+fn remedies(held: HeldManifests) -> Vec<String> {
+    let kinds = [
+        (held.unused, "untagged", "add --delete-untagged"),
+        (held.restorable, "restorable", "shorten history.undo and retention.undo"),
+        (held.in_use, "in use", "shorten retention.inuse"),
+    ];
+    let kinds = kinds.into_iter().filter(|it| it.0 > 0);
+    let sentence = |(count, kind, remedy)| {
+        format!("manifests that stay as {kind}: {count}; to free them, {remedy}")
+    };
+    kinds.map(sentence).collect()
 }

@@ -46,7 +46,7 @@ async fn read(store: &dyn Driver, directory: StorePath) -> Result<ReferenceUploa
 }
 
 /// The bytes of the unfinished uploads of both registries.
-pub(crate) async fn unfinished_bytes(store: &dyn Driver) -> Result<u64, CollectError> {
+pub async fn unfinished_bytes(store: &dyn Driver) -> Result<u64, CollectError> {
     let bytes: u64 = all(store).await?.iter().map(|it| it.bytes).sum();
     Ok(bytes + store.staged_bytes().await?)
 }

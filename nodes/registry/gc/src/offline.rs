@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt as _;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
-    CollectError, CollectEvent, CollectOptions, Depth, HoldPeriods, Inventory, ManifestKey,
+    CollectError, CollectEvent, CollectOptions, HeldManifests, Depth, HoldPeriods, Inventory, ManifestKey,
     MirrorScope,
 };
 use roadstead_storage_driver::{Driver, StorePath, layout};
@@ -27,6 +27,7 @@ pub struct CollectSummary {
     pub layer_links: usize,
     /// The size of the removed blobs.
     pub bytes: u64,
+    pub held: HeldManifests,
 }
 
 type CollectOutput<'a> = &'a mut (dyn FnMut(CollectEvent) + Send);
@@ -108,6 +109,7 @@ impl OfflineCollection<'_> {
             manifests: plan.revisions.len(),
             layer_links: plan.layers.len(),
             bytes: plan.blobs.iter().map(|blob| blob.bytes).sum(),
+            held: plan.result.held,
         };
         print(CollectEvent::Marked {
             needed: summary.marked,

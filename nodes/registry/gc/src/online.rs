@@ -18,7 +18,7 @@ mod unsaved_uses;
 
 pub use collector::Collector;
 pub use coordinator::Coordinator;
-pub use immediate::end_abandoned_uploads;
+pub use immediate::{end_abandoned_uploads, open_uploads};
 pub use preview::carry_out;
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldPeriods, HoldRecords,
+    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods, HoldRecords,
     Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds,
     keep_moved_since,
 };
@@ -63,6 +63,7 @@ pub struct MarkResult {
     /// Links and manifests whose content was read, since no earlier mark had read it.
     pub read: u64,
     pub damaged: Vec<DamagedEntry>,
+    pub held: HeldManifests,
 }
 
 impl MarkResult {
@@ -142,14 +143,16 @@ impl RemovalPlan {
         let (pushes, mut damaged): (Vec<_>, _) =
             unreadable.partition(|it| may_be_a_push(it, &rules));
         damaged.extend(dangling);
-        let kept = holds(&views, inventory, &rules).into_iter();
-        let kept = kept.map(|holds| holds.iter().map(|it| *it != Hold::Released).collect());
+        let holds = holds(&views, inventory, &rules);
+        let held = HeldManifests::count(&views, &holds);
+        let kept = holds.iter().map(|holds| holds.iter().map(|it| *it != Hold::Released).collect());
         let plan = Self {
             repositories: Arc::new(views),
             kept: kept.collect(),
             result: MarkResult {
                 has_met_push: !pushes.is_empty(),
                 damaged,
+                held,
                 ..MarkResult::default()
             },
             ..Self::default()

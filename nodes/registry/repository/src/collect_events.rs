@@ -4,6 +4,8 @@ use derive_more::Display;
 use roadstead_oci::Digest;
 use serde::{Deserialize, Serialize};
 
+use crate::view::{Hold, RepositoryView};
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CollectOptions {
@@ -57,8 +59,44 @@ pub enum CollectEvent {
     },
     #[display("{_0} bytes of abandoned uploads freed")]
     UploadsEnded(u64),
+    /// From a dry run.
+    #[display("{_0} bytes of unfinished uploads")]
+    UploadsOpen(u64),
+    #[display("{} untagged manifests stay", _0.unused + _0.restorable + _0.in_use)]
+    Held(HeldManifests),
     #[display("the request is saved; the registry collects in the background")]
     Requested,
+}
+
+/// Numbers of manifests without a tag that stay, and that an operator could release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldManifests {
+    pub unused: usize,
+    pub restorable: usize,
+    pub in_use: usize,
+}
+
+impl HeldManifests {
+    /// `holds` are those of the manifests in `views`.
+    pub fn count(views: &[RepositoryView], holds: &[Vec<Hold>]) -> Self {
+        let deleted = |it: &RepositoryView| {
+            let undoable = it.roots.undoable.keys();
+            undoable.filter(|id| it.implied.all.contains(id)).count()
+        };
+        let mut held = Self {
+            restorable: views.iter().map(deleted).sum(),
+            ..Self::default()
+        };
+        for hold in holds.iter().flatten() {
+            match hold {
+                Hold::Unused => held.unused += 1,
+                Hold::Restorable(_) => held.restorable += 1,
+                Hold::InUse(_) => held.in_use += 1,
+                _ => {}
+            }
+        }
+        held
+    }
 }
 
 fn eligible(digest: &Digest, reason: Option<&String>) -> String {

@@ -30,7 +30,7 @@ mod view;
 pub mod walk;
 
 pub use blobs::BlobDirectory;
-pub use collect_events::{CollectEvent, CollectOptions};
+pub use collect_events::{CollectEvent, CollectOptions, HeldManifests};
 pub use digest_ids::{DigestId, DigestIds, DigestSet};
 pub use fetched::FetchRecord;
 pub use graph::ManifestGraph;

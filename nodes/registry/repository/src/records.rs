@@ -1,6 +1,6 @@
 //! What the records of retention say about manifests without a tag.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use roadstead_machine::Timestamp;
@@ -20,6 +20,8 @@ pub struct HoldRecords {
     pub removed: HashMap<Name, Vec<RemovedTag>>,
     /// The overwrites and deletions of clients, within `history.undo`.
     pub undoable: HashMap<Name, Vec<RemovedTag>>,
+    /// The manifests of `history forget`. Their use counts no more, since a leaked image has usually been pulled.
+    forgotten: HashMap<Name, Vec<RemovedTag>>,
     pub pulls: PullTimes,
     copy: StoreCopy,
     now: Timestamp,
@@ -37,7 +39,8 @@ impl HoldRecords {
                 let listed = match list.kind {
                     ListKind::Retention => &mut records.removed,
                     ListKind::Undo if records.now < tag.until => &mut records.undoable,
-                    ListKind::Undo | ListKind::Forgotten => continue,
+                    ListKind::Undo => continue,
+                    ListKind::Forgotten => &mut records.forgotten,
                 };
                 listed.entry(tag.repository.clone()).or_default().push(tag);
             }
@@ -64,14 +67,31 @@ impl HoldRecords {
         removed.any(|tag| tag.until <= self.now)
     }
 
+    /// Without those that were pushed again: their link is newer.
+    fn forgotten_in(&self, view: &RepositoryView, digests: &DigestIds) -> HashSet<Digest> {
+        let Some(listed) = view.name.as_ref().and_then(|it| self.forgotten.get(it)) else {
+            return HashSet::new();
+        };
+        let mut times: HashMap<_, _> = listed.iter().map(|it| (&it.digest, it.removed)).collect();
+        for revision in &view.revisions {
+            let (digest, written) = (digests.digest(revision.name), revision.modified);
+            if written.is_none_or(|it| times.get(&digest) < Some(&it.into())) {
+                times.remove(&digest);
+            }
+        }
+        times.into_keys().cloned().collect()
+    }
+
     pub fn add_to(&self, view: &mut RepositoryView, digests: &mut DigestIds) {
         let Some(name) = &view.name else { return };
         let left = |until: Timestamp| {
             (until > self.now).then(|| Duration::from_millis(until.0 - self.now.0))
         };
+        let forgotten = self.forgotten_in(view, digests);
         let in_use = |digest: &Digest| {
             let used = self.pulls.find(ManifestKey::of(name, digest));
-            left(used.pinned_until.max(used.marked_until)?).map(Hold::InUse)
+            let until = used.pinned_until.max(used.marked_until);
+            left(until.filter(|_| !forgotten.contains(digest))?).map(Hold::InUse)
         };
         let roots = &mut view.roots;
         for tag in self.undoable.get(name).into_iter().flatten() {

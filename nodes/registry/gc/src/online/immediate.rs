@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use roadstead_admin::StopReason;
-use roadstead_content::{Backend, Maintenance};
+use roadstead_content::{Backend, Maintenance, unfinished_bytes};
 use roadstead_metadata_client::{CollectionRun, GcObject, Timestamp};
 use roadstead_repository::CollectEvent;
+use roadstead_storage_driver::Driver;
 use roadstead_util::scaled;
 use tokio::time::sleep;
 
@@ -35,6 +36,12 @@ pub async fn end_abandoned_uploads(backend: &Backend) -> Option<CollectEvent> {
         .ok()
         .filter(|it| *it > 0)
         .map(CollectEvent::UploadsEnded)
+}
+
+/// What a dry run says in place of that.
+pub async fn open_uploads(store: &dyn Driver) -> Option<CollectEvent> {
+    let bytes = unfinished_bytes(store).await.ok();
+    bytes.filter(|it| *it > 0).map(CollectEvent::UploadsOpen)
 }
 
 impl Coordinator {
@@ -70,7 +77,7 @@ impl Coordinator {
         let marked = self
             .mark(None, MarkExtent::Trees(Some(&scope)), true)
             .await?;
-        let found = (marked.unneeded.len(), marked.bytes());
+        let (found, held) = ((marked.unneeded.len(), marked.bytes()), marked.held);
         let marked = self.without_open_pushes(marked, &mut scope).await?;
         self.report.marked(&marked);
         let (objects, mut interrupted) = (objects_of(&marked.unneeded), None);
@@ -80,6 +87,7 @@ impl Coordinator {
         }
         if !marked.has_more || self.report.removed == 0 {
             self.report_spared(found, (self.report.removed, self.report.freed));
+            self.report.event(&CollectEvent::Held(held));
             let mut requests = collector.requests(term).await?;
             let results = requests.end(None, |it| it.now && times.contains(&it.at));
             collector.succeed(&mut requests, results).await;

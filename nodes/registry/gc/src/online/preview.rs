@@ -1,7 +1,7 @@
 //! The command `garbage-collect` at a serving registry, and its dry run.
 
 use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason};
-use roadstead_repository::CollectOptions;
+use roadstead_repository::{CollectEvent, CollectOptions};
 
 use super::collector::Collector;
 use super::coordinator::{CONDEMNED, Coordinator};
@@ -32,6 +32,10 @@ pub async fn carry_out(
         (marked.unneeded.len(), marked.bytes()),
     );
     if timing.now {
+        let uploads = super::open_uploads(&*collector.store).await;
+        for event in uploads.into_iter().chain([CollectEvent::Held(marked.held)]) {
+            preview.report.event(&event);
+        }
         marked = preview.without_open_pushes(marked, &mut scope).await?;
         preview.report_spared(found, (marked.unneeded.len(), marked.bytes()));
     } else if !marked.unneeded.is_empty() {

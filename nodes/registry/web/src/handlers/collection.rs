@@ -9,7 +9,7 @@ use http::StatusCode;
 use roadstead_admin::{AdminCommand, AdminReply, CollectTiming, CollectTotals, Envelope};
 use roadstead_api::{Api, ApiRequest};
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_repository::{CollectEvent, CollectOptions};
+use roadstead_repository::CollectOptions;
 use roadstead_util::format_size;
 
 use super::form::Form;
@@ -48,10 +48,11 @@ pub(super) async fn answer(
         send(head.to_owned());
         let mut totals = CollectTotals::default();
         let mut on_reply = |reply| {
-            if let AdminReply::Collect(event) = reply
-                && let Some(text) = progress(&mut totals, &event)
-            {
-                send(render(&ProgressLine(text)));
+            if let AdminReply::Collect(event) = reply {
+                for mut text in totals.summarize(&event) {
+                    text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+                    send(render(&ProgressLine(text)));
+                }
             }
             Ok(())
         };
@@ -63,19 +64,4 @@ pub(super) async fn answer(
         send(render(&ProgressLine(result)) + tail);
     });
     Ok(html_response(StatusCode::OK, Body::from_stream(parts)))
-}
-
-fn progress(totals: &mut CollectTotals, event: &CollectEvent) -> Option<String> {
-    let plan = totals.add(event);
-    Some(match event {
-        CollectEvent::Removing {
-            unneeded: count @ 1..,
-            ..
-        } => format!("Removing files: {count}"),
-        CollectEvent::Spared { bytes, .. } => format!(
-            "Spared {} for pushes that may be in progress",
-            format_size(bytes)
-        ),
-        _ => format!("Waiting for pushes: {}", plan?),
-    })
 }
