@@ -79,7 +79,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          sparse-checkout: docs
+          sparse-checkout: CHANGELOG.md
+          sparse-checkout-cone-mode: false
           persist-credentials: false
       - uses: actions/download-artifact@v8
         with:
@@ -98,9 +99,9 @@ jobs:
           helm registry login --username "$GITHUB_ACTOR" --password-stdin "$HOST" <<<"$GH_TOKEN"
           helm push "roadstead-$version.tgz" "oci://$repository/charts"
 
-          # The notes link to other pages of docs.
-          pages="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs"
-          sed -E "s|\]\(([a-z0-9-]+\.md)|]($pages/\1|g" ../docs/release-notes.md >../notes.md
+          # The notes link to other files of the repository.
+          pages="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME"
+          sed -E "s|\]\(([A-Za-z0-9/-]+\.md)|]($pages/\1|g" ../CHANGELOG.md >../notes.md
           prerelease=false
           [[ "$version" != *-* ]] || prerelease=true
           gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$prerelease" --title "Roadstead $version" \

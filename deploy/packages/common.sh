@@ -123,15 +123,16 @@ current_version() {
 # 1.1.0-rc.1 comes before 1.1.0.
 debian_version() { printf '%s\n' "${1/-/\~}"; }
 
-# documents DIRECTORY: copies the README and the manual. Their links to the samples lead to the package's examples, and
-# those to other files of the repository become text.
+# documents DIRECTORY: copies the README, the changelog and the manual, with mdBook also as a site. Their links to the
+# samples lead to the package's examples, and those to other files of the repository become text.
 documents() {
-    cp -r README.md docs "$1/"
+    cp -r README.md CHANGELOG.md docs "$1/"
+    ! command -v mdbook >/dev/null || deploy/site "$1/docs/html" >/dev/null
     sed -i -E -e 's#]\(\.\./deploy/samples#](../examples#g' \
         -e 's#]\(\.\./deploy/(helm/monitoring/)?(local-cluster|alerts\.yml|dashboard\.json)#](../examples/\2#g' "$1"/docs/*.md
     # shellcheck disable=SC2016 # the variables are Perl's
-    perl -0pi -e 's{\[([^]]*)\]\((?:\.\./)?((?:deploy|gateway|nodes|proto|tests|\.config|\.github)(?:/[^)#]*)?|[A-Za-z]+\.toml)(?:#[^)]*)?\)}
-        {$1 eq $2 ? "`$2` in the source" : "$1 (`$2` in the source)"}ge' "$1/README.md" "$1"/docs/*.md
+    perl -0pi -e 's{\[([^]]*)\]\((?:\.\./)?((?:deploy|gateway|nodes|proto|tests|\.config|\.github)(?:/[^)#]*)?|[A-Za-z]+\.toml|(?:ARCHITECTURE|CONTRIBUTING|SECURITY)\.md)(?:#[^)]*)?\)}
+        {$1 eq $2 ? "`$2` in the source" : "$1 (`$2` in the source)"}ge' "$1"/{README,CHANGELOG}.md "$1"/docs/*.md
 }
 
 # manuals SHARE [ZSH]: writes the manual pages and the completions below a directory like /usr/share. ZSH is the directory for zsh

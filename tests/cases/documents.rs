@@ -1,10 +1,11 @@
-//! The Markdown files of the repository: their links, their tables, and the README's list of pages.
+//! The Markdown files of the repository: their links, their tables, and the site that is made of the manual.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+use roadstead_tests::{Run, scratch, tools};
 
 /// Directories with the results of builds and runs.
 const SKIPPED: [&str; 3] = [".git", "target", "data"];
@@ -74,7 +75,7 @@ fn documents() -> BTreeMap<PathBuf, Document> {
             }
         }
     }
-    assert!(documents.contains_key(&root().join("docs/testing.md")));
+    assert!(documents.contains_key(&root().join("tests/README.md")));
     documents
 }
 
@@ -116,16 +117,28 @@ fn each_column_of_a_table_has_a_header() {
 }
 
 #[test]
-fn the_readme_lists_each_page() {
-    let readme = root().join("README.md");
-    let text = fs::read_to_string(&readme).expect("the README");
-    let (_, list) = text.split_once("\n## Documentation\n").expect("the list");
-    let links = Document::parse(list).links;
-    let listed = links.iter().filter_map(|link| target(&readme, link));
-    let listed: BTreeSet<_> = listed.map(|(file, _)| file).collect();
+fn the_navigation_lists_each_page() {
+    let summary = root().join("docs/SUMMARY.md");
+    let text = fs::read_to_string(&summary).expect("the navigation");
+    let links = Document::parse(&text).links;
+    let listed = links.iter().filter_map(|link| target(&summary, link));
+    let mut listed: BTreeSet<_> = listed.map(|(file, _)| file).collect();
+    listed.insert(summary);
     let mut missing = documents();
     missing.retain(|path, _| path.starts_with(root().join("docs")) && !listed.contains(path));
     assert!(missing.is_empty(), "not listed: {:#?}", missing.keys());
+}
+
+/// The script fails for a dead link, and for a page that loads anything from another host.
+#[test]
+fn the_site_builds_without_dead_links() {
+    let Some(mdbook) = tools::conda("mdbook") else {
+        return;
+    };
+    let site = scratch();
+    let script = Run::new(root().join("deploy/site"));
+    script.arg(site.path()).env("MDBOOK", mdbook).ok();
+    assert!(site.path().join("configuration.html").is_file());
 }
 
 #[test]

@@ -30,6 +30,9 @@ fn the_packing_steps_make_all_files_with_one_program() {
     let (Some(_helm), Some(syft)) = (tools::conda("helm"), tools::conda("syft")) else {
         return;
     };
+    let Some(_mdbook) = tools::conda("mdbook") else {
+        return;
+    };
     let target = scratch();
     let test_tools = syft.ancestors().nth(3).expect("the directory of tools");
     std::os::unix::fs::symlink(test_tools, target.path().join("test-tools")).expect("a link");
@@ -62,6 +65,9 @@ fn the_packing_steps_make_all_files_with_one_program() {
         for file in SHARED {
             assert!(content.contains(file), "{script} lacks {file}:\n{content}");
         }
+    }
+    for script in ["tar -tf *.tar.gz", "dpkg-deb --contents *.deb"] {
+        assert!(list(script).contains("docs/html/index.html"), "{script}");
     }
     let sbom = list("cat *.cdx.json");
     assert!(sbom.contains("pkg:cargo/rustls@"), "{sbom}");

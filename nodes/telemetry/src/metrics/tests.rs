@@ -103,17 +103,15 @@ fn names_types_and_labels_are_as_documented() {
 /// The CNCF registry documents its own metrics.
 #[test]
 fn each_metric_is_documented() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
-    let pages = std::fs::read_dir(directory).expect("the documentation");
-    let pages = pages.map(|page| std::fs::read_to_string(page.expect("a page").path()));
-    let pages: String = pages.filter_map(Result::ok).collect();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    let page = std::fs::read_to_string(path).expect("the page of metrics");
     let gateway = GatewayMetrics::new("1", UNIX_EPOCH).render();
     let member = MemberMetrics::new("1", UNIX_EPOCH).render(&RaftStatus::default());
     for text in [all_observed().render(), gateway, member] {
         let described = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let names = described.filter_map(|line| line.split(' ').next());
         for name in names.filter(|name| name.starts_with("roadstead_")) {
-            assert!(pages.contains(name), "describe {name} in docs/");
+            assert!(page.contains(name), "describe {name} in docs/metrics.md");
         }
     }
 }
