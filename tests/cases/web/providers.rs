@@ -15,15 +15,14 @@ use super::{Visitor, assert_in_order};
 use crate::auth::access_tokens::status;
 use crate::cluster::nodes::DEADLINE;
 
-/// The settings in the provider's row of the documentation, with the mock in place of the host.
+/// The settings in the provider's section of the documentation, with the mock in place of the host.
 fn documented(profile: ProviderProfile, provider: &MockProvider) -> String {
     let page = include_str!("../../../docs/single-sign-on.md");
-    let row = format!("\n| {} | `issuer: https://", profile.name());
-    let (_, rest) = page.split_once(&row).expect("a row for the provider");
-    let (cell, _) = rest.split_once("` |").expect("the end of the settings");
-    let (_, after_host) = cell.split_at(cell.find(['/', '`']).unwrap_or(cell.len()));
-    let lines = format!("issuer: {}{after_host}", provider.url());
-    lines.replace("`<br>`", "\n")
+    let heading = format!("\n### {}\n\n```yaml\nissuer: https://", profile.name());
+    let (_, rest) = page.split_once(&heading).expect("the provider's section");
+    let (block, _) = rest.split_once("\n```").expect("the end of the settings");
+    let (_, after_host) = block.split_at(block.find(['/', '\n']).unwrap_or(block.len()));
+    format!("issuer: {}{after_host}", provider.url())
 }
 
 /// The sections of a registry without passwords. `oidc` has a setting on each line.
