@@ -242,7 +242,8 @@ fn the_web_ui_counts_the_report_of_the_documented_scanning_job() {
     };
     let (here, registry) = (&signer.here, signer.here.registry(""));
     signer.log_in(&registry);
-    let guide = include_str!("../../../docs/scanning.md");
+    let page = include_str!("../../../docs/web-ui.md");
+    let (_, guide) = page.split_once("\n## Scanning\n").expect("the section");
     let job = guide
         .split("```")
         .nth(1)
