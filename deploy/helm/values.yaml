@@ -66,7 +66,7 @@ cluster:
         scaleDown: {stabilizationWindowSeconds: 600}
     resources:
       requests: {cpu: 250m, memory: 128Mi}
-      # Enough for the default gateway.limits, with the kernel's socket buffers: see "Memory" in docs/gateway.md.
+      # Enough for the default gateway.limits, with the kernel's socket buffers: see "Memory" in gateway/DESIGN.md.
       limits: {memory: 1536Mi}
     # Longer than 10 s, gateway.timeouts.lameduck and gateway.timeouts.drain together.
     terminationGracePeriodSeconds: 90

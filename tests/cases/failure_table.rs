@@ -1,4 +1,4 @@
-//! Each row of the failure table in docs/cluster-operation.md has tests that prove it.
+//! Each row of the failure table in nodes/metadata/DESIGN.md has tests that prove it.
 //!
 //! `failure_table.txt` has the first cell of each row, and below it, indented, the file and the name of each test.
 
@@ -44,7 +44,7 @@ fn runs(source: &str, name: &str) -> bool {
 
 #[test]
 fn each_row_has_tests_that_run() {
-    let page = read("docs/cluster-operation.md");
+    let page = read("nodes/metadata/DESIGN.md");
     let text = read("tests/cases/failure_table.txt");
     let (rows, tests) = (documented(&page), mapped(&text));
     let untested: Vec<_> = rows

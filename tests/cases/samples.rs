@@ -62,7 +62,11 @@ fn configurations_in_the_documentation_are_valid() {
         let blocks = blocks.filter_map(|block| block.split("```").next());
         for yaml in blocks.filter(|block| block.starts_with("version:")) {
             std::fs::write(&file, yaml).expect("a configuration");
-            let output = registry::command().arg("check").arg(&file).ok().printed();
+            let mut check = registry::command().arg("check").arg(&file);
+            if yaml.contains("\ncluster:") {
+                check = check.env("REGISTRY_CLUSTER_SECRET", "change-me-to-a-long-secret");
+            }
+            let output = check.ok().printed();
             assert!(!output.contains("warning"), "{}: {output}", page.display());
             checked.push(page.clone());
         }

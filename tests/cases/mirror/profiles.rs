@@ -1,4 +1,4 @@
-//! The whole mirror before mocks of real registries, with the settings of `docs/upstreams.md`.
+//! The whole mirror before mocks of real registries, with the settings of `docs/mirroring.md`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -33,7 +33,7 @@ struct Service {
 
 impl Service {
     fn start(profile: Profile, seed: u64) -> Self {
-        let mut rows = include_str!("../../../docs/upstreams.md").lines();
+        let mut rows = include_str!("../../../docs/mirroring.md").lines();
         let beginning = format!("| {} | `", profile.name());
         let row = rows.find_map(|row| row.strip_prefix(&beginning));
         let entry = row.and_then(|row| row.split_once("}`")?.0.split_once(": {"));

@@ -126,7 +126,7 @@ impl Profile {
         Self::Nexus,
     ];
 
-    /// The service in the table of `docs/upstreams.md`.
+    /// The service in the table of `docs/mirroring.md`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::DockerHub => "Docker Hub",
