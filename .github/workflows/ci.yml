@@ -1,4 +1,4 @@
-# The quick tests for each change; a release for each tag (docs/releasing.md).
+# The quick tests for each change; a release for each tag (deploy/RELEASING.md).
 name: CI
 
 on:

@@ -1,4 +1,4 @@
-# A gateway for the nodes of a cluster (docs/gateway.md). It finds the nodes through the metadata service. All gateways use
+# A gateway for the nodes of a cluster (docs/cluster.md). It finds the nodes through the metadata service. All gateways use
 # the same file; put a load balancer in front of them, or let the registry's name lead to all. For a fixed list of nodes, see
 # gateway.yml. Remove `#- ` to enable a suggested line.
 #

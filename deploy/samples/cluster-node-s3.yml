@@ -1,4 +1,4 @@
-# A registry node of a cluster, with images in a bucket (docs/cluster.md, docs/s3.md). All nodes use the same file; put a load
+# A registry node of a cluster, with images in a bucket (docs/cluster.md, docs/storage.md). All nodes use the same file; put a load
 # balancer in front of them. Remove `#- ` to enable a suggested line.
 #
 #   roadstead check cluster-node-s3.yml        lists all mistakes
@@ -33,7 +33,7 @@ storage:
     enabled: true
   cache:
     blobdescriptor: redis
-    # Layers on this node's local disk, served without redirects (docs/disk-cache.md).
+    # Layers on this node's local disk, served without redirects (docs/cache.md).
     #- disk:
     #-   dir: /var/cache/roadstead
     #-   maxsize: 200GB
@@ -48,7 +48,7 @@ storage:
 redis:
   addrs: [redis:6379]
 
-# Garbage collection while the nodes serve (docs/garbage-collection.md); the same settings for all nodes. Without an interval,
+# Garbage collection while the nodes serve (docs/free-space.md); the same settings for all nodes. Without an interval,
 # only `roadstead garbage-collect` starts a collection. The CNCF registry must not write to the storage while an interval is
 # set.
 #- gc:

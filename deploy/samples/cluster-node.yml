@@ -41,7 +41,7 @@ storage:
 redis:
   addrs: [redis:6379]
 
-# Garbage collection while the nodes serve (docs/garbage-collection.md); the same settings for all nodes. Without an interval,
+# Garbage collection while the nodes serve (docs/free-space.md); the same settings for all nodes. Without an interval,
 # only `roadstead garbage-collect` starts a collection. The CNCF registry must not write to the storage while an interval is
 # set.
 #- gc:

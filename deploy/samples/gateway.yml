@@ -1,4 +1,4 @@
-# A gateway: a proxy that retries on another registry node when one fails (docs/gateway.md). docs/configuration.md has every
+# A gateway: a proxy that retries on another registry node when one fails (docs/cluster.md). docs/configuration.md has every
 # setting. Remove `#- ` to enable a suggested line.
 #
 #   roadstead gateway /etc/roadstead/gateway.yml

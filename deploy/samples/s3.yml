@@ -1,4 +1,4 @@
-# A registry with images in a bucket. docs/s3.md has supported stores, permissions and costs. Remove `#- ` to enable a suggested
+# A registry with images in a bucket. docs/storage.md has supported stores, permissions and costs. Remove `#- ` to enable a suggested
 # line.
 #
 #   roadstead check s3.yml     lists all mistakes

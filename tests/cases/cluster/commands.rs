@@ -174,7 +174,7 @@ fn in_both_orders(case: fn(&Path, &Path)) {
 }
 
 #[test]
-#[ignore = "needs an earlier release: docs/testing.md"]
+#[ignore = "needs an earlier release: tests/README.md"]
 fn upgrades_keep_commands_working_at_the_sockets() {
     in_both_orders(|server, program| {
         let (home, upstream) = (scratch(), MockUpstream::start());
@@ -204,7 +204,7 @@ access: {{rules: [{{anonymous: true, repositories: ['**'], actions: [pull, push]
 }
 
 #[test]
-#[ignore = "needs an earlier release: docs/testing.md"]
+#[ignore = "needs an earlier release: tests/README.md"]
 fn upgrades_keep_commands_working_while_the_leader_changes() {
     in_both_orders(|leader, program| {
         let (mut cluster, upstream, home) = (Cluster::start(0), MockUpstream::start(), scratch());

@@ -241,7 +241,7 @@ fn a_full_bucket_is_served_and_freed() {
 }
 
 #[test]
-#[ignore = "a long run: docs/testing.md"]
+#[ignore = "a long run: tests/README.md"]
 fn nodes_start_and_collect_in_a_full_bucket() {
     roadstead_tests::shorten_protocol_times();
     let (seaweed, home) = (Seaweed::start(), scratch());

@@ -13,19 +13,19 @@ use super::fleet::{DEADLINE, EntryPoint, Fleet, MEMBERS, NODES, Store};
 use super::members::{leader_killed, listen_on_a_wrong_address};
 
 #[test]
-#[ignore = "needs an earlier release: docs/testing.md"]
+#[ignore = "needs an earlier release: tests/README.md"]
 fn clients_see_no_failure_during_an_upgrade_on_a_directory() {
     upgrade(Store::Filesystem);
 }
 
 #[test]
-#[ignore = "needs an earlier release: docs/testing.md"]
+#[ignore = "needs an earlier release: tests/README.md"]
 fn clients_see_no_failure_during_an_upgrade_on_a_bucket() {
     upgrade(Store::Bucket);
 }
 
 #[test]
-#[ignore = "needs an earlier release: docs/testing.md"]
+#[ignore = "needs an earlier release: tests/README.md"]
 fn members_of_two_releases_keep_and_replace_their_leader() {
     let mut fleet = Fleet::start_as(&earlier(), Store::Filesystem, EntryPoint::Gateways);
     let first = fleet.follower();
