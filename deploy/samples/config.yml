@@ -126,7 +126,7 @@ health:
 #- quotas:
 #-   - {prefix: ci, limit: 50GB}
 
-# Tags that are written once (docs/retention.md).
+# Tags that are written once (docs/quotas.md).
 #- immutable:
 #-   - repositories: ["apps/**"]
 #-     tags: ["v*"]
