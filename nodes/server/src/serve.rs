@@ -76,6 +76,8 @@ pub struct ServerProcess {
     pub accepts: fn(ServerRole, &Config) -> Result<()>,
     /// Starts the trial of a push.
     pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Supervisor),
+    /// Runs a command of `roadstead --server`.
+    pub run_command: roadstead_web::CommandRunner,
 }
 
 async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
@@ -152,8 +154,8 @@ async fn serve_from(
     let (content, jobs) = (&registry.content, registry.jobs(metrics, &drain));
     let commands = jobs.dispatcher.clone();
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
-    let watched = process.file.as_ref().zip(api.authenticator.access_rules());
-    access_reload::start(watched, config, role, accepts, metrics, &mut signals)?;
+    let watched = (process.file.as_ref(), api.authenticator.access_rules());
+    access_reload::start(watched, content, role, accepts, metrics, &mut signals).await?;
     logins::start(&registry, &api, membership.cold.as_ref(), workers).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let sockets = open_sockets(config, role);
@@ -177,7 +179,8 @@ async fn serve_from(
     end_interrupted_downloads(&registry, store.local_log.as_deref());
     let webhooks = Supervisor::default();
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
-    let service = ApiService::new(Arc::clone(&registry), api, Some(Web::new(&registry)));
+    let web = Web::new(&registry, Some(process.run_command));
+    let service = ApiService::new(Arc::clone(&registry), api, Some(web));
     membership.begin_serving(&registry.content.backend);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;

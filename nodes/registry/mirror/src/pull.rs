@@ -7,6 +7,7 @@ mod blobs;
 mod claims;
 mod cncf_tags;
 mod counting;
+mod delay;
 mod downloads;
 mod expiring_map;
 mod failed_pulls;
@@ -213,7 +214,7 @@ pub struct MirroredRepository {
 }
 
 impl MirroredRepository {
-    fn content(&self) -> &Content {
+    pub(crate) fn content(&self) -> &Content {
         &self.mirror.shared.evictor.content
     }
 
