@@ -1,5 +1,7 @@
 //! `roadstead history`, and the push times that it records.
 
+mod rows;
+
 use std::fs;
 use std::path::Path;
 
@@ -16,7 +18,7 @@ const NEWEST: &str =
     "retention: {interval: 0, rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 1}}]}\n";
 
 fn history(config: &Path, of: &str) -> Vec<Value> {
-    let run = command().args(["history", of, "--json", "--config"]);
+    let run = command().args(["history", of, "-n0", "--json", "--config"]);
     let document = run.arg(config).ok().json();
     document["changes"].as_array().expect("a list").clone()
 }
@@ -52,6 +54,20 @@ fn the_history_has_each_change_and_outlasts_its_repository() {
     ]);
     assert_eq!(changes.collect::<Value>(), expected);
     assert_eq!(history(&registry.config(), "team/app:v1").len(), 4);
+}
+
+#[test]
+fn reading_the_history_leaves_the_storage_as_it_is() {
+    let mut registry = Registry::roadstead(Options::default());
+    registry.repository(APP).push("v1", &image(1));
+    registry.stop();
+    let own = registry.root().join("roadstead");
+    fs::remove_dir_all(&own).expect("removed");
+    assert_eq!(
+        history(&registry.config(), "team/app:v1")[0]["cause"],
+        "outside"
+    );
+    assert!(!own.exists());
 }
 
 #[test]
