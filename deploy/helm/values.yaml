@@ -66,7 +66,7 @@ cluster:
         scaleDown: {stabilizationWindowSeconds: 600}
     resources:
       requests: {cpu: 250m, memory: 128Mi}
-      # Enough for the default gateway.limits, with the kernel's socket buffers: see "Memory" in docs/gateway.md.
+      # Enough for the default gateway.limits, with the kernel's socket buffers: see "Memory" in gateway/DESIGN.md.
       limits: {memory: 1536Mi}
     # Longer than 10 s, gateway.timeouts.lameduck and gateway.timeouts.drain together.
     terminationGracePeriodSeconds: 90
@@ -101,12 +101,12 @@ podDisruptionBudget: {}
 # The storage driver: filesystem (the default), or one whose settings are in the value of the same name. Keys of an account among
 # these settings are stored in a Secret of the chart.
 storage: ""
-# Settings of storage.s3 in config.yml (docs/s3.md): bucket, region, regionendpoint, rootdirectory ...
+# Settings of storage.s3 in config.yml (docs/storage.md): bucket, region, regionendpoint, rootdirectory ...
 s3: {}
-# Settings of storage.azure (docs/azure.md): accountname, container, rootdirectory ... For a workload identity also
+# Settings of storage.azure (docs/storage.md): accountname, container, rootdirectory ... For a workload identity also
 # credentials: {type: default_credentials}.
 azure: {}
-# Settings of storage.gcs (docs/google-cloud-storage.md): bucket, rootdirectory ...
+# Settings of storage.gcs (docs/storage.md): bucket, rootdirectory ...
 gcs: {}
 
 # The volume of the images; with a bucket, that of open uploads and queued notifications, for which 1Gi is enough.
@@ -125,7 +125,7 @@ persistence:
     # `helm uninstall` keeps the images.
     helm.sh/resource-policy: keep
 
-# A cache of the bucket's blobs on each registry pod's disk (docs/disk-cache.md).
+# A cache of the bucket's blobs on each registry pod's disk (docs/cache.md).
 diskCache:
   enabled: false
   # The most that the cache takes; for a single registry also the size of its volume, which cannot shrink.
@@ -336,7 +336,7 @@ configData:
   version: 0.1
   log:
     formatter: json
-  # Limits for each client, at nodes and gateways (docs/limits.md). Under overload, clients share fairly without them.
+  # Limits for each client, at nodes and gateways (docs/running.md). Under overload, clients share fairly without them.
   # limits:
   #   clients: {rate: 100/s, burst: 500, transfers: 64, dryrun: true}
   storage:

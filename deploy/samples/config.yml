@@ -101,7 +101,7 @@ health:
     - file: /run/registry-down
       interval: 10s
 
-# Garbage collection while the registry serves (docs/garbage-collection.md). Without an interval, only `roadstead
+# Garbage collection while the registry serves (docs/free-space.md). Without an interval, only `roadstead
 # garbage-collect` starts a collection. The CNCF registry must not write to the storage while an interval is set.
 #- gc:
 #-   interval: 24h
@@ -126,7 +126,7 @@ health:
 #- quotas:
 #-   - {prefix: ci, limit: 50GB}
 
-# Tags that are written once (docs/retention.md).
+# Tags that are written once (docs/quotas.md).
 #- immutable:
 #-   - repositories: ["apps/**"]
 #-     tags: ["v*"]

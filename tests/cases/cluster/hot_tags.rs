@@ -213,7 +213,7 @@ fn a_single_registry_keeps_hot_tags_and_notices_changes_by_hand() {
 }
 
 #[test]
-#[ignore = "needs an earlier release: docs/testing.md"]
+#[ignore = "needs an earlier release: tests/README.md"]
 fn upgrades_serve_no_tag_that_an_earlier_node_has_moved() {
     let earlier = std::env::var_os("ROADSTEAD_OLD_BIN");
     let earlier = earlier.expect("ROADSTEAD_OLD_BIN names the earlier program");

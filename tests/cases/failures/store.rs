@@ -52,13 +52,13 @@ fn node_cut_off(drill: &mut Drill) {
 }
 
 #[test]
-#[ignore = "a long run: docs/testing.md"]
+#[ignore = "a long run: tests/README.md"]
 fn a_cluster_on_azure_survives_its_failures() {
     survives_in_cloud(Store::Azure);
 }
 
 #[test]
-#[ignore = "a long run: docs/testing.md"]
+#[ignore = "a long run: tests/README.md"]
 fn a_cluster_on_google_survives_its_failures() {
     survives_in_cloud(Store::Google);
 }
