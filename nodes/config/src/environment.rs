@@ -117,6 +117,31 @@ pub fn google_variables() -> GoogleVariables {
     }
 }
 
+/// The variables of `roadstead --server`.
+#[derive(Debug, Clone)]
+pub struct RemoteVariables {
+    /// `ROADSTEAD_SERVER`.
+    pub server: Option<String>,
+    /// `ROADSTEAD_SERVER_CA`.
+    pub ca: Option<PathBuf>,
+    /// `ROADSTEAD_TOKEN`.
+    pub token: Option<Secret>,
+    /// Docker's `config.json` in `DOCKER_CONFIG` or below `HOME`, which may not exist.
+    pub docker_config: Option<PathBuf>,
+}
+
+/// The server of remote commands, and the login for it.
+pub fn remote_variables() -> RemoteVariables {
+    let home = || text("HOME").map(|home| PathBuf::from(home).join(".docker"));
+    let docker = text("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
+    RemoteVariables {
+        server: text("ROADSTEAD_SERVER"),
+        ca: text("ROADSTEAD_SERVER_CA").map(PathBuf::from),
+        token: text("ROADSTEAD_TOKEN").map(Secret::from),
+        docker_config: docker.map(|directory| directory.join("config.json")),
+    }
+}
+
 /// A variable without white space around it; `None` if it is empty.
 fn text(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.into_string().ok()?;

@@ -20,6 +20,7 @@ use anyhow::{Result, bail};
 use clap::{
     ArgMatches, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueHint,
 };
+use roadstead_config::remote_variables;
 use roadstead_server::{Caller, ServerRole};
 use roadstead_util::mask_tokens;
 
@@ -348,13 +349,12 @@ fn route(
         (Some(right), None) => Ok(right),
     };
     let reads_variable = path.is_none() && rights::is_for_a_registry(&command);
-    let variable = || remote::variable("ROADSTEAD_SERVER").filter(|_| reads_variable);
+    let variable = || remote_variables().server.filter(|_| reads_variable);
     if let Some(caller) = caller::get() {
         caller::permit(caller.check(right()?))?;
     } else if let Some(server) = options.server()?.or_else(variable) {
         right()?;
-        let ca = options.ca.clone();
-        let ca = ca.or_else(|| remote::variable("ROADSTEAD_SERVER_CA").map(PathBuf::from));
+        let ca = options.ca.clone().or(remote_variables().ca);
         let status = remote::run(&server, ca.as_deref(), output)?;
         if matches!(&command, RoadsteadCommand::Token { command } if command.prints_secret())
             && crate::output::is_closed()

@@ -2,11 +2,12 @@
 
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Error, Result, anyhow, bail};
 use http::{HeaderValue, Response, StatusCode, Uri};
+use roadstead_config::remote_variables;
 use roadstead_http_client::{Client, ClientOptions, Incoming, Proxies, TlsTrust};
 use roadstead_mirror::{basic_login, docker_login};
 use roadstead_server::remote::{self, COMMAND_HEADER, CommandEvent, SILENCE};
@@ -18,12 +19,6 @@ use crate::output::{self, Output};
 use crate::process;
 
 const NO_END: &str = "the connection ended before the command; a change may have happened or may continue, so look before you repeat it";
-
-/// The value of a variable, unless it is empty.
-pub(crate) fn variable(name: &str) -> Option<String> {
-    let value = std::env::var_os(name)?.into_string().ok();
-    value.filter(|it| !it.is_empty())
-}
 
 pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<ExitCode> {
     let url = parse(server).map_err(|reason| UsageError(format!("--server: {reason}")))?;
@@ -80,15 +75,11 @@ fn is_loopback(url: &Uri) -> bool {
 
 async fn login(url: &Uri) -> Result<HeaderValue> {
     let host = url.authority().context("--server: not a URL")?.as_str();
-    let home = || Some(Path::new(&variable("HOME")?).join(".docker"));
-    let directory = variable("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
-    let login = match (variable("ROADSTEAD_TOKEN"), directory) {
+    let variables = remote_variables();
+    let login = match (variables.token, variables.docker_config) {
         // The registry ignores the name beside a token.
-        (Some(token), _) => basic_login("token", token.trim()),
-        (None, Some(directory)) => {
-            let stored = docker_login(&directory.join("config.json"), host).await;
-            stored.map_err(Error::msg)?
-        }
+        (Some(token), _) => basic_login("token", token.expose()),
+        (None, Some(file)) => docker_login(&file, host).await.map_err(Error::msg)?,
         (None, None) => None,
     };
     login.ok_or_else(|| {
