@@ -96,3 +96,20 @@ impl UnsavedPulls {
         Ok(path)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_is_frozen() {
+        let directory = std::env::temp_dir().join(uuid::Uuid::new_v4().to_string());
+        let pulls = [(ManifestKey(1), true), (ManifestKey(2 << 56), false)];
+        let (mut files, _none) = UnsavedPulls::read(&directory).unwrap();
+        files.replace(&pulls).unwrap();
+        let golden = include_bytes!("../tests/golden/unsaved-1.pulls");
+        assert_eq!(fs::read(&files.files[0]).unwrap(), golden);
+        assert_eq!(UnsavedPulls::read(&directory).unwrap().1, pulls);
+        fs::remove_dir_all(directory).unwrap();
+    }
+}
