@@ -6,7 +6,6 @@ use roadstead_content::RegistryError;
 use roadstead_oci::Name;
 
 use crate::Retention;
-use crate::run::RetentionOutput;
 
 const NO_UNDO: &str = "the storage is too full to record removals for their undo, and they would free nothing until it ends: \
     set retention.undo to 0s, restart the registry, and run this command again";
@@ -38,7 +37,7 @@ impl Retention {
         &self,
         name: &Name,
         error: &RegistryError,
-        print: RetentionOutput<'_>,
+        print: &(dyn Fn(RetentionReply) + Sync),
     ) -> bool {
         let goes_on = is_full(error) && self.settings().is_some_and(|it| it.undo.is_zero());
         if goes_on {
