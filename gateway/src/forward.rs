@@ -55,6 +55,9 @@ async fn respond(
         Err(refused) => return refused,
     };
     match call.route.kind {
+        RouteKind::Root if responses::is_browser(&call.headers) => {
+            return responses::to_web_ui(&gateway.options.config.http.prefix);
+        }
         RouteKind::Root => return responses::root(),
         RouteKind::Livez => return responses::live(),
         RouteKind::Readyz => return responses::ready(gateway),

@@ -16,18 +16,12 @@ pub fn redirect_router(gateway: Arc<Gateway>, port: u16) -> axum::Router {
         let response = match request.uri().path() {
             "/livez" => responses::live(),
             "/readyz" => responses::ready(&gateway),
-            "/" if !is_browser(&request) => responses::root(),
+            // Load balancers check `/` by default and reject a redirect.
+            "/" if !responses::is_browser(request.headers()) => responses::root(),
             _other => redirect(&request, port),
         };
         std::future::ready(response)
     })
-}
-
-/// Load balancers check `/` by default and reject a redirect, while a browser should be redirected.
-fn is_browser(request: &Request) -> bool {
-    let accept = request.headers().get(header::ACCEPT);
-    let accept = accept.and_then(|accept| accept.to_str().ok());
-    accept.is_some_and(|accept| accept.contains("text/html"))
 }
 
 fn redirect(request: &Request, port: u16) -> Response<Body> {

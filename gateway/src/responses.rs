@@ -8,8 +8,8 @@ use http::{Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use roadstead_admission::{REFUSED, Refusal};
 pub(crate) use roadstead_http_server::responses::{
-    API_VERSION, client_closed, degraded, document, empty, exposition, live, no_host,
-    page_not_found, plain, set, uncached,
+    API_VERSION, client_closed, degraded, document, empty, exposition, is_browser, live, no_host,
+    page_not_found, plain, set, to_web_ui, uncached,
 };
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
 use roadstead_util::BUFFERS;

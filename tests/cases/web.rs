@@ -9,6 +9,7 @@ mod browser;
 mod cluster;
 mod content;
 mod deletion;
+mod first_hour;
 mod history;
 mod images;
 mod logout;

@@ -199,7 +199,7 @@ impl fmt::Display for Warning {
                 write_suggestion(f, suggestion.as_deref())
             }
             Self::NotYet { keys } => {
-                f.write_str("these settings have no effect in this version yet: ")?;
+                f.write_str("these settings have no effect in this version: ")?;
                 for (index, key) in keys.iter().enumerate() {
                     f.write_str(if index == 0 { "" } else { ", " })?;
                     write_name(f, key)?;

@@ -142,7 +142,7 @@ fn roadsteads_own_keys_are_known() {
 fn settings_of_other_releases_are_known() {
     let text = "version: 0.1\nstorage: {inmemory: ~, cache: {layerinfo: redis}}\nredis: {addr: 'a:1', pool: {maxidle: 1}, tls: {enabled: true}}\n\
                 compatibility: {schema1: {enabled: true}}\nreporting: {bugsnag: {apikey: k}}\n";
-    let reported = "these settings have no effect in this version yet: compatibility, reporting";
+    let reported = "these settings have no effect in this version: compatibility, reporting";
     assert_eq!(warnings(&Config::load(text, []).unwrap()), [reported]);
 }
 

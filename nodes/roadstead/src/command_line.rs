@@ -38,8 +38,9 @@ use sections::PROGRAM;
 ///
 /// Commands read the configuration file that --config names, before or after the name of the command. Those without other
 /// arguments also take the file as their argument. Without one, they read the file that `REGISTRY_CONFIGURATION_PATH` names.
-/// Without that, the defaults apply: port 5000 of the loopback addresses, and images in ./data. Give a command the file
-/// and the variables of the registry, and run it as the registry's user.
+/// Without that, commands other than servers find the file of the package, the image or the Helm chart, unless ./data is a
+/// storage. Else the defaults apply: port 5000 of the loopback addresses, and images in ./data. Give a command the variables
+/// of the registry, and run it as the registry's user.
 ///
 /// With --server, a running registry or cluster runs the command, for the login of `docker login` or `ROADSTEAD_TOKEN` and
 /// with its rights in the web UI. That needs neither the configuration nor the storage.
@@ -49,11 +50,13 @@ use sections::PROGRAM;
 /// document has the field `error`. The exit status is the same with and without --json.
 #[derive(Debug, Parser)]
 #[command(name = PROGRAM, version = crate::VERSION, max_term_width = 100, arg = config(), args = server())]
+#[command(help_template = "{usage-heading} {usage}\n\n{all-args}\n\n{about}{after-help}")]
 struct Arguments {
     #[command(subcommand)]
     command: Option<RoadsteadCommand>,
 }
 
+// The help lists them in this order, so the everyday commands are first.
 #[derive(Debug, Subcommand)]
 enum RoadsteadCommand {
     /// Serve a registry in a single process.

@@ -1,5 +1,7 @@
 //! Finds and reads the configuration of the process.
 
+mod installed;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -9,7 +11,7 @@ use roadstead_config::{
 use roadstead_server::configuration::read_text;
 use roadstead_server::{DEFAULT_ROOT, program_name, serve};
 
-use crate::{caller, log};
+use crate::{caller, log, output};
 
 /// The beginning of the variables that name a storage.
 const STORAGE: &str = "REGISTRY_STORAGE";
@@ -22,7 +24,8 @@ pub(crate) fn load(argument: Option<PathBuf>) -> Result<LoadedConfig> {
     load_with_path(argument).map(|(loaded, _)| loaded)
 }
 
-/// As [`load`], for a command that works on the storage. Warns if nothing is configured: the operator may mean another one.
+/// As [`load`], for a command that works on the storage. It finds an installed file, and warns if nothing is configured:
+/// the operator may mean another storage.
 pub(crate) fn load_for_command(argument: Option<PathBuf>) -> Result<Config> {
     load_expecting(argument, Some(STORAGE))
 }
@@ -37,11 +40,32 @@ pub(crate) fn load_expecting(argument: Option<PathBuf>, prefix: Option<&str>) ->
     if let Some(caller) = caller::get() {
         return Ok(Config::clone(&caller.backend().config));
     }
-    let (loaded, path) = load_with_path(argument)?;
+    let (loaded, path) = load_with_path(or_installed(argument, prefix.unwrap_or(STORAGE))?)?;
     if let Some(prefix) = prefix {
         warn_of_defaults(&loaded.config, path.as_deref(), prefix)?;
     }
     Ok(loaded.config)
+}
+
+/// The file of a command: the named one, else that of the package, the chart or the image. A server never looks for one.
+fn or_installed(argument: Option<PathBuf>, prefix: &str) -> Result<Option<PathBuf>> {
+    let environment = registry_variables()?;
+    let named = config_path(
+        argument,
+        environment.clone(),
+        program_name(),
+        compare_shipped,
+    )?;
+    // A registry that was started here without a file.
+    if named.is_some() || roadstead_storage_driver::home(Path::new(DEFAULT_ROOT)).is_dir() {
+        return Ok(named);
+    }
+    let has_variables = environment.iter().any(|(name, _)| name.starts_with(prefix));
+    let found = installed::find(Path::new("/"), has_variables)?;
+    if let Some(path) = &found {
+        output::note(format!("using the configuration {}", path.display()));
+    }
+    Ok(found)
 }
 
 /// Warns if there is neither a file nor a variable whose name begins with `prefix`.
@@ -61,6 +85,7 @@ fn warn_of_defaults(config: &Config, path: Option<&Path>, prefix: &str) -> Resul
 
 /// As [`load`], for `roadstead check`: a file for a gateway need not have `storage`, and the text names it in errors.
 pub(crate) fn load_to_check(argument: Option<PathBuf>) -> Result<(LoadedConfig, String)> {
+    let argument = or_installed(argument, ANY_SETTING)?;
     let (loaded, path) = read_with(argument, Config::load_to_check)?;
     warn_of_defaults(&loaded.config, path.as_deref(), ANY_SETTING)?;
     let name = match path {

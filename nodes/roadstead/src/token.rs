@@ -205,6 +205,8 @@ async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Res
         TokenCommand::Logout { user } => {
             let sessions = EndedSessions::new(store.context(NEEDS_STORAGE)?, true, clock);
             sessions.end_all(&user).await?;
+            // Sessions have their time in whole seconds, so a login within this second is ended too.
+            tokio::time::sleep(Duration::from_secs(1)).await;
             report_logout(config, &user, output)?;
         }
     }

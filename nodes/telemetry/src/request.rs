@@ -102,6 +102,11 @@ pub fn unauthorized(why: &str) {
     tracing::warn!("error authorizing context: {why}");
 }
 
+/// As [`unauthorized`], for a client that has not sent its login yet: the first step of each login.
+pub fn challenged(why: &str) {
+    tracing::info!("error authorizing context: {why}");
+}
+
 /// The fields of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseFields<'a> {
@@ -128,6 +133,8 @@ pub struct ResponseError<'a> {
     pub cause: Option<&'a str>,
     /// The cause as a sentence.
     pub explanation: Option<&'a str>,
+    /// The response is a step of a working push or pull, such as a challenge.
+    pub is_normal: bool,
 }
 
 impl ResponseFields<'_> {
@@ -146,17 +153,27 @@ impl ResponseFields<'_> {
     /// Logs a refused or failed request.
     pub fn completed_with_error(&self, failure: &ResponseError<'_>) {
         let duration = GoDuration(self.duration);
-        tracing::error!(
-            err.code = failure.code,
-            err.message = failure.message,
-            err.detail = failure.detail,
-            err.cause = failure.cause,
-            err.explanation = failure.explanation,
-            http.response.contenttype = self.content_type,
-            http.response.duration = %duration,
-            http.response.status = self.status,
-            http.response.written = self.written,
-            "response completed with error"
-        );
+        // The level of an event is a constant.
+        macro_rules! log {
+            ($level:ident) => {
+                tracing::$level!(
+                    err.code = failure.code,
+                    err.message = failure.message,
+                    err.detail = failure.detail,
+                    err.cause = failure.cause,
+                    err.explanation = failure.explanation,
+                    http.response.contenttype = self.content_type,
+                    http.response.duration = %duration,
+                    http.response.status = self.status,
+                    http.response.written = self.written,
+                    "response completed with error"
+                )
+            };
+        }
+        if failure.is_normal {
+            log!(info);
+        } else {
+            log!(error);
+        }
     }
 }

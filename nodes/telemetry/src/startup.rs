@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use crate::time_format::GoDuration;
 
-/// `http.secret` is not set: this process generated a random one.
+/// `http.secret` is not set: this process generated a random one. No warning: a storage has one server, or a cluster
+/// that shares its secret.
 pub fn secret_made_up() {
-    tracing::warn!(
+    tracing::info!(
         "No HTTP secret provided - generated random secret. This may cause problems with uploads if multiple registries \
          are behind a load-balancer. To provide a shared secret, fill in http.secret in the configuration file or set \
          the REGISTRY_HTTP_SECRET environment variable."

@@ -317,7 +317,9 @@ fn a_stopped_registry_is_filled_and_a_terminal_shows_the_progress() {
         root.display()
     );
     std::fs::write(&config, settings).unwrap();
-    let line = format!("{} import layout config.yml", program().display());
+    assert_fails(import(&config, &layout, &[]), "add --create");
+    assert!(!root.is_dir());
+    let line = format!("{} import layout config.yml --create", program().display());
     let terminal =
         Run::new("script").args(["--quiet", "--return", "--command", &line, "typescript"]);
     let shown = terminal.dir(home.path()).ok().text();

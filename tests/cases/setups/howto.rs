@@ -53,7 +53,7 @@ fn the_start_is_logged(machine: &Machine) {
     answers(machine, "http://localhost:5001/v2/");
     let output = machine.run("cat log").text();
     for sentence in [
-        "level=warning msg=\"No HTTP secret provided - generated random secret. This may cause problems with uploads",
+        "level=info msg=\"No HTTP secret provided - generated random secret. This may cause problems with uploads",
         "level=info msg=\"Starting upload purge in ",
         "level=info msg=\"redis not configured\"",
         "level=info msg=\"listening on [::]:5000\"",

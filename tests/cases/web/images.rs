@@ -355,3 +355,29 @@ fn an_image_of_schema_1_is_not_called_unreadable() {
     assert_in_order(&page(&registry, "/ui/a"), &["old", "Docker schema 1"]);
     assert_in_order(&page(&registry, "/ui/a:old"), &["Docker schema 1"]);
 }
+
+#[test]
+fn a_row_has_the_critical_findings_of_the_newest_report() {
+    let registry = Registry::roadstead(Options::default());
+    let (repository, part) = (registry.repository("a"), image(1));
+    repository.push("v1", &Content::index(Family::Oci, &[image(1)]));
+    let scan = |day: u8, severity: &str| {
+        let found = json!({ "Severity": severity });
+        let report = json!({"SchemaVersion": 2, "CreatedAt": format!("2026-01-0{day}T00:00:00Z"), "Results": [{"Vulnerabilities": [found, found]}]});
+        attach(
+            &repository,
+            part.root(),
+            "application/json",
+            &report.to_string(),
+        )
+    };
+    let shown = || rows(&page(&registry, "/ui/a"));
+    scan(1, "CRITICAL");
+    assert_eq!(shown(), ["v1 2 critical"]);
+    let newer = scan(2, "HIGH");
+    assert_eq!(shown(), ["v1"]);
+    repository
+        .delete_manifest(newer.digest.as_str())
+        .expect_status(202);
+    assert_eq!(shown(), ["v1 2 critical"]);
+}

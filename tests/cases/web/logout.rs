@@ -72,6 +72,7 @@ fn ended_sessions_stay_ended_after_a_restart() {
     assert!(unknown.stderr.contains("write oidc:bob@example.com"));
     token(&registry.config(), &["logout", "bob"]).ok();
     assert_eq!(logged_in(), [false, false, true, false]);
+    assert!(Visitor::log_in(registry.client(), "bob", "secret").is_logged_in());
 }
 
 #[test]

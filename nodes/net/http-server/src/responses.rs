@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use axum::body::Body;
 use axum::response::IntoResponse as _;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 pub const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -32,6 +32,24 @@ pub fn set(response: &mut Response<Body>, name: HeaderName, value: impl AsRef<st
 
 pub fn uncached(mut response: Response<Body>) -> Response<Body> {
     set(&mut response, header::CACHE_CONTROL, "no-cache");
+    response
+}
+
+/// Whether a request asks for HTML.
+pub fn is_browser(headers: &HeaderMap) -> bool {
+    let accept = headers.get(header::ACCEPT);
+    let accept = accept.and_then(|accept| accept.to_str().ok());
+    accept.is_some_and(|accept| accept.contains("text/html"))
+}
+
+/// Leads a browser from `/` to the web UI below `prefix`, which ends in a slash. It is no redirect: some load balancers
+/// ask for HTML too, and accept only 200.
+pub fn to_web_ui(prefix: &str) -> Response<Body> {
+    let path = format!("{prefix}ui/");
+    let link = path.replace('"', "%22");
+    let html = format!("<!doctype html><title>Roadstead</title><a href=\"{link}\">Web UI</a>\n");
+    let mut response = uncached(axum::response::Html(html).into_response());
+    set(&mut response, header::REFRESH, format!("0; url={path}"));
     response
 }
 

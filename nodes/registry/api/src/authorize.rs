@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{Method, StatusCode, header};
@@ -89,8 +90,16 @@ fn challenge(api: &Api, request: &ApiRequest, wanted: &RequiredAccess) -> Option
 pub fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResponse {
     let length = credentials(request).map_or(0, |credential| credential.len());
     if length <= MAX_HEADER {
-        if !request.is_gateway_check() {
-            telemetry::unauthorized(&denied.to_string());
+        match denied {
+            _ if request.is_gateway_check() => {}
+            Denied::Challenge {
+                reason: ChallengeReason::Missing,
+                ..
+            } => {
+                request.facts.is_challenged.store(true, Ordering::Relaxed);
+                telemetry::challenged(&denied.to_string());
+            }
+            _ => telemetry::unauthorized(&denied.to_string()),
         }
         return ErrorResponse::from(denied);
     }

@@ -235,7 +235,7 @@ async fn handle(
     body: Incoming,
 ) -> Response<Body> {
     let answered = match endpoint {
-        ApiEndpoint::Root => Ok(probes::root(api)),
+        ApiEndpoint::Root => Ok(probes::root(api, &request)),
         ApiEndpoint::Live => Ok(live()),
         ApiEndpoint::Ready => Ok(probes::ready(api, &request).await),
         ApiEndpoint::Page { path } => Ok(match &api.pages {

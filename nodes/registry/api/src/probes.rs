@@ -5,7 +5,8 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
-use roadstead_http_server::responses::{degraded, document, uncached};
+use roadstead_http_server::forwarded_prefix;
+use roadstead_http_server::responses::{degraded, document, is_browser, to_web_ui, uncached};
 use serde_json::json;
 
 use crate::error::{superseded, unhealthy};
@@ -28,13 +29,18 @@ pub(crate) fn refuses_as_superseded(api: &Api, path: &PathMatch) -> bool {
         && !matches!(path, PathMatch::Endpoint(endpoint) if endpoint.is_probe())
 }
 
-/// For load balancers that only know status 200.
-pub(crate) fn root(api: &Api) -> Response<Body> {
-    let reports_health = api.registry.config().probes.root == ProbeMode::Health;
+/// For load balancers that only know status 200, and for people who open the registry's address.
+pub(crate) fn root(api: &Api, request: &ApiRequest) -> Response<Body> {
+    let config = api.registry.config();
+    let reports_health = config.probes.root == ProbeMode::Health;
     uncached(if reports_health && !api.options.health.is_healthy() {
         unhealthy()
     } else if superseded_for(api).is_some() {
         superseded()
+    } else if config.ui.enabled && is_browser(&request.headers) {
+        let (path, trusted) = (request.uri.path(), &config.proxies.trusted);
+        let removed = forwarded_prefix(&request.headers, path, request.other_end, trusted);
+        to_web_ui(&[removed.unwrap_or_default(), &request.prefix].concat())
     } else {
         empty(StatusCode::OK)
     })

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -62,6 +62,8 @@ pub struct ApiRequest {
 pub(crate) struct RequestFacts {
     /// The authenticated user.
     pub user: OnceLock<String>,
+    /// The client has sent no login, and is asked for one.
+    pub(crate) is_challenged: AtomicBool,
     /// Received bytes of the body.
     pub(crate) received: AtomicU64,
     pub(crate) handle: RequestHandle,
@@ -114,6 +116,7 @@ impl ApiRequest {
         let received_at = receipts.and_then(|key| received_at(key, telemetry.now(), &parts));
         let facts = Arc::new(RequestFacts {
             user: OnceLock::new(),
+            is_challenged: AtomicBool::new(false),
             received: AtomicU64::new(0),
             handle: parts.extensions.remove().unwrap_or_default(),
             client: OnceLock::new(),

@@ -156,8 +156,19 @@ impl RequestLog {
                 detail: error.detail.as_deref(),
                 cause: error.cause,
                 explanation: error.explanation,
+                is_normal: self.is_normal(answer.status),
             }),
         });
+    }
+
+    /// Whether working clients get this error: they wait for a challenge, ask whether content exists before they push
+    /// it, and look for signatures under a tag.
+    fn is_normal(&self, status: u16) -> bool {
+        match status {
+            401 => self.facts.is_challenged.load(Ordering::Relaxed),
+            404 => self.method == Method::HEAD || self.uri.path().contains("/manifests/sha256-"),
+            _ => false,
+        }
     }
 
     fn log_access(&self, answer: &LoggedResponse) {

@@ -2,6 +2,7 @@
 //! registry costs about as much as that of a small one.
 
 mod attachments;
+mod findings;
 mod image;
 mod image_list;
 mod image_rows;

@@ -108,6 +108,7 @@ mod tests {
             shows_tokens: false,
             has_login: false,
             shows_status: false,
+            is_deletion_off: false,
             form_token: String::new(),
             has_history: false,
             now: SystemTime::UNIX_EPOCH,

@@ -24,6 +24,8 @@ pub(crate) struct Frame {
     pub shows_tokens: bool,
     /// Whether the visitor may see the state of the registry.
     pub shows_status: bool,
+    /// `storage.delete.enabled` is not set.
+    pub is_deletion_off: bool,
     /// Proves that a form came from this page.
     pub form_token: String,
     /// Whether the address is that of a repository or image, which may have been deleted.

@@ -9,6 +9,7 @@ mod deletion;
 mod form;
 mod history;
 mod images;
+mod manual;
 mod oidc;
 mod replication;
 mod restore;
@@ -219,6 +220,7 @@ async fn visit(
             images::image(api, web, &request, frame, name, reference).await?
         }
         PagePath::History(name, tag) => history(api, &request, frame, name, tag.as_ref()).await?,
+        PagePath::Manual(file) => manual::page(frame, file).await?,
         PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }

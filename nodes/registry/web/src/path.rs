@@ -8,6 +8,7 @@
 //! /team/app@sha256:...    image, by digest
 //! /-/download/team/app@sha256:...    a blob, as a file
 //! /-/history/team/app, /-/history/team/app:1.2
+//! /-/manual/index.md
 //! /-/login, /-/logout, /-/delete, /-/status, /-/style.css
 //! /-/oidc, /-/oidc/callback, /-/tokens, /-/usage, /-/retention, /-/replication
 //! ```
@@ -31,6 +32,8 @@ pub(crate) enum PagePath {
     /// A blob of a repository.
     Download(Name, Digest),
     History(Name, Option<Tag>),
+    /// The name of a file of the installed manual.
+    Manual(String),
     Usage,
     Retention,
     Replication,
@@ -70,6 +73,9 @@ impl PagePath {
         if let Some(image) = path.strip_prefix("-/history/") {
             let history = Self::of_content(image).and_then(|it| it.history());
             return history.unwrap_or(Self::Unknown);
+        }
+        if let Some(file) = path.strip_prefix("-/manual/").filter(|it| is_page(it)) {
+            return Self::Manual(file.to_owned());
         }
         if let Some(own) = path.strip_prefix("-/") {
             return match own {
@@ -125,6 +131,7 @@ impl PagePath {
                 | Self::Repository(_)
                 | Self::Image(..)
                 | Self::History(..)
+                | Self::Manual(_)
                 | Self::Status
                 | Self::Tokens
                 | Self::Usage
@@ -132,6 +139,13 @@ impl PagePath {
                 | Self::Replication
         )
     }
+}
+
+/// Whether this is the name of a page of the manual, such as `free-space.md`, which cannot lead to another directory.
+pub(crate) fn is_page(file: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    file.strip_suffix(".md")
+        .is_some_and(|it| it.bytes().all(is_allowed))
 }
 
 /// The path that leads here.
@@ -146,6 +160,7 @@ impl fmt::Display for PagePath {
             Self::Download(name, digest) => write!(f, "/-/download/{name}@{digest}"),
             Self::History(name, None) => write!(f, "/-/history/{name}"),
             Self::History(name, Some(tag)) => write!(f, "/-/history/{name}:{tag}"),
+            Self::Manual(file) => write!(f, "/-/manual/{file}"),
             Self::Usage => f.write_str("/-/usage"),
             Self::Retention => f.write_str("/-/retention"),
             Self::Replication => f.write_str("/-/replication"),
@@ -206,6 +221,8 @@ mod tests {
             "/a b",
             "/-/",
             "/-/x",
+            "/-/manual/../README.md",
+            "/-/manual//etc/a.md",
             "/-",
             "/a//",
             "/:x",

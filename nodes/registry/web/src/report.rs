@@ -45,6 +45,10 @@ impl Report {
         self.scanner.starts_with(SCANNERS[TRIVY]) && self.findings().is_empty()
     }
 
+    pub(crate) fn critical(&self) -> usize {
+        self.counts[0]
+    }
+
     /// The severities that occur, from the worst, with their numbers of findings.
     pub(crate) fn findings(&self) -> Vec<(&'static str, usize)> {
         let all = SEVERITIES.into_iter().zip(self.counts);

@@ -3,6 +3,7 @@
 pub(crate) mod deletion;
 pub(crate) mod history;
 pub(crate) mod image;
+pub(crate) mod manual;
 pub(crate) mod marks;
 pub(crate) mod message;
 pub(crate) mod replication;

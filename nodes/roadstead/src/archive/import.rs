@@ -1,6 +1,6 @@
 //! `roadstead import`: the registry or cluster that serves the storage stores the images; without one, this process does.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use roadstead_archive::{
 use roadstead_config::{Config, DriverKind};
 use roadstead_oci::{Name, Tag};
 use roadstead_replication::ReadThrough;
-use roadstead_server::storage;
+use roadstead_server::{serve, storage};
 use roadstead_storage_driver::Driver;
 
 use super::CommonArguments;
@@ -38,6 +38,9 @@ pub(crate) struct ImportArguments {
     /// Move existing tags to the imported images, unless they are immutable.
     #[arg(long)]
     overwrite: bool,
+    /// Create the storage directory if no registry has used it yet.
+    #[arg(long)]
+    create: bool,
     /// Check the layout and list the images, without changing the registry.
     #[arg(short, long)]
     dry_run: bool,
@@ -98,6 +101,9 @@ fn read_layout(
         );
         anyhow::Ok(Box::pin(work).await?)
     };
+    if !arguments.dry_run {
+        check_new_storage(&config, arguments.create)?;
+    }
     with_registry(&config, arguments.dry_run, importing)
 }
 
@@ -143,7 +149,6 @@ pub(super) fn with_registry(
     })
 }
 
-/// An import may fill a directory before the registry's first start.
 fn check_writable(config: &Config) -> Result<()> {
     ensure!(
         !config.storage.read_only,
@@ -152,15 +157,30 @@ fn check_writable(config: &Config) -> Result<()> {
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         return admin::check_storage(config);
     };
-    let used = [roadstead_storage_driver::home(root), root.join("docker")];
-    if let Some(directory) = used.iter().find(|it| it.is_dir()) {
-        return check_user(directory);
+    used_directory(root).map_or(Ok(()), |it| check_user(&it))
+}
+
+/// An import fills a directory before the registry's first start only on request: a relative path, a forgotten
+/// `--config` and an unmounted volume look the same.
+fn check_new_storage(config: &Config, create: bool) -> Result<()> {
+    if let DriverKind::Filesystem { root, .. } = &config.storage.driver
+        && used_directory(root).is_none()
+    {
+        let root = serve::storage_location(&config.storage);
+        ensure!(
+            create,
+            "{root} has no content of a registry; check --config and the working directory, or add --create for a new storage"
+        );
+        log::warn(&format!(
+            "{root} has no content of a registry: creating a new storage there"
+        ));
     }
-    log::warn(&format!(
-        "{} has no content of a registry: creating a new storage there",
-        root.display()
-    ));
     Ok(())
+}
+
+fn used_directory(root: &Path) -> Option<PathBuf> {
+    let signs = [roadstead_storage_driver::home(root), root.join("docker")];
+    signs.into_iter().find(|it| it.is_dir())
 }
 
 pub(super) enum Registry {

@@ -13,7 +13,7 @@ use crate::storage::BucketLocation;
 pub(super) fn log(config: &Config, role: ServerRole, listeners: &[Listener], has_file: bool) {
     log_summary(config, listeners);
     if has_file {
-        warn_of_unshared_settings(config, role);
+        log_unshared_settings(config, role);
     }
     warn_of_single_server(config, role);
 }
@@ -33,7 +33,8 @@ fn log_summary(config: &Config, listeners: &[Listener]) {
         let under = prefix.map_or_else(String::new, |prefix| format!(" under {prefix}"));
         tracing::info!("mirroring {}{under}", mirror.remote_url);
     }
-    let may = match (config.storage.read_only, config.storage.delete_enabled) {
+    let is_read_only = config.storage.read_only || config.proxy.is_some();
+    let may = match (is_read_only, config.storage.delete_enabled) {
         (true, _) => "pull",
         (false, false) => "push and pull",
         (false, true) => "push, pull and delete",
@@ -43,7 +44,14 @@ fn log_summary(config: &Config, listeners: &[Listener]) {
         (Some(_), AuthSettings::None) => "no authentication",
         _ => return,
     };
-    tracing::warn!("unprotected: {missing}; every client that can connect may {may}");
+    let text = format!("unprotected: {missing}; every client that can connect may {may}");
+    let mut addresses = listeners.iter().filter_map(Listener::local_addr);
+    // `http.host` names the address of a proxy, which admits other machines.
+    if config.http.host.is_none() && addresses.all(|it| it.ip().is_loopback()) {
+        tracing::info!("{text}");
+    } else {
+        tracing::warn!("{text}");
+    }
 }
 
 /// `http.host`, or else the scheme and address for a browser on this machine. Empty for a unix socket.
@@ -61,9 +69,9 @@ fn origin(config: &Config, listeners: &[Listener]) -> String {
     }
 }
 
-/// Warns of missing settings that several registries have to share, as the CNCF registry does. Nodes of a cluster get
+/// Names missing settings that several registries have to share, as the CNCF registry does. Nodes of a cluster get
 /// their secret from the metadata service.
-fn warn_of_unshared_settings(config: &Config, role: ServerRole) {
+fn log_unshared_settings(config: &Config, role: ServerRole) {
     if config.http.secret.is_none() && role == ServerRole::Alone {
         startup::secret_made_up();
     }

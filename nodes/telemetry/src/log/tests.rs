@@ -85,6 +85,7 @@ fn whole_request() {
         detail: None,
         cause: None,
         explanation: None,
+        is_normal: false,
     });
     unauthorized("basic authentication challenge for realm \"r\"");
 }
@@ -134,7 +135,7 @@ fn startup_messages_are_the_cncf_registrys() {
         .map(|line| parse_text(line).unwrap())
         .map(|line| format!("{} {}", line["level"], line["msg"]))
         .collect::<Vec<_>>();
-    assert!(messages[0].starts_with("warning No HTTP secret provided - generated random secret."));
+    assert!(messages[0].starts_with("info No HTTP secret provided - generated random secret."));
     assert_eq!(
         messages[1..],
         [

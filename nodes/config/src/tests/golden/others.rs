@@ -252,6 +252,7 @@ fn log() {
 #[test]
 fn policy_and_what_older_releases_had() {
     let (_, reported) = read(include_str!("../../../samples/policy.yml"));
-    let expected = "warning: these settings have no effect in this version yet: policy, compatibility, reporting";
+    let expected =
+        "warning: these settings have no effect in this version: policy, compatibility, reporting";
     assert_eq!(reported, [expected]);
 }

@@ -60,8 +60,7 @@ fn inmemory() {
 #[test]
 fn s3() {
     let (config, reported) = read(include_str!("../../../samples/s3.yml"));
-    let expected =
-        "warning: these settings have no effect in this version yet: storage.s3.loglevel";
+    let expected = "warning: these settings have no effect in this version: storage.s3.loglevel";
     let (variants, others): (Vec<_>, Vec<_>) = reported
         .iter()
         .partition(|it| it.contains("has no effect with regionendpoint"));

@@ -22,7 +22,7 @@ const LISTED: usize = 50;
 const SORTED: usize = 4000;
 
 /// The newest files that are searched for findings.
-const REPORTS: usize = 16;
+pub(super) const REPORTS: usize = 16;
 
 /// Bytes of a report. Those of images with thousands of findings have some tens of megabytes.
 const REPORT_BYTES: u64 = 256 << 20;
@@ -166,24 +166,32 @@ impl Browser {
                 continue;
             };
             tried += 1;
-            let key = (name.clone(), file.digest.clone());
-            let read = read_report(Arc::clone(&self.content), key.clone());
-            let read = self
-                .reports
-                .get(key.clone(), Freshness::Any, Box::pin(read));
-            match timeout_at(deadline, read).await {
-                Ok((Some(report), _)) => match &*report {
-                    StoredReport::Counted(report) => {
+            match timeout_at(deadline, self.report(name, &file.digest)).await {
+                Ok(Some(stored)) => {
+                    if let StoredReport::Counted(report) = &*stored {
                         attachment.kind = AttachmentKind::Report;
                         attachment.report = Some(report.clone());
                     }
-                    StoredReport::Unreadable => {}
-                    // A mirror may fetch it later.
-                    StoredReport::Absent => self.reports.forget(&key),
-                },
-                Ok((None, _)) | Err(_) => found.is_incomplete = true,
+                }
+                Ok(None) | Err(_) => found.is_incomplete = true,
             }
         }
+    }
+
+    /// `None` while it is being read.
+    pub(super) async fn report(&self, name: &Name, file: &Digest) -> Option<Arc<StoredReport>> {
+        let key = (name.clone(), file.clone());
+        let read = Box::pin(read_report(Arc::clone(&self.content), key.clone()));
+        let stored = self
+            .reports
+            .get(key.clone(), Freshness::Any, read)
+            .await
+            .0?;
+        // A mirror may fetch it later.
+        if matches!(*stored, StoredReport::Absent) {
+            self.reports.forget(&key);
+        }
+        Some(stored)
     }
 }
 

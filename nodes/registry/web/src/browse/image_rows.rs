@@ -156,7 +156,7 @@ impl Browser {
         Ok(())
     }
 
-    /// Marks the rows that have a signature or an SBOM. Returns whether all attachments were read in time.
+    /// Marks the rows that have a signature, an SBOM or critical findings. Returns whether all attachments were read in time.
     pub(super) async fn mark_rows(
         &self,
         name: &Name,
@@ -187,7 +187,7 @@ impl Browser {
                 || (!parts.is_empty() && !summary.has_more_parts && parts.iter().all(is_signed));
             row.attached.sbom |= givers.iter().any(|it| it.gives.sbom);
         }
-        Ok(sources.is_complete)
+        Ok(Box::pin(self.mark_critical(name, rows, sources)).await? && sources.is_complete)
     }
 
     async fn givers(

@@ -13,6 +13,7 @@ use roadstead_repository::ManifestKey;
 use tokio::time::Instant;
 
 use super::Browser;
+use super::findings::ReportFile;
 use crate::about::About;
 use crate::attachment::{attachments, chart_signature, label};
 use crate::config::ImageConfig;
@@ -49,6 +50,8 @@ pub(super) struct ImageSummary {
     pub(super) carries: Attached,
     /// What it gives to an image that it is attached to.
     pub(super) gives: Attached,
+    /// Its files that may be reports about that image.
+    pub(super) reports: Vec<ReportFile>,
     pub(super) is_product: bool,
     /// Its own and those of its platforms: a pull of any counts for the image.
     manifests: Vec<ManifestKey>,
@@ -122,6 +125,7 @@ impl Browser {
             manifests: manifests.map(|it| ManifestKey::of(name, it)).collect(),
             carries: Attached::of(chart_signature(digest, &manifest).as_slice()),
             gives: Attached::of(&attachments(digest, &manifest)),
+            reports: ReportFile::all_in(digest, &manifest),
             is_product: manifest.is_product(),
             parts,
             has_more_parts: manifest.platforms().count() > IMAGES,

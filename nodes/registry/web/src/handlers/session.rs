@@ -149,6 +149,7 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
                 .and_then(Granted::token_owner)
                 .is_some(),
         shows_status: request.granted.as_ref().is_some_and(Granted::administers),
+        is_deletion_off: !api.registry.config().storage.delete_enabled,
         form_token: form_token(api, request.user()),
         has_history: false,
         now: api.options.telemetry.now(),

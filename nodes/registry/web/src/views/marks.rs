@@ -12,6 +12,8 @@ use crate::format;
 pub(crate) struct Attached {
     pub(crate) signature: bool,
     pub(crate) sbom: bool,
+    /// Critical findings, in a row. The view of an image has all counts.
+    pub(crate) critical: usize,
 }
 
 impl Attached {
@@ -20,6 +22,7 @@ impl Attached {
         Self {
             signature: has(AttachmentKind::Signature),
             sbom: has(AttachmentKind::Sbom),
+            critical: 0,
         }
     }
 }
@@ -75,6 +78,10 @@ impl ImageTags {
         if self.blocked.is_some() {
             let title = "The registry refuses to serve it. Its page has the reason.";
             add("critical", "blocked".to_owned(), title);
+        }
+        if attached.critical > 0 {
+            let title = "Findings in the newest vulnerability report of a scanner.";
+            add("critical", format!("{} critical", attached.critical), title);
         }
         if attached.signature {
             add(
