@@ -67,7 +67,7 @@ fn reading_the_history_leaves_the_storage_as_it_is() {
         history(&registry.config(), "team/app:v1")[0]["cause"],
         "outside"
     );
-    assert!(!own.exists());
+    assert!(!own.try_exists().unwrap());
 }
 
 #[test]

@@ -159,7 +159,7 @@ fn a_collection_spares_the_losers_of_simultaneous_pushes_to_one_tag() {
     let mut registry = Registry::roadstead(Options::default().yaml(UNDO));
     let (app, images) = (
         registry.repository("app"),
-        Vec::from_iter((1..=16).map(image)),
+        (1..=16).map(image).collect::<Vec<_>>(),
     );
     for content in &images {
         app.push(&digest(content), content);

@@ -218,15 +218,11 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     if is_completion && delay_completion(shared) && is_gone(&client)? {
         return Ok(());
     }
-    match refused {
-        Some(response) => refuse(client, &response),
-        None => forward(
-            client,
-            shared,
-            (&head, &rest),
-            is_unanswered(shared, method, target),
-        ),
+    if let Some(response) = refused {
+        return refuse(client, &response);
     }
+    let is_unanswered = is_unanswered(shared, method, target);
+    forward(client, shared, (&head, &rest), is_unanswered)
 }
 
 /// Returns whether the fault delays completions.

@@ -357,7 +357,7 @@ fn route(
         caller::permit(caller.check(right()?))?;
     } else if let Some(server) = options.server()?.or_else(variable) {
         right()?;
-        let ca = options.ca.clone().or(remote_variables().ca);
+        let ca = options.ca.clone().or_else(|| remote_variables().ca);
         let status = remote::run(&server, ca.as_deref(), output)?;
         if matches!(&command, RoadsteadCommand::Token { command } if command.prints_secret())
             && crate::output::is_closed()

@@ -298,7 +298,10 @@ impl Collection<'_> {
         let lines = match &event {
             CollectEvent::UnneededManifest(..) if self.options.dry_run => vec![event.to_string()],
             _ if self.timing.now => totals.summarize(&event),
-            _ => Vec::from_iter([event.to_string()].into_iter().chain(totals.add(&event))),
+            _ => [Some(event.to_string()), totals.add(&event)]
+                .into_iter()
+                .flatten()
+                .collect(),
         };
         lines.iter().try_for_each(|line| self.print(line))?;
         let (document, grace) = (&mut self.document, self.config.gc.grace);

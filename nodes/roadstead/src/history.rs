@@ -116,7 +116,7 @@ fn table(rows: &[HistoryRow], more: bool) -> String {
     all.extend(rows.iter().map(cells));
     let table = columns(&all, [false; 6]);
     let indent = " ".repeat(table.find("TAG").unwrap_or(0));
-    let mut lines = Vec::from_iter(table.lines().take(1).map(str::to_owned));
+    let mut lines: Vec<_> = table.lines().take(1).map(str::to_owned).collect();
     for (line, row) in table.lines().skip(1).zip(rows) {
         lines.push(line.to_owned());
         let parts = counted(row.parts, "more manifest", "more manifests");

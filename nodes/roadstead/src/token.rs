@@ -204,17 +204,22 @@ async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Res
         }
         TokenCommand::Logout { user } => {
             let sessions = EndedSessions::new(store.context(NEEDS_STORAGE)?, true, clock);
-            sessions.end_all(&user).await?;
-            // Sessions have their time in whole seconds, so a login within this second is ended too.
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            report_logout(config, &user, output)?;
+            log_out(config, &sessions, &user, output).await?;
         }
     }
     Ok(())
 }
 
 /// The name may be that of a removed user, so an unknown one is no error.
-fn report_logout(config: &Config, user: &str, output: &Output) -> Result<()> {
+async fn log_out(
+    config: &Config,
+    sessions: &EndedSessions,
+    user: &str,
+    output: &Output,
+) -> Result<()> {
+    sessions.end_all(user).await?;
+    // Sessions have their time in whole seconds, so a login within this second is ended too.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let is_unknown = match &config.auth {
         _ if user.starts_with(OIDC_PREFIX) => false,
         AuthSettings::Htpasswd { path, .. } => {

@@ -129,11 +129,10 @@ async fn serve_from(
     mut signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
-    let (workers, accepts) = (&signals.workers.clone(), process.accepts);
+    let (workers, accepts, file) = (&signals.workers.clone(), process.accepts, &process.file);
     let mut backend = open_backend(&store, config, role, telemetry, redirects).await?;
     let shared = store.node.as_ref().map(StartingNode::metadata);
-    let (deliveries, events) =
-        notifications::build(config, process.file.as_deref(), &store).await?;
+    let (deliveries, events) = notifications::build(config, file.as_deref(), &store).await?;
     // The log of a single registry is closed when its last reference is dropped.
     drop(store.metadata);
     let (upstreams, peers) = upstreams(config, metrics).await?;
@@ -150,10 +149,9 @@ async fn serve_from(
     let registry = registry.with_last_known(metrics.last_known()).await;
     let options = server_options(config, &signals, metrics, &membership);
     let health = Health::new(&*registry.content.backend.store);
-    let requests = telemetry.requests();
     let ready = (health.clone(), options.readiness.clone());
     let (content, jobs) = (&registry.content, registry.jobs(metrics, &drain));
-    let commands = jobs.dispatcher.clone();
+    let (requests, commands) = (telemetry.requests(), jobs.dispatcher.clone());
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
     let watched = (process.file.as_ref(), api.authenticator.access_rules());
     access_reload::start(watched, content, role, accepts, metrics, &mut signals).await?;

@@ -52,11 +52,7 @@ fn frees_beside_pushes([first, second]: [Client; 2], config: &Path, store: BlobS
         "{planned}"
     );
     let said = output_of(config, &["--now", "-m"]);
-    for text in [
-        "will be freed",
-        "pushes may be in progress",
-        "\nfreed ",
-    ] {
+    for text in ["will be freed", "pushes may be in progress", "\nfreed "] {
         assert!(said.contains(text), "{said}");
     }
     assert_eq!(tree.map(|it| stored(store, &it)), [0, 0], "{said}");
@@ -114,7 +110,11 @@ fn the_command_names_what_stays_and_its_dry_run_the_uploads() {
             registry.stop();
         }
         let said = output_of(&registry.config(), &["--now", "--dry-run"]);
-        for text in ["as untagged: 1;", "as restorable: 1;", "uploads hold 3.0 kB"] {
+        for text in [
+            "as untagged: 1;",
+            "as restorable: 1;",
+            "uploads hold 3.0 kB",
+        ] {
             assert!(said.contains(text), "{said}");
         }
         assert!(!said.contains("in use"), "{said}");

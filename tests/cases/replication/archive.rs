@@ -317,9 +317,15 @@ fn a_stopped_registry_is_filled_and_a_terminal_shows_the_progress() {
         root.display()
     );
     std::fs::write(&config, settings).unwrap();
-    assert_fails(import(&config, &layout, &[]), "add --create");
-    assert!(!root.is_dir());
-    let line = format!("{} import layout config.yml --create", program().display());
+    let relative = |flags: &[&str]| {
+        let run = command().dir(home.path());
+        let run = run.env("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY", "second");
+        run.args(["import", "layout", "config.yml"]).args(flags)
+    };
+    assert_fails(relative(&[]), "add --create");
+    assert!(!home.path().join("second").is_dir());
+    relative(&["--create"]).ok();
+    let line = format!("{} import layout config.yml", program().display());
     let terminal =
         Run::new("script").args(["--quiet", "--return", "--command", &line, "typescript"]);
     let shown = terminal.dir(home.path()).ok().text();

@@ -57,7 +57,10 @@ impl CollectTotals {
                 format!("up to {size} will be freed, usually within two minutes")
             }
             CollectEvent::Spared { bytes, .. } => {
-                format!("{} stay, since pushes may be in progress", format_size(bytes))
+                format!(
+                    "{} stay, since pushes may be in progress",
+                    format_size(bytes)
+                )
             }
             CollectEvent::UploadsEnded(bytes) => {
                 format!("ended abandoned uploads of {}", format_size(bytes))
@@ -77,7 +80,11 @@ impl CollectTotals {
 fn remedies(held: HeldManifests) -> Vec<String> {
     let kinds = [
         (held.unused, "untagged", "add --delete-untagged"),
-        (held.restorable, "restorable", "shorten history.undo and retention.undo"),
+        (
+            held.restorable,
+            "restorable",
+            "shorten history.undo and retention.undo",
+        ),
         (held.in_use, "in use", "shorten retention.inuse"),
     ];
     let kinds = kinds.into_iter().filter(|it| it.0 > 0);

@@ -169,10 +169,10 @@ impl Blocklist {
                 Ok(Some(content)) => self.add_platforms(&digest, &content),
                 Ok(None) => {}
                 Err(RegistryError::Store(StoreError::TooLarge { .. })) => {
-                    self.add_platforms(&digest, &[])
+                    self.add_platforms(&digest, &[]);
                 }
                 Err(error) => {
-                    tracing::warn!(%digest, %error, "could not read a blocked digest; if it is an index, its platforms are not blocked yet")
+                    tracing::warn!(%digest, %error, "could not read a blocked digest; if it is an index, its platforms are not blocked yet");
                 }
             }
         };

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt as _;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
-    CollectError, CollectEvent, CollectOptions, HeldManifests, Depth, HoldPeriods, Inventory, ManifestKey,
-    MirrorScope,
+    CollectError, CollectEvent, CollectOptions, Depth, HeldManifests, HoldPeriods, Inventory,
+    ManifestKey, MirrorScope,
 };
 use roadstead_storage_driver::{Driver, StorePath, layout};
 

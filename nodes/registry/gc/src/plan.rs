@@ -13,9 +13,9 @@ use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods, HoldRecords,
-    Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds,
-    keep_moved_since,
+    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods,
+    HoldRecords, Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView,
+    holds, keep_moved_since,
 };
 use roadstead_storage_driver::{Driver, layout};
 
@@ -145,7 +145,9 @@ impl RemovalPlan {
         damaged.extend(dangling);
         let holds = holds(&views, inventory, &rules);
         let held = HeldManifests::count(&views, &holds);
-        let kept = holds.iter().map(|holds| holds.iter().map(|it| *it != Hold::Released).collect());
+        let kept = holds
+            .iter()
+            .map(|holds| holds.iter().map(|it| *it != Hold::Released).collect());
         let plan = Self {
             repositories: Arc::new(views),
             kept: kept.collect(),

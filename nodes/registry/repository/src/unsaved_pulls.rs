@@ -35,7 +35,8 @@ impl UnsavedPulls {
         let entries = match fs::read_dir(directory) {
             Err(error)
                 if is_absent(&error)
-                    || (error.kind() == ErrorKind::PermissionDenied && !directory.exists()) =>
+                    || (error.kind() == ErrorKind::PermissionDenied
+                        && fs::metadata(directory).is_err()) =>
             {
                 Vec::new()
             }

@@ -38,7 +38,7 @@ pub(crate) struct ImportArguments {
     /// Move existing tags to the imported images, unless they are immutable.
     #[arg(long)]
     overwrite: bool,
-    /// Create the storage directory if no registry has used it yet.
+    /// Create a storage directory with a relative path if no registry has used it yet.
     #[arg(long)]
     create: bool,
     /// Check the layout and list the images, without changing the registry.
@@ -160,15 +160,16 @@ fn check_writable(config: &Config) -> Result<()> {
     used_directory(root).map_or(Ok(()), |it| check_user(&it))
 }
 
-/// An import fills a directory before the registry's first start only on request: a relative path, a forgotten
-/// `--config` and an unmounted volume look the same.
+/// An import may fill a directory before the registry's first start. A relative path needs the request: from another
+/// working directory, or without `--config`, it names a second storage.
 fn check_new_storage(config: &Config, create: bool) -> Result<()> {
     if let DriverKind::Filesystem { root, .. } = &config.storage.driver
         && used_directory(root).is_none()
     {
+        let is_asked = create || root.is_absolute();
         let root = serve::storage_location(&config.storage);
         ensure!(
-            create,
+            is_asked,
             "{root} has no content of a registry; check --config and the working directory, or add --create for a new storage"
         );
         log::warn(&format!(

@@ -21,9 +21,11 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
         C::Restore(it) => Right::Restore(&it.image.0.repository),
         C::Token {
             command: TokenCommand::Reviewed | TokenCommand::Logout { .. },
-        } => Right::Administer,
+        }
+        | C::Status
+        | C::Usage(_)
+        | C::Verify(_) => Right::Administer,
         C::Token { .. } => Right::Tokens,
-        C::Status | C::Usage(_) | C::Verify(_) => Right::Administer,
         C::GarbageCollect(it) => removing(!it.dry_run && !it.cancel),
         C::Retention { action } => removing(matches!(action, Action::Run)),
         C::Mirror { command } => removing(matches!(

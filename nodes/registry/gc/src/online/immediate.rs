@@ -118,7 +118,7 @@ impl Coordinator {
         let now = self.collector.metadata.now().await?;
         Ok((!objects.is_empty()).then(|| InterruptedRun {
             objects,
-            end: run.reap_after().unwrap_or(now.plus(run.wait())),
+            end: run.reap_after().unwrap_or_else(|| now.plus(run.wait())),
             keys,
         }))
     }

@@ -50,7 +50,9 @@ pub(super) async fn answer(
         let mut on_reply = |reply| {
             if let AdminReply::Collect(event) = reply {
                 for mut text in totals.summarize(&event) {
-                    text.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+                    text.get_mut(..1)
+                        .into_iter()
+                        .for_each(str::make_ascii_uppercase);
                     send(render(&ProgressLine(text)));
                 }
             }
