@@ -98,7 +98,9 @@ async fn respond(
     let has_unknown_length = http_body::Body::size_hint(response.body())
         .exact()
         .is_none();
-    if call.version == Version::HTTP_10 && has_unknown_length {
+    // The progress of a command must not wait for its end.
+    let is_progress = || response.headers().contains_key("x-accel-buffering");
+    if call.version == Version::HTTP_10 && has_unknown_length && !is_progress() {
         Box::pin(with_content_length(response)).await
     } else {
         response

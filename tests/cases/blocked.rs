@@ -153,6 +153,7 @@ fn a_layer_is_refused_with_its_images_and_the_web_ui_says_why() {
     client
         .get(&format!("/ui/-/download/app@{}", layer.digest))
         .expect_status(403);
+    assert!(client.get("/ui/app").text().contains(">blocked</span>"));
     block(&mut registry, image.root());
     assert!(client.get("/ui/app").text().contains(">blocked</span>"));
 }

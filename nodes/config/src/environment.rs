@@ -142,6 +142,12 @@ pub fn remote_variables() -> RemoteVariables {
     }
 }
 
+/// The directories of `XDG_DATA_DIRS`. Of its default, the archive and the image use the first, the package the second.
+pub fn data_directories() -> Vec<PathBuf> {
+    let list = text("XDG_DATA_DIRS").unwrap_or_else(|| "/usr/local/share:/usr/share".to_owned());
+    list.split(':').map(PathBuf::from).collect()
+}
+
 /// A variable without white space around it; `None` if it is empty.
 fn text(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.into_string().ok()?;

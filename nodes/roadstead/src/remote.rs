@@ -39,12 +39,20 @@ pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<Ex
         // This follows no redirect.
         let response = timeout(SILENCE, client.send(request)).await;
         let response = response.map_err(Error::from).and_then(|it| Ok(it?));
-        let response = response.with_context(|| url.to_string())?;
+        let response = response.map_err(|error| anyhow!("{url}: {error:#}{}", hint(&error)))?;
         if response.status() != StatusCode::OK || !response.headers().contains_key(COMMAND_HEADER) {
             bail!("{url}: {}", refusal(response).await);
         }
         follow(response.into_body(), output).await
     })
+}
+
+fn hint(error: &Error) -> &'static str {
+    match format!("{error:#}") {
+        text if text.contains("UnknownIssuer") => "; name its CA with --server-ca",
+        text if text.contains("does not speak TLS") => "; for localhost, write http:// first",
+        _ => "",
+    }
 }
 
 /// The errors repeat nothing of the URL, which may have a password.

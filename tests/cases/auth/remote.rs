@@ -83,6 +83,16 @@ fn push_twice(url: &str, image: &str) {
     push(url, image, 2);
 }
 
+/// nginx speaks HTTP/1.0 by default, and ends a request that stays silent.
+fn assert_unbuffered(url: &str) {
+    let curl = Run::new("curl").args(["--http1.0", "--include", "--data", "word=usage"]);
+    let curl = curl.args(["--user", &format!("root:{}", password("root"))]);
+    let curl = curl.args(["--header", "roadstead-command: 1"]);
+    let answer = curl.arg(format!("{url}/ui/-/command")).ok().text();
+    let is_streamed = !answer.to_lowercase().contains("content-length");
+    assert!(answer.contains("REPOSITORY") && is_streamed, "{answer}");
+}
+
 fn with_an_image() -> Guarded {
     let guarded = guarded(&["root", "ann", "bob"], RULES);
     push_twice(&guarded.registry.url(), "team/app:v1");
@@ -136,14 +146,14 @@ fn a_change_names_its_user_and_the_log_has_no_secret() {
     let guarded = with_an_image();
     let ann = Laptop::of("ann", &guarded.registry.url());
     let secret = ann.run("token create laptop --expires 1h").ok().text();
-    let nobody = Laptop::with(&ann.url, &json!({}));
-    let restore = nobody.run("restore team/app:v1");
+    let stranger = Laptop::with(&ann.url, &json!({}));
+    let restore = stranger.run("restore team/app:v1");
     restore.env("ROADSTEAD_TOKEN", &secret).ok();
     let last = &ann.run("history team/app --json").ok().json()["changes"][0];
     let actor = [&last["cause"], &last["user"], &last["token"]];
     assert_eq!(actor, ["restore", "ann", "laptop"]);
     ann.run(&format!("token revoke {secret}")).ok();
-    let history = nobody.run("history team/app");
+    let history = stranger.run("history team/app");
     assert_fails(history.env("ROADSTEAD_TOKEN", &secret), "revoked");
     let mut registry = guarded.registry;
     registry.stop();
@@ -217,6 +227,7 @@ fn each_node_and_the_gateway_take_commands() {
     let laptops = [nodes[0], nodes[1], gateway.addr()];
     let laptops = laptops.map(|it| Laptop::of("root", &format!("http://{it}")));
     push_twice(&laptops[2].url, "app:v1");
+    assert_unbuffered(&laptops[2].url);
     for (n, root) in laptops.iter().enumerate() {
         root.run("restore app:v1").ok();
         let changes = &root.run("history app --json").ok().json()["changes"];

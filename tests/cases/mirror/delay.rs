@@ -69,6 +69,22 @@ fn each_move_starts_the_wait_again_and_a_restart_does_not() {
 }
 
 #[test]
+fn a_tag_never_moves_to_a_blocked_image() {
+    let [good, bad] = [1, 2].map(|seed| Image::new(seed).build());
+    let hub = hub(&good);
+    let mut registry = registry(&delayed(&hub, "freshness: 0"));
+    let repository = registry.repository(REPOSITORY);
+    assert_tag(&repository, "3", &good);
+    hub.push("library/alpine", "3", &bad);
+    assert_tag(&repository, "3", &good);
+    crate::blocked::block(&mut registry, bad.root());
+    let said = mirror(&registry.config(), &["refresh", IMAGE]).ok().text();
+    assert!(said.contains("is blocked"), "{said}");
+    let_time_pass(registry.root());
+    assert_tag(&repository, "3", &good);
+}
+
+#[test]
 fn all_nodes_wait_until_an_operator_refreshes_the_tag() {
     let [first, second] = [1, 2].map(|seed| Image::new(seed).build());
     let (hub, mut cluster) = (hub(&first), Cluster::start(0));

@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 /// Marks the request and its response. No form or link can send it.
 pub const COMMAND_HEADER: HeaderName = HeaderName::from_static("roadstead-command");
 
+/// Without it, nginx and gateways hold back the progress.
+pub(crate) const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
+
 /// The field for each word.
 pub(crate) const WORD: &str = "word";
 

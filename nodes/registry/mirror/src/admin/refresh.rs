@@ -4,6 +4,7 @@ use roadstead_oci::{Digest, Reference, Tag};
 
 use super::{ImageName, ImageOutcome, ImageResult, MirrorAdmin, OperatorError, done};
 use crate::pull::MirroredRepository;
+use crate::waiting::WaitRecord;
 
 impl MirrorAdmin {
     /// A repository stands for its cached tags.
@@ -39,7 +40,12 @@ impl MirrorAdmin {
         let (before, now) = self.compare(&repository, tag, true).await?;
         let (outcome, text) = match before {
             Some(before) if before == now => {
-                (ImageOutcome::Unchanged, "unchanged upstream".to_owned())
+                let path = WaitRecord::path(&image)?;
+                let text = match WaitRecord::read(&*self.backend().store, &path).await? {
+                    Some(wait) => format!("kept: its new image {} is blocked", wait.next),
+                    None => "unchanged upstream".to_owned(),
+                };
+                (ImageOutcome::Unchanged, text)
             }
             Some(before) => {
                 let text = format!("updated from {before} to {now}");

@@ -104,7 +104,9 @@ impl EvictionSchedule {
         let blobs = u32::try_from(pass.blobs).unwrap_or(u32::MAX);
         self.earliest = now + shortest.max(PAUSE_FOR_BLOB * blobs);
         self.count = now + COUNT_PAUSE.max(COUNT_PAUSE_FOR_BLOB * blobs);
-        let pause = pass.next_expiry.unwrap_or(LONGEST_PAUSE).min(LONGEST_PAUSE);
+        // A manifest that arrives without its layers does not count as growth, but it expires.
+        let pause = pass.next_expiry.or(pass.ttl);
+        let pause = pause.unwrap_or(LONGEST_PAUSE).min(LONGEST_PAUSE);
         let pause = pause.max(pass.ttl.unwrap_or_default() / TTL_PART);
         self.next = now
             + if pass.has_leftover {
@@ -119,6 +121,19 @@ impl EvictionSchedule {
 mod tests {
     use super::SpaceChange::{Grown, Unchanged, Urgent};
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_mirror_is_listed_again_after_its_ttl() {
+        let (mut schedule, ttl) = (EvictionSchedule::default(), Duration::from_hours(1));
+        schedule.passed(PassSummary {
+            ttl: Some(ttl),
+            ..PassSummary::default()
+        });
+        tokio::time::advance(ttl / 2).await;
+        assert!(!schedule.is_due(Unchanged));
+        tokio::time::advance(ttl / 2).await;
+        assert!(schedule.is_due(Unchanged));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn large_mirrors_are_listed_less_often() {

@@ -40,7 +40,14 @@ impl MirroredRepository {
             tracing::warn!(%error, name = %self.name, %tag, "could not read or record the wait of a moved tag: it keeps its former image");
             false
         });
-        Ok(if is_over { next } else { former })
+        // Otherwise the tag would lose its good image, and the way back would wait again.
+        let blocklist = &self.content().backend.blocked;
+        let is_allowed = || blocklist.find_manifest(&next.digest, &next.bytes).is_none();
+        Ok(if is_over && is_allowed() {
+            next
+        } else {
+            former
+        })
     }
 
     /// Begins the wait for this image, unless it has begun. Returns whether it is over.

@@ -148,6 +148,8 @@ impl MirroredRepository {
             // A tag that cannot be read may have been pushed: it is not written.
             Err(_) => return Ok(pulled),
         };
+        let blocked = backend.blocked.find_manifest(&pulled.digest, &pulled.bytes);
+        let skips_delay = skips_delay && blocked.is_none();
         let moved_from = pointed.as_ref().filter(|it| **it != pulled.digest);
         if is_delayed && (moved_from.is_none() || skips_delay) {
             Box::pin(self.forget_wait(tag)).await;

@@ -9,12 +9,14 @@ use http::StatusCode;
 use roadstead_admin::{AdminCommand, AdminReply, CollectTiming, CollectTotals, Envelope};
 use roadstead_api::{Api, ApiRequest};
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::responses::set;
 use roadstead_repository::CollectOptions;
 use roadstead_util::format_size;
 
 use super::form::Form;
 use super::{PageResult, Web, html_response};
 use crate::frame::Frame;
+use crate::remote::UNBUFFERED;
 use crate::render;
 use crate::views::usage::{CollectionPage, ProgressLine};
 
@@ -65,5 +67,7 @@ pub(super) async fn answer(
         space.forget();
         send(render(&ProgressLine(result)) + tail);
     });
-    Ok(html_response(StatusCode::OK, Body::from_stream(parts)))
+    let mut response = html_response(StatusCode::OK, Body::from_stream(parts));
+    set(&mut response, UNBUFFERED, "no");
+    Ok(response)
 }

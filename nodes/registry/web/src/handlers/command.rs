@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::stream;
-use http::{HeaderName, Method, Response, header};
+use http::{Method, Response, header};
 use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
 use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
@@ -27,7 +27,7 @@ use tracing::{Instrument as _, Span};
 use super::tokens::TokenPage;
 use super::{content, history, retention, session, status};
 use crate::frame::Frame;
-use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, WORD};
+use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
 
 /// Commands at a time: of administrators, and as many of all other users. Each takes a thread.
 const AT_ONCE: usize = 8;
@@ -133,8 +133,7 @@ fn response(queued: mpsc::Receiver<CommandEvent>) -> Response<Body> {
         (COMMAND_HEADER, "1"),
         (header::CONTENT_TYPE, "application/x-ndjson"),
         (header::CACHE_CONTROL, "no-store"),
-        // nginx would hold back the heartbeats.
-        (HeaderName::from_static("x-accel-buffering"), "no"),
+        (UNBUFFERED, "no"),
     ] {
         set(&mut response, name, value);
     }

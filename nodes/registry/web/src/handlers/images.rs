@@ -2,9 +2,9 @@
 
 use http::header;
 use roadstead_api::{Api, ApiRequest, Viewer};
-use roadstead_content::RegistryError;
+use roadstead_content::{BlockedContent, RegistryError};
 use roadstead_http_server::responses::set;
-use roadstead_oci::{Digest, Name, Reference};
+use roadstead_oci::{Digest, Name, Reference, References};
 
 use super::content::{check_pull, may_delete};
 use super::history::shows_actors;
@@ -54,7 +54,7 @@ pub(super) async fn repository(
     allowed?;
     let mut page = page.ok_or_else(PageError::not_found)?;
     for (digest, tags) in page.tags_mut() {
-        tags.blocked = api.registry.content.backend.blocked.find(digest);
+        tags.blocked = blocked(api, digest).await;
     }
     let list = (name, page.set == ImageSet::Untagged, page.is_large);
     page.lacks_marks |= !mark_due(api, web, list, page.tags_mut()).await;
@@ -70,6 +70,23 @@ pub(super) async fn repository(
     }))
 }
 
+/// Why an image is blocked: as a whole, or by one of its layers or platforms.
+async fn blocked(api: &Api, digest: &Digest) -> Option<BlockedContent> {
+    let content = &api.registry.content;
+    let list = &content.backend.blocked;
+    if list.is_empty() {
+        return None;
+    }
+    let Ok(Some(bytes)) = content.manifests.reader.peek(digest).await else {
+        return list.find(digest);
+    };
+    let platform = || {
+        let platforms = References::of(&bytes).manifests;
+        platforms.iter().find_map(|it| list.find(it))
+    };
+    list.find_manifest(digest, &bytes).or_else(platform)
+}
+
 pub(super) async fn image(
     api: &Api,
     web: &Web,
@@ -81,12 +98,7 @@ pub(super) async fn image(
     check_pull(api, request, name)?;
     let index = request.query.get("in").and_then(|it| it.parse().ok());
     let mut image = Box::pin(web.browser.image(name, reference, index.as_ref())).await?;
-    let (content, digest) = (&api.registry.content, &image.digest);
-    if !content.backend.blocked.is_empty()
-        && let Some(bytes) = content.manifests.reader.peek(digest).await?
-    {
-        image.tags.blocked = content.backend.blocked.find_manifest(digest, &bytes);
-    }
+    image.tags.blocked = blocked(api, &image.digest).await;
     image.pushed_by.take_if(|_| !shows_actors(request, name));
     mark_due(
         api,

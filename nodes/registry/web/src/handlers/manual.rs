@@ -7,15 +7,9 @@ use crate::frame::Frame;
 use crate::render;
 use crate::views::manual::ManualView;
 
-/// The default of `XDG_DATA_DIRS`. The archive and the image use the first, the package the second.
-const SHARED: &str = "/usr/local/share:/usr/share";
-
 /// `file` has no directory.
 pub(super) async fn page(frame: &Frame, file: &str) -> Result<String, PageError> {
-    let shared = std::env::var_os("XDG_DATA_DIRS").filter(|it| !it.is_empty());
-    let shared = shared.unwrap_or_else(|| SHARED.into());
-    let directories: Vec<_> = std::env::split_paths(&shared).collect();
-    for directory in directories {
+    for directory in roadstead_config::data_directories() {
         let path = directory.join("doc/roadstead/docs").join(file);
         if let Ok(text) = &tokio::fs::read_to_string(path).await {
             return Ok(render(&ManualView { frame, text }));
