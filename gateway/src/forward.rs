@@ -99,8 +99,8 @@ async fn respond(
         .exact()
         .is_none();
     // The progress of a command must not wait for its end.
-    let is_progress = || response.headers().contains_key("x-accel-buffering");
-    if call.version == Version::HTTP_10 && has_unknown_length && !is_progress() {
+    let is_progress = response.headers().contains_key("x-accel-buffering");
+    if call.version == Version::HTTP_10 && has_unknown_length && !is_progress {
         Box::pin(with_content_length(response)).await
     } else {
         response
