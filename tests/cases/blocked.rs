@@ -5,12 +5,12 @@ use std::path::Path;
 use roadstead_tests::registry::command;
 use roadstead_tests::site::EVERYTHING;
 use roadstead_tests::{
-    Answer, Content, Document, Family, Image, MockUpstream, Options, Registry, Run, Site,
-    UpstreamRequest, scratch, wait_until,
+    Answer, Content, Document, Family, Image, MockUpstream, Options, Redis, Registry, Run, Seaweed,
+    Site, UpstreamRequest, scratch, wait_until,
 };
 use rustix::process::Signal;
 
-use crate::cluster::nodes::DEADLINE;
+use crate::cluster::nodes::{Cluster, DEADLINE};
 
 const REASON: &str = "<b>steals tokens</b>";
 
@@ -156,6 +156,50 @@ fn a_layer_is_refused_with_its_images_and_the_web_ui_says_why() {
     assert!(client.get("/ui/app").text().contains(">blocked</span>"));
     block(&mut registry, image.root());
     assert!(client.get("/ui/app").text().contains(">blocked</span>"));
+}
+
+#[test]
+fn the_web_ui_offers_no_file_of_a_blocked_attachment() {
+    let mut registry = Registry::roadstead(Options::default());
+    let (app, client) = (registry.repository("app"), registry.client());
+    let image = Image::new(1).build();
+    let sbom = Image::new(2).layers(1).subject(image.root()).build();
+    app.push("v1", &image);
+    app.push(sbom.root().digest.as_str(), &sbom);
+    let page = client.get("/ui/app:v1").text();
+    let link = &page[page.find("/ui/-/download/").expect("a link")..];
+    let link = link[..link.find('"').unwrap()].replace("&#38;", "&");
+    client.get(&link).expect_status(200);
+    block(&mut registry, sbom.root());
+    client.get(&link).expect_status(403);
+    let page = client.get("/ui/app:v1").text();
+    assert!(
+        page.contains("blocked") && !page.contains("/download/"),
+        "{page}"
+    );
+}
+
+#[test]
+fn a_node_refuses_content_that_another_has_cached_in_redis() {
+    let (redis, seaweed, mut cluster) = (Redis::start(), Seaweed::start(), Cluster::start(0));
+    let cache = "  cache: {blobdescriptor: redis}\n";
+    cluster.store_in(seaweed.storage("blocking") + cache);
+    let keys = format!(
+        "http:\n  addr: 127.0.0.1:0\nredis: {{addr: '{}'}}\n",
+        redis.addr()
+    );
+    let image = Image::new(1).build();
+    cluster.add_with(&keys, None);
+    cluster.node(0).repository("app").push("v1", &image);
+    cluster
+        .node(0)
+        .repository("app")
+        .assert_serves("v1", &image);
+    let layer = &image.blobs()[1];
+    cluster.add_with(&(keys + &blocking(layer)), None);
+    let app = cluster.node(1).repository("app");
+    assert_blocked(app.manifest("v1"));
+    assert_blocked(app.blob(&layer.digest));
 }
 
 #[test]

@@ -4,10 +4,14 @@ use std::path::Path;
 
 use roadstead_tests::registry::command;
 use roadstead_tests::site::FOLLOWING;
-use roadstead_tests::{Client, Content, Family, Options, Registry, Seaweed, Site, scratch};
+use roadstead_tests::{
+    Client, Content, Family, FaultProxy, Options, Registry, Seaweed, Site, scratch, seaweed,
+};
 use serde_json::Value;
 
 use crate::cluster::nodes::Cluster;
+use crate::collecting::full::SmallDisk;
+use crate::operations::Receiver;
 use crate::retention::runs::{DEADLINE, has_any, retention};
 use crate::retention::untagged::{collect, digest, image, referrer};
 
@@ -90,6 +94,56 @@ fn an_overwrite_is_undone_and_so_is_its_restoration() {
     app.assert_serves("v1", &image(1));
     fails(config, "restore app:v2", "nothing to undo");
     fails(config, "restore app", "--since");
+}
+
+#[test]
+fn a_deletion_is_undone_on_a_full_disk_which_still_takes_no_push() {
+    let (disk, receiver) = (SmallDisk::with_inodes(3000), Receiver::start());
+    let options = Options::default().root(disk.root()).yaml(UNDO);
+    let options = options.env("REGISTRY_HTTP_HOST", "https://registry.example");
+    let mut registry = Registry::roadstead(Options::default().root(disk.root()).yaml(UNDO));
+    registry.repository("app").push("v1", &image(1));
+    let deleted = registry
+        .repository("app")
+        .delete_manifest(&digest(&image(1)));
+    deleted.expect_status(202);
+    registry.stop();
+    let registry = Registry::roadstead(options.yaml(&receiver.endpoint_settings()));
+    disk.fill();
+    let (client, layer) = (registry.client(), image(2).blobs()[1].clone());
+    let path = format!("/v2/app/blobs/uploads/?digest={}", layer.digest);
+    let push = || client.call("POST", &path).body(layer.bytes.clone()).send();
+    push().expect_status(503);
+    succeeds(&registry.config(), "restore app:v1");
+    assert_eq!(client.get("/readyz").json()["cause"], "full");
+    let url = format!(
+        "https://registry.example/v2/app/manifests/{}",
+        digest(&image(1))
+    );
+    assert_eq!(receiver.next()["target"]["url"], url);
+    registry.repository("app").assert_serves("v1", &image(1));
+    push().expect_status(503);
+}
+
+#[test]
+fn an_image_is_checked_once_for_all_its_restored_tags() {
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "many-restored");
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let (app, content) = (registry.repository("app"), image(1));
+    app.push("v0", &content);
+    for tag in 1..20 {
+        let tagged = app.push_manifest(&format!("v{tag}"), content.root());
+        tagged.expect_status(201);
+    }
+    app.delete_manifest(&digest(&content)).expect_status(202);
+    let layer = content.blobs()[1].digest.hex();
+    let _earlier = proxy.seen();
+    succeeds(&registry.config(), "restore app --since 1h");
+    assert_eq!(app.tags().len(), 20);
+    let asked = proxy.seen().iter().filter(|it| it.contains(layer)).count();
+    assert!((1..10).contains(&asked), "{asked} requests");
 }
 
 #[test]

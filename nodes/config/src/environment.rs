@@ -126,19 +126,24 @@ pub struct RemoteVariables {
     pub ca: Option<PathBuf>,
     /// `ROADSTEAD_TOKEN`.
     pub token: Option<Secret>,
-    /// Docker's `config.json` in `DOCKER_CONFIG` or below `HOME`, which may not exist.
-    pub docker_config: Option<PathBuf>,
+    /// The files of `docker login` and of `podman login`, in the order of their use. They may not exist.
+    pub login_files: Vec<PathBuf>,
 }
 
 /// The server of remote commands, and the login for it.
 pub fn remote_variables() -> RemoteVariables {
-    let home = || text("HOME").map(|home| PathBuf::from(home).join(".docker"));
-    let docker = text("DOCKER_CONFIG").map(PathBuf::from).or_else(home);
+    let below = |name, path| text(name).map(|directory| PathBuf::from(directory).join(path));
+    let login_files = [
+        below("DOCKER_CONFIG", "config.json").or_else(|| below("HOME", ".docker/config.json")),
+        text("REGISTRY_AUTH_FILE").map(PathBuf::from),
+        below("XDG_RUNTIME_DIR", "containers/auth.json"),
+        below("HOME", ".config/containers/auth.json"),
+    ];
     RemoteVariables {
         server: text("ROADSTEAD_SERVER"),
         ca: text("ROADSTEAD_SERVER_CA").map(PathBuf::from),
         token: text("ROADSTEAD_TOKEN").map(Secret::from),
-        docker_config: docker.map(|directory| directory.join("config.json")),
+        login_files: login_files.into_iter().flatten().collect(),
     }
 }
 

@@ -61,6 +61,8 @@ struct Arguments {
 enum RoadsteadCommand {
     /// Serve a registry in a single process.
     ///
+    /// With `cluster.machines`, the process is one machine of a cluster: member, node and gateway.
+    ///
     /// The configuration file has the format of the CNCF registry's config.yml, version 0.1. Environment variables override
     /// its settings: `REGISTRY_HTTP_ADDR` sets `http.addr`. Without a file, the registry serves on port 5000 of the loopback
     /// addresses, stores images in ./data and allows their deletion.
@@ -95,8 +97,8 @@ enum RoadsteadCommand {
     },
     /// Show the problems of a running registry or cluster, and the state of its parts.
     ///
-    /// Needs --server. The parts are gateways, nodes, members of the metadata service, mirrors and peers.
-    #[command(args = server(), arg = json())]
+    /// The parts are gateways, nodes, members of the metadata service, mirrors and peers.
+    #[command(args = remote_capable())]
     Status,
     /// Show the space that each repository takes, and how much of each quota is used.
     ///
@@ -393,7 +395,7 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Check(arguments) => check::run(&arguments, path, output),
         C::Htpasswd { arguments } => htpasswd::run(arguments, true),
         C::Token { command } => token::run(command, path, output),
-        C::Status => status::run(output),
+        C::Status => status::run(path, output),
         C::Usage(arguments) => usage::run(&arguments, path, output),
         C::History(arguments) => history::run(&arguments, path, output),
         C::Retention { action } => retention::run(action, path, output),

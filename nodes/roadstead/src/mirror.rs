@@ -158,7 +158,7 @@ pub(crate) fn unmanaged_warnings(config: &Config) -> Vec<String> {
 fn check(config: &Config) -> Result<()> {
     if config.proxy.is_none() && config.mirrors.is_empty() {
         bail!(
-            "the configuration has neither `proxy` nor `mirrors`; name that of the mirror with --config"
+            "the configuration has neither `proxy` nor `mirrors`; name that of the mirror with --config, or its address with --server"
         );
     }
     if config.storage.read_only {

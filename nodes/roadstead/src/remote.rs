@@ -41,7 +41,13 @@ pub(crate) fn run(server: &str, ca: Option<&Path>, output: &Output) -> Result<Ex
         let response = response.map_err(Error::from).and_then(|it| Ok(it?));
         let response = response.map_err(|error| anyhow!("{url}: {error:#}{}", hint(&error)))?;
         if response.status() != StatusCode::OK || !response.headers().contains_key(COMMAND_HEADER) {
-            bail!("{url}: {}", refusal(response).await);
+            let is_refused = response.status() == StatusCode::UNAUTHORIZED;
+            let hint = match remote_variables().token {
+                _ if !is_refused => "",
+                Some(_) => "; the token in ROADSTEAD_TOKEN was refused",
+                None => "; the saved login was refused: repeat `docker login`",
+            };
+            bail!("{url}: {}{hint}", refusal(response).await);
         }
         follow(response.into_body(), output).await
     })
@@ -84,15 +90,16 @@ fn is_loopback(url: &Uri) -> bool {
 async fn login(url: &Uri) -> Result<HeaderValue> {
     let host = url.authority().context("--server: not a URL")?.as_str();
     let variables = remote_variables();
-    let login = match (variables.token, variables.docker_config) {
+    if let Some(token) = variables.token {
         // The registry ignores the name beside a token.
-        (Some(token), _) => basic_login("token", token.expose()),
-        (None, Some(file)) => docker_login(&file, host).await.map_err(Error::msg)?,
-        (None, None) => None,
-    };
-    login.ok_or_else(|| {
-        anyhow!("no login for {host}: run `docker login {host}`, or set ROADSTEAD_TOKEN")
-    })
+        return basic_login("token", token.expose()).context("ROADSTEAD_TOKEN is not a token");
+    }
+    for file in &variables.login_files {
+        if let Some(login) = docker_login(file, host).await.map_err(Error::msg)? {
+            return Ok(login);
+        }
+    }
+    bail!("no login for {host}: run `docker login {host}`, or set ROADSTEAD_TOKEN")
 }
 
 async fn refusal(response: Response<Incoming>) -> String {

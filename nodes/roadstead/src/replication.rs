@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, ReplicationSettings, parse_period};
 use roadstead_metadata_client::Timestamp;
+use roadstead_mirror::ImageName;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage};
 use roadstead_server::storage;
@@ -44,7 +45,7 @@ enum Action {
     Preview(PeerChoice),
     /// Prove that each selected image of the peers is here, with its digest, its layers and its signatures.
     ///
-    /// Lists the peers and reads the storage; tags that retention removed here are left out.
+    /// Lists the peers and reads the storage. Images that were removed here are left out, unless they are in use at the peer.
     Verify(PeerChoice),
     /// Wait until this site has a complete copy of an image of a peer, with its signatures.
     #[command(arg = options::file().index(2))]
@@ -52,6 +53,18 @@ enum Action {
         /// name:tag for the image that the peer's tag has; name:tag@digest or name@digest for exactly that one.
         image: WantedImage,
         /// How long to wait; 0 looks once.
+        #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = timeout)]
+        timeout: Duration,
+    },
+    /// Copy an image or a repository from a peer again, with its signatures, and wait for it.
+    ///
+    /// Brings back what this site has lost, removed or deleted. A tag that has another image here stays as it is. The
+    /// images keep their push times, so correct the rules of retention first.
+    #[command(arg = options::file().index(2))]
+    Fetch {
+        /// name:tag, name@digest, or the name of a repository at this site.
+        image: ImageName,
+        /// How long to wait. The registry goes on copying afterwards.
         #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = timeout)]
         timeout: Duration,
     },
@@ -124,7 +137,11 @@ impl Action {
         match self {
             Self::Preview(it) | Self::Verify(it) | Self::Compare(it) => it.peer.as_deref(),
             Self::Confirm { peer } => Some(peer),
-            Self::Status | Self::Wait { .. } | Self::Accept { .. } | Self::Restore { .. } => None,
+            Self::Status
+            | Self::Wait { .. }
+            | Self::Fetch { .. }
+            | Self::Accept { .. }
+            | Self::Restore { .. } => None,
         }
     }
 }
@@ -157,7 +174,7 @@ fn execute(arguments: ReplicationArguments, path: Option<PathBuf>) -> Result<Out
     let peer = arguments.action.peer();
     let config = configuration::load_expecting(path, None)?;
     let settings = config.replication.as_ref().context(
-        "the configuration has no section `replication`; name this site's file with --config",
+        "the configuration has no section `replication`; name this site's file with --config, or its address with --server",
     )?;
     if let Some(peer) = peer.filter(|peer| settings.peer(peer).is_none()) {
         let names: Vec<&str> = settings.peers.iter().map(|it| it.name.as_str()).collect();
@@ -175,6 +192,7 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
         Action::Preview(it) => return proofs::preview(config, it.peer.as_deref()).await,
         Action::Verify(it) => return proofs::verify(config, it.peer.as_deref()).await,
         Action::Wait { image, timeout } => return proofs::wait(config, &image, timeout).await,
+        Action::Fetch { image, timeout } => return proofs::fetch(config, &image, timeout).await,
         Action::Compare(it) => Request::Compare { peer: it.peer },
         Action::Confirm { peer } => Request::Confirm { peer },
         Action::Accept { image } if image.digest.is_some() => {
@@ -190,14 +208,7 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
             digest: image.digest,
         },
     };
-    admin::check_storage(config)?;
-    if config.storage.read_only {
-        bail!("storage.maintenance.readonly: a read-only registry does not replicate");
-    }
-    if admin::server(config).await?.is_none() {
-        bail!("no registry serves the storage; start it first");
-    }
-    let store = storage::open_unclaimed(config).await?;
+    let store = open_for_request(config).await?;
     progress::step("waiting for the registry");
     let text = roadstead_replication::request(&*store, request).await?;
     Ok(Outcome {
@@ -205,6 +216,17 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
         text,
         code: 0,
     })
+}
+
+async fn open_for_request(config: &Config) -> Result<Arc<dyn Driver>> {
+    admin::check_storage(config)?;
+    if config.storage.read_only {
+        bail!("storage.maintenance.readonly: a read-only registry does not replicate");
+    }
+    if admin::server(config).await?.is_none() {
+        bail!("no registry serves the storage; start it first");
+    }
+    storage::open_unclaimed(config).await
 }
 
 async fn open_to_read(config: &Config) -> Result<Arc<dyn Driver>> {

@@ -1,19 +1,41 @@
 //! `roadstead status`: the web UI's page "Status".
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use roadstead_admin::{AdminCommand, AdminReply};
+use roadstead_config::Config;
 use serde_json::Value;
 
-use crate::command_line::options::UsageError;
 use crate::output::Output;
 use crate::table::columns;
-use crate::{caller, process};
+use crate::{admin, caller, configuration, process};
 
-pub(crate) fn run(output: &Output) -> Result<ExitCode> {
-    let text = "status asks a running registry; name it with --server URL or ROADSTEAD_SERVER";
-    let caller = caller::get().ok_or_else(|| UsageError(text.to_owned()))?;
-    let status = process::block_on(async { Ok(caller.status().await) })?;
+/// A remote command is in its server, and sees what its caller may see.
+async fn ask(config: &Config) -> Result<Value> {
+    if let Some(caller) = caller::get() {
+        return Ok(caller.status().await);
+    }
+    admin::check_storage(config)?;
+    let server = admin::server(config).await?;
+    let server = server.context(
+        "no registry serves this storage; start it, or name a running one with --server URL",
+    )?;
+    let mut status = String::new();
+    let mut on_reply = |reply| {
+        if let AdminReply::Status(document) = reply {
+            status = document;
+        }
+        Ok(())
+    };
+    server.send(AdminCommand::Status, &mut on_reply).await?;
+    Ok(serde_json::from_str(&status)?)
+}
+
+pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
+    let config = &configuration::load_for_command(path)?;
+    let status = process::run_command(config, async |_instance| Box::pin(ask(config)).await)?;
     let cell = |of: &Value, field: &str| match of.get(field) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Bool(it)) => if *it { "yes" } else { "no" }.to_owned(),

@@ -51,6 +51,16 @@ impl Reserve {
         self.fill().err().filter(is_disk_full).map_or(Ok(()), Err)
     }
 
+    /// As [`refill`](Self::refill), but fails only if less than half of the bytes or of the inodes is left.
+    pub fn refill_half(&self) -> io::Result<()> {
+        self.refill().or_else(|full| {
+            let ((bytes, inodes), (_, held)) = (self.size()?, self.open_bytes()?);
+            let left = fs::read_dir(&self.0)?.count() as u64;
+            let is_enough = held > bytes / 2 && left > inodes / 2;
+            is_enough.then_some(()).ok_or(full)
+        })
+    }
+
     /// Runs a write of about so many bytes, and repeats it with borrowed space while the disk is full.
     pub fn lend<T, E>(
         &self,
@@ -86,15 +96,21 @@ impl Reserve {
         file.set_len(held.saturating_sub(bytes.next_multiple_of(BLOCK) + 3 * BLOCK))
     }
 
+    /// The bytes and the inodes of the whole reserve.
+    fn size(&self) -> io::Result<(u64, u64)> {
+        let disk = statvfs(&self.0)?;
+        let bytes = BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 32);
+        Ok((bytes, INODES.min(disk.f_files / 16)))
+    }
+
     fn fill(&self) -> io::Result<()> {
-        let (_lending, disk) = (LENDING.lock(), statvfs(&self.0)?);
-        let size = BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 32);
+        let (_lending, (size, inodes)) = (LENDING.lock(), self.size()?);
         let create = |name: &str| match File::create_new(self.0.join(name)) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
             _ => Ok(()),
         };
         let bytes = self.fill_bytes(size);
-        let inodes = (0..INODES.min(disk.f_files / 16)).try_for_each(|it| create(&it.to_string()));
+        let inodes = (0..inodes).try_for_each(|it| create(&it.to_string()));
         let filled = bytes.and(inodes).and_then(|()| create("whole"));
         filled.inspect_err(|_| drop(fs::remove_file(self.0.join("whole"))))
     }

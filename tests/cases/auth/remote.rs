@@ -139,6 +139,10 @@ fn output_and_exit_status_are_those_of_the_local_command() {
     }
     let status = root.run("status --json").output().json();
     assert_eq!(status["accepts_pushes"], true, "{status}");
+    let local = command().args(["status", "--json", "--config"]);
+    let local = local.arg(guarded.registry.config()).output().json();
+    assert_eq!(local["parts"], status["parts"]);
+    assert_eq!(local["accepts_pushes"], true, "{local}");
 }
 
 #[test]
@@ -251,14 +255,28 @@ fn each_node_and_the_gateway_take_commands() {
 }
 
 #[test]
-fn a_silent_command_sends_heartbeats_and_does_not_hold_up_a_stop() {
+fn waiting_commands_send_heartbeats_and_hold_up_no_other_and_no_stop() {
     let mut guarded = guarded(&["root"], "gc: {grace: 0}\n");
     assert_eq!(guarded.push_blob("root", "app", "garbage").1, 201);
-    let call = Client::new(&guarded.registry.url()).call("POST", "/ui/-/command");
-    let call = call.header("Authorization", &format!("Basic {}", basic("root")));
-    // The collection waits a day for open pushes.
-    let call = call.header("Roadstead-Command", "1").body("word=gc");
-    let (mut response, mut received) = (call.open(), Vec::new());
+    let collect = || {
+        let call = Client::new(&guarded.registry.url()).call("POST", "/ui/-/command");
+        let call = call.header("Authorization", &format!("Basic {}", basic("root")));
+        // The collection waits a day for open pushes.
+        call.header("Roadstead-Command", "1").body("word=gc").open()
+    };
+    let (mut response, mut received) = (collect(), Vec::new());
+    let _waiting = [(); 12].map(|()| collect());
+    // The login is that of podman.
+    let (url, runtime) = (guarded.registry.url(), scratch());
+    let login = json!({"auths": {host(&url): {"auth": basic("root")}}});
+    std::fs::create_dir(runtime.path().join("containers")).unwrap();
+    std::fs::write(
+        runtime.path().join("containers/auth.json"),
+        login.to_string(),
+    )
+    .unwrap();
+    let list = Laptop::with(&url, &json!({})).run("token list");
+    list.env("XDG_RUNTIME_DIR", runtime.path()).ok();
     while !received.ends_with(b"\"heartbeat\"\n") {
         received.extend(response.read(1));
     }

@@ -134,6 +134,26 @@ fn an_image_goes_with_all_its_parts_in_one_wait() {
 }
 
 #[test]
+fn a_deleted_repository_leaves_no_directory() {
+    let registry = Registry::roadstead(Options::default().yaml(GC));
+    let image = Image::new(1).build();
+    for name in ["team/old/app", "team/kept"] {
+        registry.repository(name).push("v1", &image);
+    }
+    let visitor = Visitor::anonymous(registry.client());
+    let mut fields = vec![("name", "team/old/app"), ("what", "repository")];
+    let question = visitor.submit(&visitor.get("/ui/team/old/app"), "/ui/-/delete", &fields);
+    fields.push(("sure", "yes"));
+    visitor
+        .submit(&question, "/ui/-/delete", &fields)
+        .expect_status(200);
+    output_of(&registry.config(), &[]);
+    let team = registry.root().join("docker/registry/v2/repositories/team");
+    assert!(!team.join("old").is_dir());
+    registry.repository("team/kept").assert_serves("v1", &image);
+}
+
+#[test]
 fn the_button_overtakes_a_saved_request_and_does_not_take_its_options() {
     shorten_protocol_times();
     let mut registry = Registry::roadstead(Options::default().yaml("gc: {grace: 0s}\n"));

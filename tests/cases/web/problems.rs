@@ -36,7 +36,7 @@ fn push(repository: &Repository, bytes: &[u8], status: u16) {
 }
 
 #[test]
-fn a_refused_write_shows_with_its_cause_until_a_push_succeeds() {
+fn a_refused_write_shows_with_its_cause_until_a_push_succeeds_or_space_is_free() {
     let disk = Disk::mount();
     let (registry, debug) = with_metrics(Options::default().root(disk.root()));
     let (client, repository) = (registry.client(), registry.repository("app"));
@@ -62,9 +62,9 @@ fn a_refused_write_shows_with_its_cause_until_a_push_succeeds() {
             "/metrics",
             &format!("refusal{{cause=\"{cause}\"}} 1"),
         );
+        shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 1");
         disk.power().set_capacity(None);
         disk.power().set_read_only(false);
-        shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 1");
         push(&repository, &bytes, 201);
         shows(&client, STATUS, "All is well");
         shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 0");
@@ -72,6 +72,17 @@ fn a_refused_write_shows_with_its_cause_until_a_push_succeeds() {
     shows(&debug, "/metrics", "roadstead_storage_free_inodes{");
     disk.power().fill_after(0);
     shows(&client, STATUS, "little free space");
+    push(&repository, &noise(3, 3_000_000), 503);
+    shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 1");
+    wait_until("the free space is measured", DEADLINE, || {
+        let metrics = debug.get("/metrics").text();
+        let mut free = metrics
+            .lines()
+            .filter(|it| it.starts_with("roadstead_storage_free_bytes"));
+        free.any(|it| it.ends_with(" 0"))
+    });
+    disk.power().set_capacity(None);
+    shows(&client, STATUS, "All is well");
 }
 
 #[test]

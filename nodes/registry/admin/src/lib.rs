@@ -56,6 +56,7 @@ pub enum AdminCommand {
     Import(ImportBatch),
     ReadTokens,
     ChangeTokens(Box<AccessTokenCommand>),
+    Status,
     /// A command that the server cannot read, and refuses.
     #[default]
     Unknown,
@@ -113,6 +114,8 @@ pub enum AdminReply {
     /// In the format of the metadata service, which alone has the owners' groups.
     Tokens(Vec<u8>),
     TokensChanged(AccessTokenOutcome),
+    /// The document of `roadstead status --json`.
+    Status(String),
     /// The last reply.
     End(Result<(), String>),
 }

@@ -215,7 +215,11 @@ impl From<RegistryError> for ErrorResponse {
                 let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
                 Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
             }
-            RegistryError::TagUndeletable { .. } | RegistryError::Blocked(_) => {
+            RegistryError::Blocked(blocked) => {
+                let about = json!({ "digest": blocked.digest.to_string() });
+                Self::new(ErrorCode::Denied, about).with_message(&detail)
+            }
+            RegistryError::TagUndeletable { .. } => {
                 Self::new(ErrorCode::Denied, detail.clone()).with_message(&detail)
             }
             RegistryError::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),

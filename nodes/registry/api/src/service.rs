@@ -1,13 +1,14 @@
 //! The API as a service. A router would only add its cost: names contain slashes, so paths are matched in `route.rs`.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use axum::BoxError;
 use axum::body::{Body, Bytes, HttpBody};
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, header};
+use roadstead_jobs::StatusSource;
 
 use crate::dispatch::answer;
 use crate::registry::Registry;
@@ -15,7 +16,7 @@ use crate::state::{Api, HttpOptions, PageHandler};
 
 /// The HTTP API of a registry. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ApiService(Arc<Api>);
+pub struct ApiService(pub(crate) Arc<Api>);
 
 impl ApiService {
     pub fn new(
@@ -25,6 +26,8 @@ impl ApiService {
     ) -> Self {
         let api = Arc::new(Api::new(registry, options, pages));
         crate::node_reports::start_publishing(&api);
+        let status = Box::new(StatusPage(Arc::downgrade(&api)));
+        let _by_an_earlier_service = api.options.commands.status.set(status);
         Self(api)
     }
 
@@ -51,6 +54,18 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         self.respond(request.map(Body::new))
+    }
+}
+
+#[derive(Debug)]
+struct StatusPage(Weak<Api>);
+
+impl StatusSource for StatusPage {
+    fn status(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async {
+            let api = self.0.upgrade()?;
+            Some(api.pages.as_ref()?.status(&api).await)
+        })
     }
 }
 

@@ -38,6 +38,9 @@ pub trait PageHandler: std::fmt::Debug + Send + Sync {
         path: &'a str,
         body: Incoming,
     ) -> BoxFuture<'a, Response<Body>>;
+
+    /// The page "Status" as JSON, for an operator who has the server's configuration.
+    fn status<'a>(&'a self, api: &'a Api) -> BoxFuture<'a, String>;
 }
 
 /// How the HTTP API of a registry behaves.

@@ -188,8 +188,8 @@ impl Backend {
             }),
             _ => None,
         };
-        if refusal.is_some() {
-            *self.problems.of_write.lock() = refusal;
+        if let Some(refusal) = refusal {
+            self.problems.write_refused(refusal);
         }
     }
 
@@ -214,11 +214,10 @@ impl Backend {
     /// free: a client that is told of them does not upload them again.
     pub(crate) async fn known_to_exist(
         &self,
-        generation: ReadGeneration,
         key: &CacheKey,
         link: StorePath,
     ) -> Result<Option<CachedDescriptor>, RegistryError> {
-        let Some(known) = self.cache.find(generation, key).await else {
+        let Some(known) = self.cache.find(key) else {
             return Ok(None);
         };
         let paths = [link, layout::blob_data(&key.digest)];

@@ -1,5 +1,7 @@
 //! Background work of a registry: purging abandoned uploads, and cleaning up after a crash.
 
+mod log_time;
+
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::UploadPurging;
@@ -25,6 +27,11 @@ const ORPHANED_AFTER: Duration = Duration::from_hours(24);
 
 /// Metrics are scraped less often than this.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
+
+/// A storage that was full is tried again after this time, unless its free space shows a change sooner. So long, Status
+/// shows that a single large blob did not fit.
+const TRY_FULL_AFTER: Duration = Duration::from_mins(1);
+const TRIAL_BYTES: usize = 1 << 20;
 
 /// The result of a clean-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +88,7 @@ impl Maintenance {
 
     /// Ends uploads without progress for `idle_for`, and removes their bytes. Returns their number.
     pub async fn purge_uploads(&self, idle_for: Duration) -> Result<usize, RegistryError> {
-        let idle_since = self.backend.metadata.now().await?.minus(idle_for);
+        let idle_since = self.backend.metadata.now_for_ages().await?.minus(idle_for);
         // First, since it needs no free space. Its failure does not keep the other uploads.
         let of_reference = Box::pin(self.purge_reference_uploads(idle_since.into())).await;
         let ended = match self
@@ -100,8 +107,14 @@ impl Maintenance {
             }
             _other => 0,
         };
-        self.reclaim(self.backend.metadata.now().await?.minus(ORPHANED_AFTER))
-            .await?;
+        self.reclaim(
+            self.backend
+                .metadata
+                .now_for_ages()
+                .await?
+                .minus(ORPHANED_AFTER),
+        )
+        .await?;
         Ok(ended + of_reference?)
     }
 
@@ -123,7 +136,7 @@ impl Maintenance {
         self.purge_uploads(idle_for).await?;
         // A bucket tells when a transfer began, not whether it goes on.
         if !self.backend.is_on_bucket() {
-            let now = self.backend.metadata.now().await?;
+            let now = self.backend.metadata.now_for_ages().await?;
             self.reclaim(now.minus(idle_for)).await?;
         }
         Ok(before.saturating_sub(unfinished_bytes(store).await?))
@@ -145,14 +158,33 @@ impl Maintenance {
 
     /// Keeps the metrics of free space and open uploads current. Without an answer, a metric keeps its value.
     pub async fn keep_measuring(self, metrics: Metrics) {
+        let mut was_low = false;
         loop {
-            if let Some(it) = self.backend.store.disk_space().await {
+            let space = self.backend.store.disk_space().await;
+            if let Some(it) = space {
                 metrics.set_disk_space((it.free_bytes, it.size_bytes), (it.free_inodes, it.inodes));
             }
+            let (is_low, full_for) = (
+                space.is_some_and(|it| it.is_low()),
+                self.backend.problems.full_for(),
+            );
+            if !is_low && full_for.is_some_and(|it| was_low || it >= TRY_FULL_AFTER) {
+                self.try_upload().await;
+            }
+            was_low = is_low;
             tokio::time::sleep(COUNT_EVERY).await;
             if let Ok(open) = self.backend.metadata.open_sessions().await {
                 metrics.upload_sessions(open);
             }
+        }
+    }
+
+    /// Ends the problem of a full storage without a push. The bytes belong to no session, so a purge finds any that stay.
+    async fn try_upload(&self) {
+        let (store, bytes) = (&self.backend.store, vec![1; TRIAL_BYTES].into());
+        if let Ok(staged) = store.stage_whole("trial", vec![bytes]).await {
+            self.backend.problems.write_succeeded();
+            let _or_purged = store.discard(&[staged.staging_key]).await;
         }
     }
 

@@ -12,6 +12,7 @@ use roadstead_storage_driver::{
 use tokio::time::Instant;
 
 const DENIED: &str = "permission denied";
+const FULL: &str = "full";
 
 /// Records that are written regularly are tried again within this time.
 const RETRIED_WITHIN: Duration = Duration::from_mins(10);
@@ -29,7 +30,7 @@ impl PushRefusal {
     /// `None` for a failure that may end by itself, such as a timeout.
     pub fn of(error: &StoreError) -> Option<Self> {
         let cause = match error {
-            StoreError::Full(_) => "full",
+            StoreError::Full(_) => FULL,
             StoreError::ReadOnly(source) | StoreError::Io { source, .. }
                 if source.kind() == ErrorKind::PermissionDenied =>
             {
@@ -52,8 +53,8 @@ impl PushRefusal {
 pub struct Problems {
     /// Until the trial at the start passes: a small push does not need each operation.
     pub of_trial: Mutex<Option<PushRefusal>>,
-    /// Until a new blob or a manifest is stored. Records and removals also succeed on a full disk.
-    pub(crate) of_write: Mutex<Option<PushRefusal>>,
+    /// Until a new blob or a manifest is stored. Records, links and removals also succeed on a full disk.
+    of_write: Mutex<Option<(PushRefusal, Instant)>>,
     /// The last refusal of each [kind](record_kind) of Roadstead's own records, until one of that kind is written.
     of_records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,
     others: Mutex<BTreeMap<&'static str, (usize, String)>>,
@@ -61,7 +62,7 @@ pub struct Problems {
 
 impl Problems {
     pub fn push_refusal(&self) -> Option<PushRefusal> {
-        let of_write = self.of_write.lock().clone();
+        let of_write = self.of_write.lock().clone().map(|it| it.0);
         let of_push = of_write.or_else(|| self.of_trial.lock().clone());
         of_push.or_else(|| Some(self.of_records.lock().values().next()?.0.clone()))
     }
@@ -69,6 +70,18 @@ impl Problems {
     /// The store, with each of its refused writes reported here.
     pub(crate) fn watch(self: &Arc<Self>, store: Arc<dyn Driver>) -> Arc<dyn Driver> {
         Arc::new(Intercepted::with(store, RefusalWatch(Arc::clone(self))))
+    }
+
+    pub(crate) fn write_refused(&self, refusal: PushRefusal) {
+        *self.of_write.lock() = Some((refusal, Instant::now()));
+    }
+
+    /// The time since the storage last refused a write for lack of space, unless one has succeeded since.
+    pub(crate) fn full_for(&self) -> Option<Duration> {
+        let (of_write, of_records) = (self.of_write.lock().clone(), self.of_records.lock());
+        let all = of_write.iter().chain(of_records.values());
+        let full = all.filter(|it| it.0.cause == FULL);
+        full.map(|it| it.1.elapsed()).min()
     }
 
     /// A new blob or a manifest was stored. That speaks for all writes, except where a permission is missing for some paths.
@@ -111,7 +124,7 @@ impl Interceptor for RefusalWatch {
                 let refused = (refusal, Instant::now());
                 self.0.of_records.lock().insert(kind, refused);
             }
-            (None, Err(Some(refusal))) => *self.0.of_write.lock() = Some(refusal),
+            (None, Err(Some(refusal))) => self.0.write_refused(refusal),
             (None, Ok(())) | (_, Err(None)) => {}
         }
     }

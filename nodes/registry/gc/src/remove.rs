@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_content::Journal;
 use roadstead_machine::GcObject;
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{self, below, digest_path, revision_link, side_by_side};
 use roadstead_repository::{CollectError, read_index};
-use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
+use roadstead_storage_driver::{
+    Driver, RemovalOutcome, StillAllowed, StoreError, StorePath, layout,
+};
 
 /// Tags whose entries are checked together, and tags read at a time.
 const CHUNK: usize = 1000;
@@ -40,7 +43,46 @@ pub async fn remove_objects(
         .partition(|object| linked.contains(digest(object)));
     remaining.extend(linked.into_iter().cloned());
     remaining.append(&mut remove(store, &unlinked, still).await?);
+    let manifests = links.iter().filter_map(|object| match object {
+        GcObject::Revision { repository, digest } if !remaining.contains(object) => {
+            Some((repository.clone(), digest.clone()))
+        }
+        _ => None,
+    });
+    note_collected(store, manifests.collect()).await;
+    let repositories = links.iter().filter_map(|object| match object {
+        GcObject::Layer { repository, .. } => Some(layout::repository(repository)),
+        GcObject::Revision { .. } | GcObject::Data { .. } => None,
+    });
+    let repositories: BTreeSet<StorePath> = repositories.collect();
+    for repository in repositories {
+        let _harmless_leftovers = prune_deleted(store, repository).await;
+    }
     Ok(remaining)
+}
+
+/// Comes after the blobs, since the storage may have been full.
+pub(crate) async fn note_collected(store: &dyn Driver, manifests: Vec<(Name, Digest)>) {
+    if let Err(error) = Box::pin(Journal::note_collected(store, manifests)).await {
+        tracing::warn!(%error, "could not note the removed manifests for replication, which may copy them again from a peer");
+    }
+}
+
+/// Removes the empty directories of a repository without `_manifests`, and those above it. A bucket has none.
+async fn prune_deleted(store: &dyn Driver, mut directory: StorePath) -> Result<(), StoreError> {
+    const LEFTOVERS: [&str; 2] = ["_layers", "_uploads"];
+    while store.name() == "filesystem" && directory != layout::repositories() {
+        let entries = store.list(&directory, None, LEFTOVERS.len() + 1).await?;
+        if !entries
+            .iter()
+            .all(|it| LEFTOVERS.contains(&it.name.as_str()))
+        {
+            break;
+        }
+        store.prune(&directory).await?;
+        directory = directory.parent().unwrap_or_else(layout::repositories);
+    }
+    Ok(())
 }
 
 /// The repository's directory and the digest of a manifest.

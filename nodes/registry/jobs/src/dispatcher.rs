@@ -1,5 +1,8 @@
 //! Carries out commands in the server.
 
+use std::fmt::Debug;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use roadstead_admin::{
@@ -21,6 +24,11 @@ use crate::repair::Repairer;
 const READ_ONLY: &str = "storage.maintenance.readonly: the storage is read-only";
 const UNKNOWN: &str = "the registry does not know this command, or it is too long; nothing was done. Use the program of the registry's release";
 
+/// Makes the document of `roadstead status`. `None` once the server stops.
+pub trait StatusSource: Debug + Send + Sync {
+    fn status(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send + '_>>;
+}
+
 /// Passes each command to the job or the feature that it is for. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Dispatcher {
@@ -29,6 +37,8 @@ pub struct Dispatcher {
     pub(crate) repairer: Repairer,
     pub(crate) importer: Importer,
     pub drain: CancellationToken,
+    /// Set when the server has its routes.
+    pub status: Arc<OnceLock<Box<dyn StatusSource>>>,
 }
 
 impl Handler for Dispatcher {
@@ -86,6 +96,11 @@ impl Dispatcher {
                 carry_out(collector, options, timing, posted, output).await?;
             }
             AdminCommand::CancelCollection => collector.cancel(posted.map(|it| it.id)).await?,
+            AdminCommand::Status => {
+                let starting = || StopReason::Other("the registry is starting".to_owned());
+                let status = self.status.get().ok_or_else(starting)?.status().await;
+                reply(AdminReply::Status(status.ok_or(StopReason::Stopping)?));
+            }
             _ if self.backend().config.storage.read_only => {
                 return Err(StopReason::Other(READ_ONLY.to_owned()));
             }

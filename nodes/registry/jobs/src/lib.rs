@@ -8,6 +8,6 @@ mod replication;
 mod tasks;
 mod verification;
 
-pub use dispatcher::Dispatcher;
+pub use dispatcher::{Dispatcher, StatusSource};
 pub use repair::Repairer;
 pub use tasks::Jobs;

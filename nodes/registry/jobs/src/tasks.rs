@@ -51,6 +51,7 @@ impl Jobs {
                 mirrors: mirrors.clone(),
             },
             drain: drain.clone(),
+            status: Arc::default(),
         };
         Self {
             dispatcher,

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use roadstead_content::{Cause, Content, Origin, RegistryError};
 use roadstead_mirror::Downloads;
-use roadstead_oci::{Digest, Manifest};
+use roadstead_oci::{Child, Digest, Manifest};
 use roadstead_upstream::PullError;
 
-use crate::peer::{Peer, PeerRepository, USER_AGENT};
+use crate::peer::{PeerRepository, USER_AGENT};
 pub(crate) use blobs::Urgency;
 pub use repair::{PeerRepairs, offer_repairs};
 pub(crate) use walk::ImageWalk;
@@ -49,6 +49,14 @@ impl From<PullError> for CopyError {
     }
 }
 
+/// The index of a `BuildKit` cache lists layers and a configuration. The CNCF registry answers 500 if it is asked for
+/// one of them as a manifest.
+pub(crate) fn may_be_manifest(child: Child<'_>) -> bool {
+    let is_of_kind = |kind: &&str| child.descriptor().media_type.contains(kind);
+    matches!(child, Child::Manifest(_))
+        && ![".layer.", ".rootfs.", "config."].iter().any(is_of_kind)
+}
+
 /// The manifest of an image whose parts are here.
 #[derive(Debug, Clone)]
 pub struct CopiedImage {
@@ -80,13 +88,10 @@ impl Copier {
     }
 
     /// The `User-Agent` and the actor tell the events of replication from those of clients.
-    pub(crate) fn origin(&self, cause: Cause, peer: &Peer) -> Origin {
-        let http = &self.content.backend.config.http;
-        let host = http.host.as_deref().map(|it| it.trim_end_matches('/'));
+    pub(crate) fn origin(&self, cause: Cause, peer: &str) -> Origin {
         let mut origin = Origin::of(cause).quiet_if(self.is_quiet);
         origin.actor.request.user_agent = USER_AGENT.into();
-        origin.actor.peer = Some(peer.name.clone());
-        origin.actor.api_url = host.map(|host| format!("{host}{}v2/", http.prefix));
+        origin.actor.peer = Some(peer.to_owned());
         origin
     }
 

@@ -3,13 +3,12 @@
 mod losses;
 mod undo;
 
-use std::collections::{BTreeMap, HashSet};
-use std::iter::from_fn;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
-use roadstead_content::{Cause, ImageRestorer, RegistryError};
+use roadstead_content::{Cause, FormerManifests, ImageRestorer, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_repository::{ListKind, RemovedTag, store_time};
@@ -19,9 +18,6 @@ use crate::restored::{Restoration, TAGS_IN_RECORD};
 use crate::run::RetentionOutput;
 use crate::{AT_ONCE, Retention};
 use losses::Loss;
-
-/// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
-const STAY: Duration = Duration::from_hours(720);
 
 impl Retention {
     /// Carries out a command, and prints its progress.
@@ -62,8 +58,12 @@ impl Retention {
             }
         }
         let removed: Vec<RemovedTag> = last.into_values().collect();
-        let links = removed.iter();
-        let links = links.map(|it| layout::tag_current(&it.repository, &it.tag));
+        let links = removed.iter().map(|it| {
+            if it.is_deletion() {
+                return layout::revision_link(&it.repository, &it.digest);
+            }
+            layout::tag_current(&it.repository, &it.tag)
+        });
         let links: Vec<StorePath> = links.collect();
         let exist = store.which_exist(&links).await?;
         let absent = removed.into_iter().zip(exist);
@@ -91,12 +91,20 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         let mut removed = self.restorable().await?;
+        let mut deleted = BTreeMap::<Name, FormerManifests>::new();
+        for it in removed.iter().filter(|it| it.is_deletion()) {
+            deleted
+                .entry(it.repository.clone())
+                .or_default()
+                .all
+                .insert(it.digest.clone());
+        }
         removed.retain(|tag| selected.iter().any(|it| it.has(&tag.repository, &tag.tag)));
         let mut count = 0;
         for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
             let (manifests, name) = (&self.content.manifests, &repository[0].repository);
             let mut restorer = ImageRestorer::new(manifests, name, self.origin(Cause::Restore));
-            restorer.origin.has_own_audit = true;
+            (restorer.origin.has_own_audit, restorer.former) = (true, deleted.get(name));
             let images: Vec<Loss> = repository.iter().map(Loss::listed).collect();
             let print = &|reply| print(self.report_tag(reply));
             count += self.restore_images(&restorer, &images, print).await?;
@@ -140,8 +148,7 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
         let (store, name) = (self.store(), restorer.name);
-        let stay = self.settings().map(|it| it.in_use);
-        let stay = stay.filter(|it| !it.is_zero()).unwrap_or(STAY);
+        let stay = roadstead_replication::restoration_stay(self.config());
         let mut count = 0;
         for images in images.chunks(TAGS_IN_RECORD) {
             let mut record = Restoration::new(store_time(store).await?.into(), stay);
@@ -151,26 +158,18 @@ impl Retention {
             if !restorer.dry_run {
                 file.save(store, &record).await?;
             }
-            let mut pending = images.iter().zip(places).peekable();
-            while pending.peek().is_some() {
-                // Side by side, but for tags of one image: its parts are pushed once.
-                let mut digests = HashSet::new();
-                let is_other = |it: &(&Loss, _), digests: &mut HashSet<_>| {
-                    digests.len() < AT_ONCE && digests.insert(it.0.digest.clone())
-                };
-                let together = from_fn(|| pending.next_if(|it| is_other(it, &mut digests)));
-                let (together, places): (Vec<_>, Vec<_>) = together.unzip();
-                let each = together
-                    .into_iter()
-                    .map(|it| self.restore_image(restorer, it));
-                for ((image, written), place) in join_all(each).await.into_iter().zip(places) {
-                    // Without this time, the tag has no rank either.
-                    if let Some((at, written)) = place.zip(written) {
-                        record.set_written(at, written);
-                    }
-                    count += usize::from(image.error.is_none());
-                    print(RetentionReply::Image(image));
+            let each = images.iter().map(|it| self.restore_image(restorer, it));
+            let each: Vec<_> = each.collect();
+            let mut ended = stream::iter(each)
+                .buffered(AT_ONCE)
+                .zip(stream::iter(places));
+            while let Some(((image, written), place)) = ended.next().await {
+                // Without this time, the tag has no rank either.
+                if let Some((at, written)) = place.zip(written) {
+                    record.set_written(at, written);
                 }
+                count += usize::from(image.error.is_none());
+                print(RetentionReply::Image(image));
             }
             if !restorer.dry_run {
                 file.save(store, &record).await?;
@@ -191,6 +190,8 @@ impl Retention {
             Some(tag) => self.content.backend.read_tag(name, tag).await.ok(),
             None => None,
         };
+        // A new tag needs no second check of its image.
+        restorer.overwrites &= replaced != Some(None);
         let result = Box::pin(restorer.restore(&image.digest, tag)).await;
         let written = match tag.filter(|_| result.is_ok() && !restorer.dry_run) {
             Some(tag) => self

@@ -114,6 +114,14 @@ impl PageHandler for Web {
     ) -> BoxFuture<'a, Response<Body>> {
         Box::pin(answer(api, self, request, path, body))
     }
+
+    fn status<'a>(&'a self, api: &'a Api) -> BoxFuture<'a, String> {
+        Box::pin(async {
+            let frame = Frame::without_visitor(api.options.telemetry.now());
+            let view = Box::pin(status::status(api, None, &frame)).await;
+            view.document().to_string()
+        })
+    }
 }
 
 async fn answer(
@@ -228,7 +236,7 @@ async fn visit(
             replication::replication(api, &viewer(), frame).await
         }
         PagePath::Status if frame.shows_status => {
-            render(&Box::pin(status::status(api, &viewer(), frame)).await)
+            render(&Box::pin(status::status(api, Some(&viewer()), frame)).await)
         }
         PagePath::Usage if frame.shows_status => usage::usage(api, web, viewer(), frame).await,
         PagePath::Retention if frame.shows_status => {

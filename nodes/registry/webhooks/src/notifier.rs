@@ -18,7 +18,7 @@ pub struct Actor {
     pub user: EventActor,
     /// The name of the site from which replication takes the change.
     pub peer: Option<String>,
-    /// The URL of the API, which ends with `/v2/`. Without it, events have no URL.
+    /// The URL of the API, which ends with `/v2/`.
     pub api_url: Option<String>,
 }
 
@@ -31,6 +31,8 @@ pub struct Notifier {
     pub source: EventSource,
     /// Adds the references of a manifest to its event.
     pub include_references: bool,
+    /// For actors without a request, by `http.host`. Without it, their events have no URL.
+    pub api_url: Option<String>,
 }
 
 impl Notifier {
@@ -47,7 +49,7 @@ impl Notifier {
         target.media_type = media_type.into();
         target.size = bytes.len() as u64;
         target.digest = Some(digest.clone());
-        if let Some(api) = &actor.api_url {
+        if let Some(api) = actor.api_url.as_ref().or(self.api_url.as_ref()) {
             target.url = format!("{api}{name}/manifests/{digest}");
         }
         if self.include_references

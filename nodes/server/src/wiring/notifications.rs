@@ -88,7 +88,13 @@ pub(crate) fn notifier(
     if config.notifications.endpoints.is_empty() {
         return None;
     }
+    let host = config
+        .http
+        .host
+        .as_deref()
+        .map(|it| it.trim_end_matches('/'));
     Some(Notifier {
+        api_url: host.map(|host| format!("{host}{}v2/", config.http.prefix)),
         events: events.clone(),
         source: EventSource {
             addr: super::listeners::address(listeners),

@@ -62,7 +62,7 @@ pub(crate) fn write_command(command: &AdminCommand) -> io::Result<Vec<u8>> {
             let command = encode_command(&Command::AccessTokens(*command.clone()));
             return frame(&command.map_err(io::Error::other)?);
         }
-        AdminCommand::CollectWith(..) | AdminCommand::Unknown => {
+        AdminCommand::CollectWith(..) | AdminCommand::Status | AdminCommand::Unknown => {
             return Err(io::ErrorKind::Unsupported.into());
         }
     };
@@ -122,7 +122,7 @@ fn read_retention(text: &str) -> Option<AdminCommand> {
 
 pub(crate) fn write_reply(to: &AdminCommand, reply: &AdminReply) -> io::Result<Vec<u8>> {
     let line = match reply {
-        AdminReply::Warning(text) => text.clone(),
+        AdminReply::Warning(text) | AdminReply::Status(text) => text.clone(),
         AdminReply::Collect(event) => event.to_string(),
         AdminReply::RetentionSettings(settings) => format!("{SETTINGS}{settings}"),
         AdminReply::Retention(reply) => reply.to_string(),

@@ -356,7 +356,9 @@ impl Manifests {
             .await
         };
         tokio::try_join!(data, link)?;
-        self.backend.problems.write_succeeded();
+        if !pushed.origin.cause.is_restoration() {
+            self.backend.problems.write_succeeded();
+        }
         let indexed = self.referrers.stored(name, digest, pushed.manifest, bytes);
         indexed.await?;
         self.backend.damage.remove_record(digest).await;

@@ -1,11 +1,14 @@
 //! Restores an image from the bytes in the store: all checks first, then its layers, its manifests, and its tag.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use roadstead_oci::{Child, Digest, Manifest, Name, Tag};
 use roadstead_storage_driver::layout;
 use roadstead_util::walk_children_first;
+use tokio::sync::OnceCell;
 
 use super::Manifests;
 use super::children::is_required;
@@ -21,8 +24,6 @@ pub struct FormerManifests {
     pub all: HashSet<Digest>,
     /// The repository had their layers, too.
     pub complete: HashSet<Digest>,
-    /// They have a link, but count as deleted until they are pushed again.
-    pub released: HashSet<Digest>,
     pub forgotten: HashSet<Digest>,
 }
 
@@ -37,6 +38,8 @@ pub struct ImageRestorer<'a> {
     /// Whether a tag with another image moves.
     pub overwrites: bool,
     pub dry_run: bool,
+    /// The images whose parts are back, so that their further tags cost no checks. Clones share it.
+    whole: Arc<Mutex<HashMap<Digest, Arc<OnceCell<()>>>>>,
 }
 
 /// A manifest of the image.
@@ -68,6 +71,7 @@ impl<'a> ImageRestorer<'a> {
             former: None,
             overwrites: false,
             dry_run: false,
+            whole: Arc::default(),
         }
     }
 
@@ -75,7 +79,22 @@ impl<'a> ImageRestorer<'a> {
     pub async fn restore(&self, digest: &Digest, tag: Option<&Tag>) -> Result<(), RegistryError> {
         let (manifests, name) = (self.manifests, self.name);
         if let Some(former) = self.former {
-            Box::pin(self.restore_parts(former, digest, tag)).await?;
+            let tags = Vec::from_iter(tag.cloned());
+            if former.forgotten.contains(digest) {
+                let refusal = "`roadstead history forget` has ended the undo of this image";
+                return Err(RegistryError::Unsupported(refusal));
+            }
+            manifests
+                .tags
+                .refuse_replacement(name, digest, &tags)
+                .await?;
+            // Without a tag, the manifest's own push is what gets reported.
+            let whole = match tag {
+                Some(_) => Arc::clone(self.whole.lock().entry(digest.clone()).or_default()),
+                None => Arc::default(),
+            };
+            let restoring = || Box::pin(self.restore_parts(former, digest, tag));
+            whole.get_or_try_init(restoring).await?;
         }
         match tag.filter(|_| !self.dry_run) {
             Some(_) if self.overwrites => self.push(digest, tag, &self.origin).await,
@@ -90,12 +109,7 @@ impl<'a> ImageRestorer<'a> {
         root: &Digest,
         tag: Option<&Tag>,
     ) -> Result<(), RegistryError> {
-        let (manifests, name, tags) = (self.manifests, self.name, Vec::from_iter(tag.cloned()));
-        if former.forgotten.contains(root) {
-            let refusal = "`roadstead history forget` has ended the undo of this image";
-            return Err(RegistryError::Unsupported(refusal));
-        }
-        manifests.tags.refuse_replacement(name, root, &tags).await?;
+        let (manifests, name) = (self.manifests, self.name);
         let parts = walk_children_first(root, |digest| self.check(former, digest)).await?;
         let sizes = parts.iter().flat_map(|it| it.sizes.clone()).collect();
         let _space = manifests.quotas.reserve_sizes(name, sizes).await?;
@@ -133,7 +147,7 @@ impl<'a> ImageRestorer<'a> {
         backend.blocked.check_manifest(name, &digest, &bytes)?;
         let manifest = Manifest::parse(&bytes, None)?;
         let mut part = Part {
-            needs_push: !is_linked || former.released.contains(&digest),
+            needs_push: !is_linked,
             unlinked_layers: Vec::new(),
             sizes: vec![(ContentId::of(&digest), bytes.len() as u64)],
             digest,

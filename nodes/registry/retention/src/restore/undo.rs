@@ -1,6 +1,7 @@
 //! `roadstead restore` and `roadstead history forget`: they work from the history of a repository.
 
-use std::collections::HashSet;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 use futures::future::try_join_all;
 use roadstead_admin::{RestoreSelection as Selection, RetentionReply};
@@ -132,17 +133,23 @@ impl Retention {
         restorer: &ImageRestorer<'_>,
         selected: Vec<Loss>,
     ) -> Result<Vec<Loss>, RegistryError> {
-        let (mut lost, mut parts) = (Vec::new(), HashSet::new());
-        for loss in selected {
+        let read = |loss: Loss| async move {
             if let Some(tag) = &loss.tag
                 && let Some(present) = self.content.backend.read_tag(restorer.name, tag).await?
                 && (present == loss.digest || !restorer.overwrites)
             {
-                continue;
+                return Ok::<_, RegistryError>(None);
             }
             let tree = self.content.manifests.reader.tree(&loss.digest).await?;
-            parts.extend(tree.into_iter().skip(usize::from(loss.tag.is_none())));
-            lost.push(loss);
+            Ok(Some((loss, tree)))
+        };
+        let (mut lost, mut parts) = (Vec::new(), HashSet::new());
+        for losses in selected.chunks(AT_ONCE) {
+            let found = try_join_all(losses.iter().cloned().map(read)).await?;
+            for (loss, tree) in found.into_iter().flatten() {
+                parts.extend(tree.into_iter().skip(usize::from(loss.tag.is_none())));
+                lost.push(loss);
+            }
         }
         lost.retain(|it| it.tag.is_some() || !parts.contains(&it.digest));
         Ok(lost)
@@ -170,13 +177,20 @@ impl Retention {
 
     /// Finds the push times. An image from before the journal is as old as its manifest's bytes.
     async fn date(&self, history: &History, images: &mut [Loss]) -> Result<(), RegistryError> {
+        let mut written = HashMap::new();
         for image in images {
             let (tag, data) = (image.tag.as_ref(), layout::blob_data(&image.digest));
             let recorded = tag.and_then(|it| history.last_push(it, &image.digest));
-            image.pushed = match recorded.or(image.pushed) {
-                None => self.store().modified(&data).await?.map(Timestamp::from),
-                known => known,
-            };
+            image.pushed = recorded.or(image.pushed);
+            if image.pushed.is_none() {
+                image.pushed = match written.entry(data) {
+                    Entry::Occupied(it) => *it.get(),
+                    Entry::Vacant(it) => {
+                        let time = self.store().modified(it.key()).await?;
+                        *it.insert(time.map(Timestamp::from))
+                    }
+                };
+            }
         }
         Ok(())
     }

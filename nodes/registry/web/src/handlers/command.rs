@@ -29,8 +29,10 @@ use super::{content, history, retention, session, status};
 use crate::frame::Frame;
 use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
 
-/// Commands at a time: of administrators, and as many of all other users. Each takes a thread.
-const AT_ONCE: usize = 8;
+/// Commands at a time; each takes a thread. Those of administrators may wait for hours, as `replication wait` in each
+/// job of a pipeline, and a waiting thread takes little memory.
+const OF_ADMINISTRATORS: usize = 512;
+const OF_OTHERS: usize = 8;
 
 /// The stack of a program's main thread, on which commands run otherwise.
 const STACK: usize = 8 << 20;
@@ -56,8 +58,8 @@ impl Commands {
     pub(super) fn new(runner: CommandRunner) -> Self {
         Self {
             runner,
-            of_administrators: Arc::new(Semaphore::new(AT_ONCE)),
-            of_others: Arc::new(Semaphore::new(AT_ONCE)),
+            of_administrators: Arc::new(Semaphore::new(OF_ADMINISTRATORS)),
+            of_others: Arc::new(Semaphore::new(OF_OTHERS)),
         }
     }
 
@@ -226,7 +228,7 @@ impl Caller {
     /// The content of the page "Status".
     pub async fn status(&self) -> Value {
         let viewer = Viewer::of(&self.api, &self.request);
-        let view = Box::pin(status::status(&self.api, &viewer, &self.frame));
+        let view = Box::pin(status::status(&self.api, Some(&viewer), &self.frame));
         view.await.document()
     }
 

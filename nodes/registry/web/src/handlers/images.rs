@@ -99,6 +99,12 @@ pub(super) async fn image(
     let index = request.query.get("in").and_then(|it| it.parse().ok());
     let mut image = Box::pin(web.browser.image(name, reference, index.as_ref())).await?;
     image.tags.blocked = blocked(api, &image.digest).await;
+    for attachment in &mut image.attachments {
+        if blocked(api, &attachment.manifest).await.is_some() {
+            (attachment.file, attachment.report) = (None, None);
+            attachment.label.push_str(", blocked");
+        }
+    }
     image.pushed_by.take_if(|_| !shows_actors(request, name));
     mark_due(
         api,
@@ -158,7 +164,10 @@ pub(super) async fn download(
     digest: &Digest,
 ) -> PageResult {
     check_pull(api, request, name)?;
-    api.registry.content.backend.blocked.check(name, digest)?;
+    let manifest = request.query.get("in").and_then(|it| it.parse().ok());
+    for digest in manifest.iter().chain([digest]) {
+        api.registry.content.backend.blocked.check(name, digest)?;
+    }
     let blobs = &api.registry.content.blobs;
     let opened = blobs.open(name, blobs.find(name, digest).await?).await?;
     let size = opened.size;

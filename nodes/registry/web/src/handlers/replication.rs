@@ -12,13 +12,18 @@ use crate::views::replication::ReplicationView;
 /// A storage that hangs must not hold the page.
 const WITHIN: Duration = Duration::from_secs(3);
 
-/// `None` without the section `replication`.
-pub(super) async fn report(api: &Api, viewer: &Viewer) -> Option<Result<SiteReport, String>> {
+/// `None` without the section `replication`. Without a viewer, it names all images.
+pub(super) async fn report(
+    api: &Api,
+    viewer: Option<&Viewer>,
+) -> Option<Result<SiteReport, String>> {
     let settings = api.registry.config().replication.as_ref()?;
     let loading = SiteStatus::load(settings, &*api.registry.content.backend.store);
     Some(match tokio::time::timeout(WITHIN, loading).await {
         Ok(Ok(mut status)) => {
-            hide_images(&mut status, viewer);
+            if let Some(viewer) = viewer {
+                hide_images(&mut status, viewer);
+            }
             let now = api.options.telemetry.now().into();
             Ok(SiteReport::new(settings, &status, now))
         }
@@ -46,5 +51,8 @@ fn hide_images(status: &mut SiteStatus, viewer: &Viewer) {
 }
 
 pub(super) async fn replication(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
-    render(&ReplicationView::new(frame, report(api, viewer).await))
+    render(&ReplicationView::new(
+        frame,
+        report(api, Some(viewer)).await,
+    ))
 }

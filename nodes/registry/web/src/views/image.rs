@@ -287,9 +287,9 @@ impl ImageView<'_> {
         !self.image.is_incomplete && newest.is_some_and(|it| it.report.is_none())
     }
 
-    fn download(&self, file: &AttachedFile) -> String {
+    fn download(&self, file: &AttachedFile, manifest: &Digest) -> String {
         let path = PagePath::Download(self.name.clone(), file.digest.clone());
-        format!("{}{path}?as={}", self.frame.base, file.name)
+        format!("{}{path}?as={}&in={manifest}", self.frame.base, file.name)
     }
 
     /// The layers of other content than images, with their titles or types.

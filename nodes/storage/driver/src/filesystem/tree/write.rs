@@ -37,18 +37,21 @@ impl Tree {
         self.reserve().lend(bytes, StoreError::is_full, work)
     }
 
-    /// Writes a file on its volume. Records may use the reserve; content, and the index that pulls build, wait until it is whole.
+    /// Writes a file on its volume. Records may use the reserve, and links half of it, so that a mistake can be undone on
+    /// a full disk. Content, and the index that pulls build, wait until it is whole.
     pub(super) fn with_room<T>(
         &self,
         Put { path, content }: &Put,
         work: impl Fn(&Volume) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let name = relative(path);
-        if name.starts_with("roadstead/") && !name.starts_with(own::REFERRERS.relative()) {
-            return self.lend(content.len(), || self.on_volume_of(name, &work));
+        if name.ends_with("/link") {
+            self.reserve().refill_half().map_err(StoreError::Full)?;
+        } else if !name.starts_with("roadstead/") || name.starts_with(own::REFERRERS.relative()) {
+            self.reserve().refill().map_err(StoreError::Full)?;
+            return self.on_volume_of(name, work);
         }
-        self.reserve().refill().map_err(StoreError::Full)?;
-        self.on_volume_of(name, work)
+        self.lend(content.len(), || self.on_volume_of(name, &work))
     }
 
     pub(in super::super) fn put(&self, writes: &[Put]) -> Result<(), StoreError> {
