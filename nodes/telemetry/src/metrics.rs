@@ -21,6 +21,7 @@ mod proxy;
 mod registration;
 mod replication;
 mod retention;
+mod server;
 mod storage;
 mod upstream;
 mod verify;
@@ -28,14 +29,10 @@ mod verify;
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
-
 use crate::access::AccessLog;
-use labels::{Labels, labels};
+
 use process::{BufferCollector, process_registry};
-use registration::{Register as _, gauge_value};
+use registration::Registry;
 
 pub use self::http::{CompletedRequest, GaugeGuard};
 pub use admission::AdmissionMetrics;
@@ -63,6 +60,7 @@ struct RegistryFamilies {
     registry: Registry,
     admission: AdmissionMetrics,
     cluster: cluster::ClusterMetrics,
+    lease: cluster::SharedLeaseStatus,
     collection: CollectionMetrics,
     disk_cache: DiskCacheMetrics,
     verify: VerifyMetrics,
@@ -74,9 +72,7 @@ struct RegistryFamilies {
     notifications: notifications::NotificationMetrics,
     proxy: proxy::ProxyMetrics,
     upstreams: upstream::UpstreamFamilies,
-    connections: Gauge,
-    upload_sessions: Gauge,
-    doubtful_settings: Family<Labels, Gauge>,
+    server: server::ServerMetrics,
     certificates: CertificateMetrics,
     access_log: Arc<OnceLock<AccessLog>>,
 }
@@ -89,11 +85,10 @@ impl Metrics {
         registry.register_collector(Box::new(BufferCollector));
 
         Self(Arc::new(RegistryFamilies {
-connections: registry.add("roadstead_open_connections", "Open client connections"),
-upload_sessions: registry.add("roadstead_upload_sessions", "Open upload sessions"),
-doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful settings in a section of the configuration, which therefore removes nothing or may allow too much"),
+            server: server::ServerMetrics::register(&mut registry),
             admission: AdmissionMetrics::new(&mut registry),
-            cluster: cluster::ClusterMetrics::new(&mut registry),
+            cluster: cluster::ClusterMetrics::register(&mut registry),
+            lease: cluster::register_lease(&mut registry),
             collection: CollectionMetrics::register(&mut registry),
             disk_cache: DiskCacheMetrics::register(&mut registry),
             verify: VerifyMetrics::register(&mut registry),
@@ -109,11 +104,6 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
             access_log,
             registry,
         }))
-    }
-
-    /// Counts an open connection until the guard is dropped.
-    pub fn connection_opened(&self) -> GaugeGuard {
-        GaugeGuard::new(self.0.connections.clone())
     }
 
     /// The metrics of overload and of the limits for clients.
@@ -144,18 +134,6 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
     /// The metrics of damage in the storage.
     pub fn verify(&self) -> VerifyMetrics {
         self.0.verify.clone()
-    }
-
-    /// The number of upload sessions.
-    pub fn upload_sessions(&self, count: usize) {
-        self.0.upload_sessions.set(gauge_value(count));
-    }
-
-    /// The number of doubtful settings in a section of the configuration.
-    pub fn doubtful_settings(&self, section: &'static str, count: usize) {
-        let labels = labels(&[("section", section)]);
-        let doubtful = self.0.doubtful_settings.get_or_create(&labels);
-        doubtful.set(gauge_value(count));
     }
 
     pub fn certificates(&self) -> CertificateMetrics {

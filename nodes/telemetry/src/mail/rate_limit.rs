@@ -7,34 +7,23 @@ pub(super) const AT_ONCE: u32 = 10;
 /// The interval after a burst, since people read the mails.
 pub(super) const EVERY: Duration = Duration::from_mins(1);
 
-/// A token bucket.
+/// The generic cell rate algorithm: the time at which the mails so far would have been sent, one each interval.
 #[derive(Debug)]
-pub(super) struct MailRateLimit {
-    left: u32,
-    /// When the last token was added.
-    added: Instant,
-}
+pub(super) struct MailRateLimit(Instant);
 
 impl MailRateLimit {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            left: AT_ONCE,
-            added: now,
-        }
+        Self(now)
     }
 
-    /// Takes a token, if there is one.
+    /// Counts a mail, if it may be sent now.
     pub(super) fn admits(&mut self, now: Instant) -> bool {
-        while self.left < AT_ONCE && now.saturating_duration_since(self.added) >= EVERY {
-            self.left += 1;
-            self.added += EVERY;
+        let due = self.0.max(now) + EVERY;
+        let is_admitted = due <= now + EVERY * AT_ONCE;
+        if is_admitted {
+            self.0 = due;
         }
-        if self.left == AT_ONCE {
-            self.added = now;
-        }
-        let admitted = self.left > 0;
-        self.left = self.left.saturating_sub(1);
-        admitted
+        is_admitted
     }
 }
 

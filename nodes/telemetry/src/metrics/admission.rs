@@ -1,13 +1,7 @@
 //! `roadstead_admission_*`: requests that wait or are refused, in a registry or a gateway.
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
-
 use super::GaugeGuard;
-use super::labels::{Labels, labels};
-use super::registration::metric_group;
+use super::registration::{Counter, Counters, Gauge, Registry, add, metric_group};
 
 metric_group! {
     /// The metrics of overload and of the limits for clients. The default is not exported. Cheap to clone.
@@ -19,9 +13,9 @@ metric_group! {
             "Requests of request loops that were delayed in favour of other clients";
         ended: Counter = "roadstead_admission_ended_transfers",
             "Stalled transfers that were ended to make room";
-        over_limit: Family<Labels, Counter> = "roadstead_admission_over_limit_requests",
+        over_limit: Counters = "roadstead_admission_over_limit_requests",
             "Requests above a client's limit, also in a dry run";
-        refused: Family<Labels, Counter> = "roadstead_admission_refused_requests",
+        refused: Counters = "roadstead_admission_refused_requests",
             "Requests that were refused because of overload or a client's limit";
     }
 }
@@ -31,10 +25,10 @@ impl AdmissionMetrics {
         let metrics = Self::register(registry);
         // Created at the start, so that a rate begins at zero.
         for limit in ["rate", "transfers"] {
-            count(&metrics.over_limit, ("limit", limit), 0);
+            add(&metrics.over_limit, &[("limit", limit)], 0);
         }
         for reason in ["limit", "overload"] {
-            count(&metrics.refused, ("reason", reason), 0);
+            add(&metrics.refused, &[("reason", reason)], 0);
         }
         metrics
     }
@@ -56,15 +50,11 @@ impl AdmissionMetrics {
 
     /// Counts a request above the limit `rate` or `transfers`.
     pub fn over_limit(&self, limit: &'static str) {
-        count(&self.over_limit, ("limit", limit), 1);
+        add(&self.over_limit, &[("limit", limit)], 1);
     }
 
     /// Counts a refusal for the reason `limit` or `overload`.
     pub fn refused(&self, reason: &'static str) {
-        count(&self.refused, ("reason", reason), 1);
+        add(&self.refused, &[("reason", reason)], 1);
     }
-}
-
-fn count(counters: &Family<Labels, Counter>, label: (&'static str, &str), by: u64) {
-    counters.get_or_create(&labels(&[label])).inc_by(by);
 }

@@ -7,25 +7,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
 
 use super::Metrics;
-use super::labels::{CommandLabels, ProposalLabels};
-use super::process::write;
-use super::registration::{Histograms, Register as _, gauge_value};
+use super::labels::FixedLabels;
+use super::process::Scrape;
+use super::registration::{Counters, Histogram, Histograms, Registry, metric_group};
 
 /// Seconds: from a sync on a fast disk to the timeout of a proposal.
 const DURATIONS: [f64; 11] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0,
 ];
-
-fn durations() -> Histogram {
-    Histogram::new(DURATIONS)
-}
 
 /// The status of a node's lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -45,32 +36,23 @@ pub struct LeaseStatus {
 }
 
 /// `None` for a single-node registry, which does not export these metrics.
-type SharedLeaseStatus = Arc<Mutex<Option<LeaseStatus>>>;
+pub(super) type SharedLeaseStatus = Arc<Mutex<Option<LeaseStatus>>>;
 
-#[derive(Debug)]
-pub(crate) struct ClusterMetrics {
-    proposals: Histograms<ProposalLabels>,
-    sessions: Family<CommandLabels, Counter>,
-    lease: SharedLeaseStatus,
+metric_group! {
+    #[derive(Debug)]
+    pub(super) struct ClusterMetrics {
+        proposals: Histograms<FixedLabels<2>> = "roadstead_metadata_proposal_seconds",
+            "Seconds until the metadata service decided a proposal, retries included",
+            Histograms::new_with_constructor(|| Histogram::new(DURATIONS));
+        sessions: Counters<FixedLabels<1>> = "roadstead_upload_sessions_decided",
+            "Upload sessions that proposals of this process moved or ended";
+    }
 }
 
-impl ClusterMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        let lease = SharedLeaseStatus::default();
-        registry.register_collector(Box::new(LeaseCollector(Arc::clone(&lease))));
-        Self {
-            proposals: registry.add_with(
-                "roadstead_metadata_proposal_seconds",
-                "Seconds until the metadata service decided a proposal, retries included",
-                Histograms::new_with_constructor(durations),
-            ),
-            sessions: registry.add(
-                "roadstead_upload_sessions_decided",
-                "Upload sessions that proposals of this process moved or ended",
-            ),
-            lease,
-        }
-    }
+pub(super) fn register_lease(registry: &mut Registry) -> SharedLeaseStatus {
+    let lease = SharedLeaseStatus::default();
+    registry.register_collector(Box::new(LeaseCollector(Arc::clone(&lease))));
+    lease
 }
 
 /// Exports the last status.
@@ -78,46 +60,35 @@ impl ClusterMetrics {
 struct LeaseCollector(SharedLeaseStatus);
 
 impl Collector for LeaseCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let lease = *self.0.lock();
-        let Some(lease) = lease else {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Some(lease) = *self.0.lock() else {
             return Ok(());
         };
-        let out = &mut encoder;
-        let whole = |number: u64| ConstGauge::new(gauge_value(number));
+        let mut out = Scrape(encoder);
         let help = "1 while this node holds its lease and accepts pushes";
-        write(
-            out,
-            "roadstead_lease_held",
-            help,
-            &whole(lease.is_held.into()),
-        )?;
+        out.gauge("roadstead_lease_held", help, lease.is_held)?;
         let help = "The epoch of the lease, which changes each time the node joins";
-        write(out, "roadstead_lease_epoch", help, &whole(lease.epoch))?;
+        out.gauge("roadstead_lease_epoch", help, lease.epoch)?;
         let help = "1 while this node is draining";
-        let draining = whole(lease.is_draining.into());
-        write(out, "roadstead_lease_draining", help, &draining)?;
+        out.gauge("roadstead_lease_draining", help, lease.is_draining)?;
         if let Some(renewed) = lease.renewed {
             let help = "Seconds since the lease was renewed; it expires after 8";
-            let renewed = ConstGauge::new(renewed.as_secs_f64());
-            write(out, "roadstead_lease_age_seconds", help, &renewed)?;
+            out.float("roadstead_lease_age_seconds", help, renewed.as_secs_f64())?;
         }
         let help = "Seconds by which this node's clock is ahead of the cluster's time";
-        let offset = ConstGauge::new(lease.clock_offset);
-        write(out, "roadstead_clock_offset_seconds", help, &offset)?;
+        out.gauge("roadstead_clock_offset_seconds", help, lease.clock_offset)?;
         let help = "Retried calls to the metadata service";
-        let retries = ConstCounter::new(lease.retries);
-        write(out, "roadstead_metadata_retries", help, &retries)?;
+        out.counter("roadstead_metadata_retries", help, lease.retries)?;
         let help = "Observed changes of the metadata service's leader";
-        let changes = ConstCounter::new(lease.leader_changes);
-        write(out, "roadstead_metadata_leader_changes", help, &changes)
+        let changes = lease.leader_changes;
+        out.counter("roadstead_metadata_leader_changes", help, changes)
     }
 }
 
 impl Metrics {
     /// Records a proposal to the metadata service, with the names of its command and outcome.
     pub fn observe_proposal(&self, command: &'static str, outcome: &'static str, took: Duration) {
-        let labels = ProposalLabels { command, outcome };
+        let labels = [("command", command), ("outcome", outcome)];
         let proposals = self.0.cluster.proposals.get_or_create(&labels);
         proposals.observe(took.as_secs_f64());
     }
@@ -125,7 +96,7 @@ impl Metrics {
     /// Counts upload sessions that a command moved or ended.
     pub fn count_decided_sessions(&self, command: &'static str, sessions: usize) {
         if sessions > 0 {
-            let labels = CommandLabels { command };
+            let labels = [("command", command)];
             let decided = self.0.cluster.sessions.get_or_create(&labels);
             decided.inc_by(sessions as u64);
         }
@@ -133,6 +104,6 @@ impl Metrics {
 
     /// The status of this node's lease. A single-node registry has none.
     pub fn set_lease_status(&self, status: LeaseStatus) {
-        *self.0.cluster.lease.lock() = Some(status);
+        *self.0.lease.lock() = Some(status);
     }
 }

@@ -1,9 +1,6 @@
 //! The garbage collection, which runs while clients push.
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
-
-use super::registration::metric_group;
+use super::registration::{Counter, Gauge, metric_group};
 
 /// The phase of this process's collector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,6 @@
 //! The cache of blobs on the node's disk.
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
-
-use super::registration::{gauge_value, metric_group};
+use super::registration::{Counter, Gauge, gauge_value, metric_group};
 
 metric_group! {
     /// Cheap to clone.

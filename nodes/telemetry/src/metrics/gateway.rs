@@ -3,18 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
-
 use super::admission::AdmissionMetrics;
 use super::certificates::CertificateMetrics;
 use super::exposition;
 use super::http::durations;
-use super::labels::{Labels, Method, MethodLabels, StatusOfMethodLabels, labels};
+use super::labels::{FixedLabels, StatusOfMethodLabels, labels, method_label};
 use super::process::{BufferCollector, process_registry};
-use super::registration::{Histograms, gauge_value, metric_group};
+use super::registration::{
+    Counter, Counters, Gauge, Gauges, Histograms, Registry, add, gauge_value, metric_group, set,
+};
 
 /// The metrics of a gateway. A handle, cheap to clone.
 #[derive(Clone, Debug)]
@@ -36,22 +33,22 @@ metric_group! {
             "Transfers that were resumed on another node";
         resumed_bytes: Counter = "roadstead_gateway_resumed_bytes",
             "Bytes of resumed transfers";
-        requests: Family<StatusOfMethodLabels, Counter> = "roadstead_gateway_requests",
+        requests: Counters<StatusOfMethodLabels> = "roadstead_gateway_requests",
             "Requests by method and status; 499 if the client closed the connection";
-        durations: Histograms<MethodLabels> = "roadstead_gateway_request_duration_seconds",
+        durations: Histograms<FixedLabels<1>> = "roadstead_gateway_request_duration_seconds",
             "Seconds from a request's head to the last byte of its response",
             Histograms::new_with_constructor(durations);
         memory: Gauge = "roadstead_gateway_held_bytes",
             "Buffered bytes of uploads that no node has acknowledged";
-        up: Family<Labels, Gauge> = "roadstead_gateway_node_up",
+        up: Gauges = "roadstead_gateway_node_up",
             "1 for a healthy node";
-        ready: Family<Labels, Gauge> = "roadstead_gateway_node_ready",
+        ready: Gauges = "roadstead_gateway_node_ready",
             "1 for a healthy node that is ready and not avoided after a failure";
-        degraded: Family<Labels, Gauge> = "roadstead_gateway_node_degraded",
+        degraded: Gauges = "roadstead_gateway_node_degraded",
             "1 for a healthy node that serves what it last knew, because its storage fails";
-        storage_failures: Family<Labels, Counter> = "roadstead_gateway_node_storage_failures",
+        storage_failures: Counters = "roadstead_gateway_node_storage_failures",
             "Requests that a node answered with 503 because its storage failed";
-        in_flight: Family<Labels, Gauge> = "roadstead_gateway_node_in_flight_requests",
+        in_flight: Gauges = "roadstead_gateway_node_in_flight_requests",
             "Requests in flight to a node";
     }
 }
@@ -71,14 +68,13 @@ impl GatewayMetrics {
 
     /// Records a completed or aborted request.
     pub fn finished(&self, method: &str, status: u16, took: Duration, resumed: u64) {
-        let method = Method::of(method);
+        let method = method_label(method);
         let labels = StatusOfMethodLabels {
             code: status,
             method,
         };
         self.all.requests.get_or_create(&labels).inc();
-        let labels = MethodLabels { method };
-        let durations = self.all.durations.get_or_create(&labels);
+        let durations = self.all.durations.get_or_create(&[("method", method)]);
         durations.observe(took.as_secs_f64());
         if resumed > 0 {
             self.all.resumed.inc();
@@ -98,44 +94,36 @@ impl GatewayMetrics {
 
     /// Whether a node is healthy.
     pub fn node_up(&self, node: &str, up: bool) {
-        self.all.up.get_or_create(&of_node(node)).set(up.into());
+        set(&self.all.up, &[("node", node)], up);
     }
 
     /// Whether a node is among those that get requests first.
     pub fn node_ready(&self, node: &str, ready: bool) {
-        self.all
-            .ready
-            .get_or_create(&of_node(node))
-            .set(ready.into());
+        set(&self.all.ready, &[("node", node)], ready);
     }
 
     /// Whether a node reports that its storage fails.
     pub fn node_degraded(&self, node: &str, is_degraded: bool) {
-        let degraded = self.all.degraded.get_or_create(&of_node(node));
-        degraded.set(is_degraded.into());
+        set(&self.all.degraded, &[("node", node)], is_degraded);
     }
 
     /// Counts a request that a node's storage failed.
     pub fn storage_failed(&self, node: &str) {
-        self.all
-            .storage_failures
-            .get_or_create(&of_node(node))
-            .inc();
+        add(&self.all.storage_failures, &[("node", node)], 1);
     }
 
     /// The number of requests in flight to a node.
     pub fn set_in_flight(&self, node: &str, requests: usize) {
-        let in_flight = self.all.in_flight.get_or_create(&of_node(node));
-        in_flight.set(gauge_value(requests));
+        set(&self.all.in_flight, &[("node", node)], requests);
     }
 
     /// Removes the metrics of a former node.
     pub fn forget_node(&self, node: &str) {
-        self.all.up.remove(&of_node(node));
-        self.all.ready.remove(&of_node(node));
-        self.all.degraded.remove(&of_node(node));
-        self.all.storage_failures.remove(&of_node(node));
-        self.all.in_flight.remove(&of_node(node));
+        let (all, node) = (&self.all, labels(&[("node", node)]));
+        for gauges in [&all.up, &all.ready, &all.degraded, &all.in_flight] {
+            gauges.remove(&node);
+        }
+        all.storage_failures.remove(&node);
     }
 
     /// Bytes of uploads that are buffered.
@@ -147,10 +135,6 @@ impl GatewayMetrics {
     pub fn render(&self) -> String {
         exposition::render(&self.registry)
     }
-}
-
-fn of_node(node: &str) -> Labels {
-    labels(&[("node", node)])
 }
 
 #[cfg(test)]

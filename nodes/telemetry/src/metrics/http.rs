@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
+use prometheus_client::metrics::histogram::exponential_buckets;
 
 use super::Metrics;
-use super::labels::{DurationLabels, Handler, HandlerLabels, Method, RequestLabels};
-use super::registration::{Histograms, metric_group};
+use super::labels::{DurationLabels, Handler, HandlerLabels, RequestLabels, method_label};
+use super::process::number;
+use super::registration::{Counters, Gauge, Gauges, Histogram, Histograms, Registry, metric_group};
 
 /// Seconds, as in the CNCF registry.
 const DURATIONS: [f64; 13] = [
@@ -59,7 +56,7 @@ impl Drop for GaugeGuard {
 metric_group! {
     #[derive(Debug)]
     pub(crate) struct HttpMetrics {
-        in_flight: Family<HandlerLabels, Gauge> = "registry_http_in_flight_requests",
+        in_flight: Gauges<HandlerLabels> = "registry_http_in_flight_requests",
             "The in-flight HTTP requests";
         durations: Histograms<DurationLabels> = "registry_http_request_duration_seconds",
             "The HTTP request latencies in seconds.",
@@ -67,7 +64,7 @@ metric_group! {
         received: Histograms<HandlerLabels> = "registry_http_request_size_bytes",
             "The HTTP request sizes in bytes.",
             Histograms::new_with_constructor(sizes);
-        requests: Family<RequestLabels, Counter> = "registry_http_requests",
+        requests: Counters<RequestLabels> = "registry_http_requests",
             "Total number of HTTP requests made.";
         sent: Histograms<HandlerLabels> = "registry_http_response_size_bytes",
             "The HTTP response sizes in bytes.",
@@ -86,12 +83,6 @@ impl HttpMetrics {
     }
 }
 
-/// Exact up to 8 PiB.
-#[expect(clippy::cast_precision_loss, reason = "sizes stay below 2^52")]
-fn bytes(count: u64) -> f64 {
-    count as f64
-}
-
 impl Metrics {
     /// Counts a request in flight until the guard is dropped.
     pub fn http_started(&self, handler: Handler) -> GaugeGuard {
@@ -101,7 +92,7 @@ impl Metrics {
 
     /// Records a completed request. Methods outside the known set count as `unknown`.
     pub fn http_finished(&self, handler: Handler, method: &str, finished: &CompletedRequest) {
-        let (http, method) = (&self.0.http, Method::of(method));
+        let (http, method) = (&self.0.http, method_label(method));
         let labels = RequestLabels {
             code: finished.status,
             handler,
@@ -113,8 +104,8 @@ impl Metrics {
             .observe(finished.took.as_secs_f64());
         let labels = HandlerLabels { handler };
         let received = http.received.get_or_create(&labels);
-        received.observe(bytes(finished.received));
+        received.observe(number(finished.received));
         let sent = http.sent.get_or_create(&labels);
-        sent.observe(bytes(finished.sent));
+        sent.observe(number(finished.sent));
     }
 }

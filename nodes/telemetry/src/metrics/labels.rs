@@ -7,7 +7,8 @@ use std::fmt::{self, Write as _};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 
 /// The API endpoint of a request, by the CNCF registry's names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[display(rename_all = "snake_case")]
 pub enum Handler {
     /// `/v2/`.
     Base,
@@ -41,41 +42,21 @@ impl Handler {
         Self::Referrers,
         Self::Page,
     ];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Base => "base",
-            Self::Manifest => "manifest",
-            Self::Catalog => "catalog",
-            Self::Tags => "tags",
-            Self::Blob => "blob",
-            Self::BlobUpload => "blob_upload",
-            Self::BlobUploadChunk => "blob_upload_chunk",
-            Self::Referrers => "referrers",
-            Self::Page => "page",
-        }
-    }
 }
 
-/// A method, by the names of Prometheus' instrumentation for Go.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Method(&'static str);
-
-impl Method {
-    /// Methods are case-sensitive (RFC 9110, section 9.1). All others are `unknown`.
-    pub(crate) fn of(method: &str) -> Self {
-        Self(match method {
-            "GET" => "get",
-            "HEAD" => "head",
-            "PUT" => "put",
-            "POST" => "post",
-            "PATCH" => "patch",
-            "DELETE" => "delete",
-            "OPTIONS" => "options",
-            "CONNECT" => "connect",
-            "TRACE" => "trace",
-            _ => "unknown",
-        })
+/// A method, by the names of Prometheus' instrumentation for Go. Methods are case-sensitive (RFC 9110, section 9.1).
+pub(crate) fn method_label(method: &str) -> &'static str {
+    match method {
+        "GET" => "get",
+        "HEAD" => "head",
+        "PUT" => "put",
+        "POST" => "post",
+        "PATCH" => "patch",
+        "DELETE" => "delete",
+        "OPTIONS" => "options",
+        "CONNECT" => "connect",
+        "TRACE" => "trace",
+        _ => "unknown",
     }
 }
 
@@ -109,7 +90,8 @@ pub enum ProxiedContent {
 }
 
 /// The result of a request to a mirrored registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[display(rename_all = "snake_case")]
 pub enum UpstreamResult {
     /// It sent the content.
     Ok,
@@ -131,44 +113,24 @@ impl UpstreamResult {
         Self::RateLimited,
         Self::Failed,
     ];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Missing => "missing",
-            Self::LoginRefused => "login_refused",
-            Self::RateLimited => "rate_limited",
-            Self::Failed => "failed",
-        }
-    }
 }
 
 impl EncodeLabelValue for Handler {
     fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        encoder.write_str(self.name())
+        write!(encoder, "{self}")
     }
 }
 
-impl EncodeLabelValue for Method {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        encoder.write_str(self.0)
-    }
-}
-
-impl EncodeLabelValue for ProxiedContent {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        encoder.write_str(match self {
-            Self::Blob => "blob",
-            Self::Manifest => "manifest",
-        })
-    }
-}
-
-/// Labels with values from the configuration. Metrics of every request have the structs below, which allocate nothing.
+/// Labels with values from the configuration, and the names and values that they are made of.
 pub(crate) type Labels = Vec<(&'static str, String)>;
+pub(crate) type Pairs<'a> = &'a [(&'static str, &'a str)];
 
-/// Names and values. The values are escaped here, since the library writes them as they are.
-pub(crate) fn labels(pairs: &[(&'static str, &str)]) -> Labels {
+/// Labels with values from the program, which allocate nothing. Metrics of every request have the structs below, which
+/// do not hash the names either.
+pub(crate) type FixedLabels<const N: usize> = [(&'static str, &'static str); N];
+
+/// The values are escaped here, since the library writes them as they are.
+pub(crate) fn labels(pairs: Pairs<'_>) -> Labels {
     let escape = |value: &str| {
         let value = value.replace('\\', "\\\\");
         value.replace('"', "\\\"").replace('\n', "\\n")
@@ -181,13 +143,13 @@ pub(crate) fn labels(pairs: &[(&'static str, &str)]) -> Labels {
 pub(crate) struct RequestLabels {
     pub(crate) code: u16,
     pub(crate) handler: Handler,
-    pub(crate) method: Method,
+    pub(crate) method: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct DurationLabels {
     pub(crate) handler: Handler,
-    pub(crate) method: Method,
+    pub(crate) method: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -202,38 +164,7 @@ pub(crate) struct ActionLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct OperationLabels {
-    pub(crate) operation: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct KindLabels {
-    pub(crate) r#type: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ProxiedLabels {
-    pub(crate) r#type: ProxiedContent,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ProposalLabels {
-    pub(crate) command: &'static str,
-    pub(crate) outcome: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct CommandLabels {
-    pub(crate) command: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct MethodLabels {
-    pub(crate) method: Method,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct StatusOfMethodLabels {
     pub(crate) code: u16,
-    pub(crate) method: Method,
+    pub(crate) method: &'static str,
 }

@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
+use prometheus_client::metrics::histogram::exponential_buckets;
 
 use super::exposition;
-use super::labels::{Labels, labels};
-use super::process::process_registry;
-use super::registration::{gauge_value, metric_group};
+use super::process::{number, process_registry};
+use super::registration::{
+    Counter, Gauge, Gauges, Histogram, Registry, gauge_value, metric_group, set,
+};
 
 /// Seconds of a disk sync: from a fast disk to one that is slow enough to cause an election.
 const SYNCS: [f64; 11] = [
@@ -30,7 +27,8 @@ const ROLES: [RaftRole; 5] = [
 ];
 
 /// The Raft role of a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum RaftRole {
     Leader,
     Follower,
@@ -40,18 +38,6 @@ pub enum RaftRole {
     Learner,
     /// Its disk has failed, or it is shutting down.
     Stopped,
-}
-
-impl RaftRole {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Learner => "learner",
-            Self::Stopped => "stopped",
-        }
-    }
 }
 
 /// The Raft status of a member.
@@ -82,7 +68,7 @@ pub struct MemberMetrics {
 metric_group! {
     #[derive(Debug)]
     struct MemberFamilies {
-        role: Family<Labels, Gauge> = "roadstead_raft_role",
+        role: Gauges = "roadstead_raft_role",
             "1 for the current role of this member, 0 for the others";
         term: Gauge = "roadstead_raft_term", "The term of the group";
         leader: Gauge = "roadstead_raft_leader", "The id of the leader, 0 while it is unknown";
@@ -92,7 +78,7 @@ metric_group! {
         snapshot: Gauge = "roadstead_raft_snapshot_index", "The last log entry in its snapshot";
         open_sessions: Gauge = "roadstead_upload_sessions", "Open upload sessions";
         nodes: Gauge = "roadstead_cluster_nodes", "Registry nodes that hold a lease";
-        behind: Family<Labels, Gauge> = "roadstead_raft_member_behind_entries",
+        behind: Gauges = "roadstead_raft_member_behind_entries",
             "Log entries that another member lacks; exported by the leader only";
         proposals: Counter = "roadstead_raft_proposals",
             "Proposals that this member logged as the leader";
@@ -120,8 +106,7 @@ impl MemberMetrics {
     /// Records a log entry with this many proposals.
     pub fn batch(&self, proposals: usize) {
         self.all.proposals.inc_by(proposals as u64);
-        let proposals = u32::try_from(proposals).unwrap_or(u32::MAX);
-        self.all.batches.observe(f64::from(proposals));
+        self.all.batches.observe(number(proposals as u64));
     }
 
     /// Records a write to the log with its sync.
@@ -137,9 +122,8 @@ impl MemberMetrics {
     /// All metrics in the format of [`CONTENT_TYPE`](super::CONTENT_TYPE), with the current status.
     pub fn render(&self, status: &RaftStatus) -> String {
         for role in ROLES {
-            let labels = labels(&[("role", role.name())]);
-            let is_current = i64::from(role == status.role);
-            self.all.role.get_or_create(&labels).set(is_current);
+            let is_current = role == status.role;
+            set(&self.all.role, &[("role", &role.to_string())], is_current);
         }
         for (gauge, figure) in [
             (&self.all.term, status.term),
@@ -155,9 +139,8 @@ impl MemberMetrics {
         // A former leader knows no lag, and members can be removed.
         self.all.behind.clear();
         for (member, behind) in &status.behind {
-            let labels = labels(&[("member", &member.to_string())]);
-            let gauge = self.all.behind.get_or_create(&labels);
-            gauge.set(gauge_value(*behind));
+            let member = member.to_string();
+            set(&self.all.behind, &[("member", &member)], *behind);
         }
         exposition::render(&self.registry)
     }

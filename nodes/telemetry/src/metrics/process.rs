@@ -7,15 +7,12 @@ use std::time::SystemTime;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
-use prometheus_client::registry::Registry;
+use prometheus_client::metrics::gauge::ConstGauge;
 use roadstead_util::{BUFFERS, since_epoch};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-use super::labels::{Labels, labels};
-use super::registration::{Register as _, gauge_value};
+use super::registration::{Gauges, Registry, gauge_value, set};
 use crate::access::AccessLog;
 
 /// A registry with the metrics of every process: `process_*` and its version.
@@ -30,9 +27,10 @@ pub(super) fn process_registry(
         access_log,
     };
     registry.register_collector(Box::new(process));
-    let build: Family<Labels, Gauge> =
-        registry.add("roadstead_build_info", "1, with the version as a label");
-    build.get_or_create(&labels(&[("version", version)])).set(1);
+    let build = Gauges::default();
+    set(&build, &[("version", version)], 1);
+    let help = "1, with the version as a label";
+    registry.register("roadstead_build_info", help, build);
     registry
 }
 
@@ -41,14 +39,12 @@ pub(super) fn process_registry(
 pub(super) struct BufferCollector;
 
 impl Collector for BufferCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let out = &mut encoder;
-        let used = ConstGauge::new(gauge_value(BUFFERS.used()));
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Scrape(encoder);
         let help = "Memory that is reserved for the buffers of transfers";
-        write(out, "roadstead_buffer_bytes", help, &used)?;
-        let limit = ConstGauge::new(gauge_value(BUFFERS.limit()));
+        out.gauge("roadstead_buffer_bytes", help, BUFFERS.used())?;
         let help = "The limit of that memory: limits.memory, or gateway.limits.memory";
-        write(out, "roadstead_buffer_limit_bytes", help, &limit)
+        out.gauge("roadstead_buffer_limit_bytes", help, BUFFERS.limit())
     }
 }
 
@@ -89,67 +85,63 @@ impl Usage {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a metric, exact up to 2^53")]
-fn number(value: u64) -> f64 {
+pub(super) fn number(value: u64) -> f64 {
     value as f64
 }
 
-/// Exports a single value without labels.
-pub(crate) fn write(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    metric: &dyn EncodeMetric,
-) -> fmt::Result {
-    // The library adds a full stop to the help of registered metrics, but not here.
-    let help = format!("{help}.");
-    let described = encoder.encode_descriptor(name, &help, None, metric.metric_type())?;
-    metric.encode(described)
+/// Exports values without labels, which are read at each scrape.
+pub(super) struct Scrape<'a>(pub(super) DescriptorEncoder<'a>);
+
+impl Scrape<'_> {
+    pub(super) fn gauge(&mut self, name: &str, help: &str, of: impl TryInto<i64>) -> fmt::Result {
+        self.write(name, help, &ConstGauge::new(gauge_value(of)))
+    }
+
+    pub(super) fn float(&mut self, name: &str, help: &str, value: f64) -> fmt::Result {
+        self.write(name, help, &ConstGauge::new(value))
+    }
+
+    pub(super) fn counter(&mut self, name: &str, help: &str, total: u64) -> fmt::Result {
+        self.write(name, help, &ConstCounter::new(total))
+    }
+
+    fn write(&mut self, name: &str, help: &str, metric: &dyn EncodeMetric) -> fmt::Result {
+        // The library adds a full stop to the help of registered metrics, but not here.
+        let (help, kind) = (format!("{help}."), metric.metric_type());
+        metric.encode(self.0.encode_descriptor(name, &help, None, kind)?)
+    }
 }
 
 impl Collector for ProcessCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let out = &mut encoder;
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Scrape(encoder);
         if let Some(usage) = Usage::read() {
-            let cpu = ConstCounter::new(usage.cpu_seconds);
             let help = "Total user and system CPU time spent in seconds.";
-            write(out, "process_cpu_seconds", help, &cpu)?;
+            let cpu = ConstCounter::new(usage.cpu_seconds);
+            out.write("process_cpu_seconds", help, &cpu)?;
             let help = "Resident memory size in bytes.";
-            let resident = ConstGauge::new(usage.resident_bytes);
-            write(out, "process_resident_memory_bytes", help, &resident)?;
+            out.float("process_resident_memory_bytes", help, usage.resident_bytes)?;
             let help = "Virtual memory size in bytes.";
-            let virtual_bytes = ConstGauge::new(usage.virtual_bytes);
-            write(out, "process_virtual_memory_bytes", help, &virtual_bytes)?;
+            out.float("process_virtual_memory_bytes", help, usage.virtual_bytes)?;
             let help = "Number of OS threads in the process.";
-            let threads = ConstGauge::new(usage.threads);
-            write(out, "process_threads", help, &threads)?;
+            out.float("process_threads", help, usage.threads)?;
         }
         if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
             // One of them is the directory that is being read.
             let open = u64::try_from(open.count().saturating_sub(1)).unwrap_or(u64::MAX);
             let help = "Number of open file descriptors.";
-            write(
-                out,
-                "process_open_fds",
-                help,
-                &ConstGauge::new(number(open)),
-            )?;
+            out.float("process_open_fds", help, number(open))?;
         }
         if let Some(limit) = getrlimit(Resource::Nofile).current {
             let help = "Maximum number of open file descriptors.";
-            write(
-                out,
-                "process_max_fds",
-                help,
-                &ConstGauge::new(number(limit)),
-            )?;
+            out.float("process_max_fds", help, number(limit))?;
         }
-        let started = ConstGauge::new(since_epoch(self.started).as_secs_f64());
+        let started = since_epoch(self.started).as_secs_f64();
         let help = "Start time of the process since unix epoch in seconds.";
-        write(out, "process_start_time_seconds", help, &started)?;
+        out.float("process_start_time_seconds", help, started)?;
         if let Some(log) = self.access_log.get() {
-            let dropped = ConstCounter::new(log.dropped());
             let help = "Dropped lines of the access log";
-            write(out, "roadstead_access_log_dropped_lines", help, &dropped)?;
+            out.counter("roadstead_access_log_dropped_lines", help, log.dropped())?;
         }
         Ok(())
     }

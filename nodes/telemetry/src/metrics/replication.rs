@@ -1,12 +1,7 @@
 //! Replication from each peer. All nodes of a site report the same values.
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-
 use super::Metrics;
-use super::labels::{Labels, labels};
-use super::registration::{gauge_value, metric_group};
+use super::registration::{Counters, Gauges, metric_group, raise, set};
 
 /// The figures of one peer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,25 +21,25 @@ pub struct PeerFigures {
 metric_group! {
     #[derive(Debug)]
     pub(super) struct ReplicationMetrics {
-        up: Family<Labels, Gauge> = "roadstead_replication_peer_up",
+        up: Gauges = "roadstead_replication_peer_up",
             "Whether a node replicates, and the peer responds";
-        lag: Family<Labels, Gauge> = "roadstead_replication_lag_seconds",
+        lag: Gauges = "roadstead_replication_lag_seconds",
             "Age of the peer's newest state that has arrived completely";
-        expected_lag: Family<Labels, Gauge> = "roadstead_replication_expected_lag_seconds",
+        expected_lag: Gauges = "roadstead_replication_expected_lag_seconds",
             "Time between two listings of a peer that does not report its changes";
-        backlog: Family<Labels, Gauge> = "roadstead_replication_backlog_images",
+        backlog: Gauges = "roadstead_replication_backlog_images",
             "Images that are known to be missing";
-        failing: Family<Labels, Gauge> = "roadstead_replication_failing_images",
+        failing: Gauges = "roadstead_replication_failing_images",
             "Images whose last copy failed";
-        recent_conflicts: Family<Labels, Gauge> = "roadstead_replication_recent_conflicts",
+        recent_conflicts: Gauges = "roadstead_replication_recent_conflicts",
             "Conflicts that were decided in the last 24 hours";
-        waiting_conflicts: Family<Labels, Gauge> = "roadstead_replication_waiting_conflicts",
+        waiting_conflicts: Gauges = "roadstead_replication_waiting_conflicts",
             "Immutable tags that differ from the peer's";
-        held_deletions: Family<Labels, Gauge> = "roadstead_replication_held_deletions",
+        held_deletions: Gauges = "roadstead_replication_held_deletions",
             "Deletions that wait for a confirmation";
-        copied_images: Family<Labels, Counter> = "roadstead_replication_copied_images",
+        copied_images: Counters = "roadstead_replication_copied_images",
             "Copied images";
-        copied_bytes: Family<Labels, Counter> = "roadstead_replication_copied_bytes",
+        copied_bytes: Counters = "roadstead_replication_copied_bytes",
             "Copied bytes";
     }
 }
@@ -52,28 +47,16 @@ metric_group! {
 impl Metrics {
     /// `peer` is a name from the configuration.
     pub fn set_peer(&self, peer: &str, figures: &PeerFigures) {
-        let (all, labels) = (&self.0.replication, labels(&[("peer", peer)]));
-        for (family, value) in [
-            (&all.up, i64::from(figures.is_up)),
-            (&all.lag, gauge_value(figures.lag_seconds)),
-            (&all.expected_lag, gauge_value(figures.expected_lag_seconds)),
-            (&all.backlog, gauge_value(figures.backlog)),
-            (&all.failing, gauge_value(figures.failing)),
-            (&all.recent_conflicts, gauge_value(figures.recent_conflicts)),
-            (
-                &all.waiting_conflicts,
-                gauge_value(figures.waiting_conflicts),
-            ),
-            (&all.held_deletions, gauge_value(figures.held_deletions)),
-        ] {
-            family.get_or_create(&labels).set(value);
-        }
-        for (family, total) in [
-            (&all.copied_images, figures.copied_images),
-            (&all.copied_bytes, figures.copied_bytes),
-        ] {
-            let counter = family.get_or_create(&labels);
-            counter.inc_by(total.saturating_sub(counter.get()));
-        }
+        let (all, peer) = (&self.0.replication, &[("peer", peer)]);
+        set(&all.up, peer, figures.is_up);
+        set(&all.lag, peer, figures.lag_seconds);
+        set(&all.expected_lag, peer, figures.expected_lag_seconds);
+        set(&all.backlog, peer, figures.backlog);
+        set(&all.failing, peer, figures.failing);
+        set(&all.recent_conflicts, peer, figures.recent_conflicts);
+        set(&all.waiting_conflicts, peer, figures.waiting_conflicts);
+        set(&all.held_deletions, peer, figures.held_deletions);
+        raise(&all.copied_images, peer, figures.copied_images);
+        raise(&all.copied_bytes, peer, figures.copied_bytes);
     }
 }

@@ -1,11 +1,6 @@
 //! Retention and quotas.
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-
-use super::labels::{Labels, labels};
-use super::registration::{gauge_value, metric_group};
+use super::registration::{Counter, Counters, Gauge, Gauges, add, gauge_value, metric_group, set};
 
 metric_group! {
     /// Cheap to clone. The default is not exported.
@@ -17,9 +12,9 @@ metric_group! {
         restored: Counter = "roadstead_retention_restored_tags", "Restored tags";
         waiting: Gauge = "roadstead_retention_waiting_tags",
             "Tags whose removal waits for a confirmation";
-        used: Family<Labels, Gauge> = "roadstead_quota_used_bytes", "Bytes at the last count";
-        limit: Family<Labels, Gauge> = "roadstead_quota_limit_bytes", "Bytes that a quota allows";
-        refusals: Family<Labels, Counter> = "roadstead_quota_refusals",
+        used: Gauges = "roadstead_quota_used_bytes", "Bytes at the last count";
+        limit: Gauges = "roadstead_quota_limit_bytes", "Bytes that a quota allows";
+        refusals: Counters = "roadstead_quota_refusals",
             "Manifests and uploads that a quota refused";
     }
 }
@@ -46,15 +41,14 @@ impl RetentionMetrics {
     }
 
     pub fn set_quota(&self, prefix: &str, used: u64, limit: u64) {
-        let labels = labels(&[("prefix", prefix)]);
-        self.used.get_or_create(&labels).set(gauge_value(used));
-        self.limit.get_or_create(&labels).set(gauge_value(limit));
+        let prefix = &[("prefix", prefix)];
+        set(&self.used, prefix, used);
+        set(&self.limit, prefix, limit);
         // An alert sees the first refusal only as an increase from 0.
-        self.refusals.get_or_create(&labels).inc_by(0);
+        add(&self.refusals, prefix, 0);
     }
 
     pub fn quota_refused(&self, prefix: &str) {
-        let labels = labels(&[("prefix", prefix)]);
-        self.refusals.get_or_create(&labels).inc();
+        add(&self.refusals, &[("prefix", prefix)], 1);
     }
 }

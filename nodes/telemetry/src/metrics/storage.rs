@@ -2,31 +2,19 @@
 
 use std::time::Duration;
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::Histogram;
-
 use super::Metrics;
-use super::labels::{
-    ActionLabels, CacheBackend, CacheEvent, KindLabels, Labels, OperationLabels, labels,
+use super::labels::{ActionLabels, CacheBackend, CacheEvent, FixedLabels};
+use super::registration::{
+    Counter, Counters, Gauge, Gauges, Histogram, Histograms, gauge_value, metric_group, set,
 };
-use super::registration::{Histograms, gauge_value, metric_group};
 
 /// Seconds; the default buckets of Prometheus' client for Go, which the CNCF registry uses for everything but HTTP.
 const DURATIONS: [f64; 11] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
 
-const REFUSES_PUSHES: &str = "1 while the storage refuses an operation that pushes need";
-
 fn durations() -> Histogram {
     Histogram::new(DURATIONS)
-}
-
-fn set_labelled(gauges: &Family<Labels, Gauge>, label: (&'static str, &str), value: u64) {
-    let gauge = gauges.get_or_create(&labels(&[label]));
-    gauge.set(gauge_value(value));
 }
 
 metric_group! {
@@ -34,13 +22,14 @@ metric_group! {
     pub(crate) struct StorageMetrics {
         degraded: Gauge = "roadstead_storage_degraded",
             "1 while the bucket fails and last-known content is served";
-        refuses_pushes: Gauge = "roadstead_storage_refuses_pushes", REFUSES_PUSHES;
-        refusal: Family<Labels, Gauge> = "roadstead_storage_refusal", "1 for the cause of that refusal";
-        free_bytes: Family<Labels, Gauge> = "roadstead_storage_free_bytes", "Free bytes of the disk";
-        size_bytes: Family<Labels, Gauge> = "roadstead_storage_size_bytes", "Size of the disk";
-        free_inodes: Family<Labels, Gauge> = "roadstead_storage_free_inodes", "Free inodes of the disk";
-        inodes: Family<Labels, Gauge> = "roadstead_storage_inodes", "Inodes of the disk; 0 without a limit";
-        problems: Family<Labels, Gauge> = "roadstead_problems", "Problems that wait for an operator";
+        refuses_pushes: Gauge = "roadstead_storage_refuses_pushes",
+            "1 while the storage refuses an operation that pushes need";
+        refusal: Gauges = "roadstead_storage_refusal", "1 for the cause of that refusal";
+        free_bytes: Gauges = "roadstead_storage_free_bytes", "Free bytes of the disk";
+        size_bytes: Gauges = "roadstead_storage_size_bytes", "Size of the disk";
+        free_inodes: Gauges = "roadstead_storage_free_inodes", "Free inodes of the disk";
+        inodes: Gauges = "roadstead_storage_inodes", "Inodes of the disk; 0 without a limit";
+        problems: Gauges = "roadstead_problems", "Problems that wait for an operator";
         redis_up: Gauge = "roadstead_cache_redis_up",
             "1 while the cache uses Redis, 0 without Redis or after failures";
         cached_bytes: Gauge = "roadstead_cache_bytes", "Bytes of the cache in memory";
@@ -56,17 +45,17 @@ metric_group! {
             "The number of seconds that the storage action takes",
             Histograms::new_with_constructor(durations);
         /// Counted by the CNCF registry up to 2.8.
-        lookups: Family<KindLabels, Counter> = "registry_storage_cache",
+        lookups: Counters<FixedLabels<1>> = "registry_storage_cache",
             "The number of cache request received";
         /// Counted by the CNCF registry since 3.0.
         requests: Counter = "registry_storage_cache_requests",
             "The number of cache request received";
         hits: Counter = "registry_storage_cache_hits", "The number of cache request received";
         errors: Counter = "registry_storage_cache_errors", "The number of cache request errors";
-        redis: Histograms<OperationLabels> = "registry_storage_cache_redis_seconds",
+        redis: Histograms<FixedLabels<1>> = "registry_storage_cache_redis_seconds",
             "Number of seconds taken by redis",
             Histograms::new_with_constructor(durations);
-        memory: Histograms<OperationLabels> = "registry_storage_cache_memory_seconds",
+        memory: Histograms<FixedLabels<1>> = "registry_storage_cache_memory_seconds",
             "Number of seconds taken by the cache in memory",
             Histograms::new_with_constructor(durations);
     }
@@ -95,8 +84,8 @@ impl Metrics {
                 "Error"
             }
         };
-        for r#type in ["Request", name] {
-            storage.lookups.get_or_create(&KindLabels { r#type }).inc();
+        for kind in ["Request", name] {
+            storage.lookups.get_or_create(&[("type", kind)]).inc();
         }
     }
 
@@ -111,9 +100,8 @@ impl Metrics {
             CacheBackend::Redis => &self.0.storage.redis,
             CacheBackend::Memory => &self.0.storage.memory,
         };
-        operations
-            .get_or_create(&OperationLabels { operation })
-            .observe(took.as_secs_f64());
+        let operation = operations.get_or_create(&[("operation", operation)]);
+        operation.observe(took.as_secs_f64());
     }
 
     /// Counts a read that got the answer to an equal read.
@@ -142,21 +130,21 @@ impl Metrics {
         storage.refuses_pushes.set(cause.is_some().into());
         storage.refusal.clear();
         if let Some(cause) = cause {
-            set_labelled(&storage.refusal, ("cause", cause), 1);
+            set(&storage.refusal, &[("cause", cause)], 1);
         }
     }
 
     /// Each pair has the free amount, and the whole.
     pub fn set_disk_space(&self, bytes: (u64, u64), inodes: (u64, u64)) {
-        let (storage, label) = (&self.0.storage, ("driver", "filesystem"));
-        set_labelled(&storage.free_bytes, label, bytes.0);
-        set_labelled(&storage.size_bytes, label, bytes.1);
-        set_labelled(&storage.free_inodes, label, inodes.0);
-        set_labelled(&storage.inodes, label, inodes.1);
+        let (storage, label) = (&self.0.storage, &[("driver", "filesystem")]);
+        set(&storage.free_bytes, label, bytes.0);
+        set(&storage.size_bytes, label, bytes.1);
+        set(&storage.free_inodes, label, inodes.0);
+        set(&storage.inodes, label, inodes.1);
     }
 
     pub fn set_problem(&self, kind: &str, count: usize) {
-        set_labelled(&self.0.storage.problems, ("kind", kind), count as u64);
+        set(&self.0.storage.problems, &[("kind", kind)], count);
     }
 
     /// Whether the cache uses its Redis now.

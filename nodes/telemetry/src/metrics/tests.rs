@@ -1,6 +1,7 @@
 //! Reads the exported text with a parser, and compares it with the CNCF registry's.
 
 mod families;
+mod manual;
 mod monitoring;
 mod parser;
 
@@ -75,8 +76,25 @@ fn all_observed() -> Metrics {
     metrics
 }
 
+/// The metrics of a registry, a gateway and a metadata member.
+fn exported() -> [Exposition; 3] {
+    let gateway = GatewayMetrics::new("1", UNIX_EPOCH);
+    gateway.finished("GET", 200, Duration::from_millis(3), 7);
+    gateway.node_up("a:1", true);
+    gateway.node_ready("a:1", true);
+    gateway.node_degraded("a:1", false);
+    gateway.storage_failed("a:1");
+    gateway.set_in_flight("a:1", 2);
+    let leads = RaftStatus {
+        behind: [(2, 0)].into(),
+        ..RaftStatus::default()
+    };
+    let member = MemberMetrics::new("1", UNIX_EPOCH).render(&leads);
+    [all_observed().render(), gateway.render(), member].map(|text| Exposition::read(&text))
+}
+
 #[test]
-fn names_types_and_labels_are_as_documented() {
+fn names_types_and_labels_stay_as_released() {
     let text = all_observed().render();
     let exposition = Exposition::read(&text);
     for &(name, kind, labels) in FAMILIES {
@@ -98,22 +116,6 @@ fn names_types_and_labels_are_as_documented() {
     let exported: BTreeSet<&str> = exposition.families.keys().map(String::as_str).collect();
     let missing: Vec<_> = exported.difference(&listed).collect();
     assert!(missing.is_empty(), "add to FAMILIES: {missing:?}");
-}
-
-/// The CNCF registry documents its own metrics.
-#[test]
-fn each_metric_is_documented() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
-    let page = std::fs::read_to_string(path).expect("the page of metrics");
-    let gateway = GatewayMetrics::new("1", UNIX_EPOCH).render();
-    let member = MemberMetrics::new("1", UNIX_EPOCH).render(&RaftStatus::default());
-    for text in [all_observed().render(), gateway, member] {
-        let described = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-        let names = described.filter_map(|line| line.split(' ').next());
-        for name in names.filter(|name| name.starts_with("roadstead_")) {
-            assert!(page.contains(name), "describe {name} in docs/metrics.md");
-        }
-    }
 }
 
 #[test]

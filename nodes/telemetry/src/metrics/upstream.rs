@@ -1,41 +1,35 @@
 //! `roadstead_mirror_*`: requests to the registries that are mirrored, and the space of their images.
 
-use std::sync::atomic::Ordering;
-
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-
 use super::Metrics;
-use super::labels::{Labels, UpstreamResult, labels};
-use super::registration::{gauge_value, metric_group};
+use super::labels::{UpstreamResult, labels};
+use super::registration::{Counter, Counters, Gauges, add, metric_group, raise, set};
 
 metric_group! {
     #[derive(Debug)]
     pub(super) struct UpstreamFamilies {
-        requests: Family<Labels, Counter> = "roadstead_mirror_requests",
+        requests: Counters = "roadstead_mirror_requests",
             "Requests to a mirrored registry";
-        remaining: Family<Labels, Gauge> = "roadstead_mirror_pulls_remaining",
+        remaining: Gauges = "roadstead_mirror_pulls_remaining",
             "Pulls that a mirrored registry still allows, by its last response";
-        unmanaged: Family<Labels, Gauge> = "roadstead_mirror_unmanaged_images",
+        unmanaged: Gauges = "roadstead_mirror_unmanaged_images",
             "Images below a mirror that no mirror is known to have fetched, and that are never evicted";
-        hits: Family<Labels, Counter> = "roadstead_mirror_hits",
+        hits: Counters = "roadstead_mirror_hits",
             "Manifests and blobs that clients got from the cache of a mirror";
-        misses: Family<Labels, Counter> = "roadstead_mirror_misses",
+        misses: Counters = "roadstead_mirror_misses",
             "Manifests and blobs that were not cached when a client pulled them";
-        served_bytes: Family<Labels, Counter> = "roadstead_mirror_served_bytes",
+        served_bytes: Counters = "roadstead_mirror_served_bytes",
             "Bytes of the manifests and blobs that clients pulled from a mirror";
-        fetched_bytes: Family<Labels, Counter> = "roadstead_mirror_fetched_bytes",
+        fetched_bytes: Counters = "roadstead_mirror_fetched_bytes",
             "Bytes received from a mirrored registry";
-        images: Family<Labels, Gauge> = "roadstead_mirror_cached_images",
+        images: Gauges = "roadstead_mirror_cached_images",
             "Images that a mirror keeps";
-        bytes: Family<Labels, Gauge> = "roadstead_mirror_cached_bytes",
+        bytes: Gauges = "roadstead_mirror_cached_bytes",
             "Bytes of the images that a mirror keeps";
-        limit: Family<Labels, Gauge> = "roadstead_mirror_limit_bytes",
+        limit: Gauges = "roadstead_mirror_limit_bytes",
             "Bytes that a mirror may keep";
-        evicted_images: Family<Labels, Counter> = "roadstead_mirror_evicted_images",
+        evicted_images: Counters = "roadstead_mirror_evicted_images",
             "Images that were evicted from a mirror";
-        evicted_bytes: Family<Labels, Counter> = "roadstead_mirror_evicted_bytes",
+        evicted_bytes: Counters = "roadstead_mirror_evicted_bytes",
             "Bytes that were evicted from a mirror";
     }
 }
@@ -59,16 +53,12 @@ pub struct UpstreamMetrics {
     misses: Counter,
     served_bytes: Counter,
     fetched_bytes: Counter,
-    requests: Family<Labels, Counter>,
-    remaining: Family<Labels, Gauge>,
+    requests: Counters,
+    remaining: Gauges,
     url: String,
 }
 
 impl UpstreamMetrics {
-    fn labels(&self, result: UpstreamResult) -> Labels {
-        labels(&[("registry", &self.url), ("result", result.name())])
-    }
-
     /// Counts a manifest or a blob that a client pulls.
     pub fn served(&self, bytes: u64, is_hit: bool) {
         let pulls = if is_hit { &self.hits } else { &self.misses };
@@ -83,14 +73,18 @@ impl UpstreamMetrics {
 
     /// Counts a request.
     pub fn requested(&self, result: UpstreamResult) {
-        self.requests.get_or_create(&self.labels(result)).inc();
+        self.add_requests(result, 1);
+    }
+
+    fn add_requests(&self, result: UpstreamResult, count: u64) {
+        let result = result.to_string();
+        let labels = [("registry", self.url.as_str()), ("result", result.as_str())];
+        add(&self.requests, &labels, count);
     }
 
     /// The pulls that the registry still allows.
     pub fn set_remaining(&self, pulls: u64) {
-        let labels = labels(&[("registry", &self.url)]);
-        let remaining = self.remaining.get_or_create(&labels);
-        remaining.set(gauge_value(pulls));
+        set(&self.remaining, &[("registry", &self.url)], pulls);
     }
 }
 
@@ -109,7 +103,7 @@ impl Metrics {
         };
         // From the start, so that a rate begins at zero.
         for result in UpstreamResult::ALL {
-            drop(metrics.requests.get_or_create(&metrics.labels(result)));
+            metrics.add_requests(result, 0);
         }
         metrics
     }
@@ -118,22 +112,14 @@ impl Metrics {
     pub fn set_mirror_space(&self, mirror: &str, url: &str, space: MirrorSpace) {
         let all = &self.0.upstreams;
         // The path is empty for `proxy`.
-        let labels = labels(&[("mirror", mirror), ("registry", url)]);
-        let set = |gauge: &Family<Labels, Gauge>, value: u64| {
-            gauge.get_or_create(&labels).set(gauge_value(value));
-        };
-        set(&all.images, space.images);
-        set(&all.bytes, space.bytes);
+        let mirror = &[("mirror", mirror), ("registry", url)];
+        set(&all.images, mirror, space.images);
+        set(&all.bytes, mirror, space.bytes);
         if let Some(limit) = space.limit {
-            set(&all.limit, limit);
+            set(&all.limit, mirror, limit);
         }
-        for (counter, value) in [
-            (&all.evicted_images, space.evicted_images),
-            (&all.evicted_bytes, space.evicted_bytes),
-        ] {
-            let counter = counter.get_or_create(&labels);
-            counter.inner().store(value, Ordering::Relaxed);
-        }
+        raise(&all.evicted_images, mirror, space.evicted_images);
+        raise(&all.evicted_bytes, mirror, space.evicted_bytes);
     }
 
     /// All repositories below mirrors that have content which no mirror fetched, with the number of such images.
@@ -141,8 +127,7 @@ impl Metrics {
         let unmanaged = &self.0.upstreams.unmanaged;
         unmanaged.clear();
         for (repository, images) in repositories {
-            let labels = labels(&[("repository", repository)]);
-            unmanaged.get_or_create(&labels).set(gauge_value(*images));
+            set(unmanaged, &[("repository", repository)], *images);
         }
     }
 }

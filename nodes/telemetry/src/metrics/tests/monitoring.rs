@@ -7,22 +7,6 @@ use super::*;
 /// Labels that Prometheus adds.
 const SCRAPED: [&str; 3] = ["instance", "job", "namespace"];
 
-/// The metrics of a registry, a gateway and a metadata member.
-fn exported() -> Vec<Exposition> {
-    let gateway = GatewayMetrics::new("1", UNIX_EPOCH);
-    gateway.finished("GET", 200, Duration::from_millis(3), 7);
-    gateway.node_up("a:1", true);
-    gateway.node_ready("a:1", true);
-    gateway.set_in_flight("a:1", 2);
-    let leads = RaftStatus {
-        behind: [(2, 0)].into(),
-        ..RaftStatus::default()
-    };
-    let member = MemberMetrics::new("1", UNIX_EPOCH).render(&leads);
-    let texts = [all_observed().render(), gateway.render(), member];
-    texts.iter().map(|text| Exposition::read(text)).collect()
-}
-
 /// Each metric in the text with its matchers, as in `name{label="value"}`.
 fn selectors(text: &str) -> Vec<(&str, &str)> {
     let is_word = |character: char| character.is_ascii_alphanumeric() || character == '_';

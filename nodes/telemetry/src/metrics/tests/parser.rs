@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 pub(super) struct Exposition {
     pub(super) samples: BTreeMap<(String, BTreeMap<String, String>), f64>,
     pub(super) families: BTreeMap<String, String>,
+    pub(super) helps: BTreeMap<String, String>,
 }
 
 impl Exposition {
@@ -13,11 +14,14 @@ impl Exposition {
         assert!(text.ends_with('\n'), "the last line ends");
         let mut samples = BTreeMap::new();
         let mut families = BTreeMap::new();
+        let mut helps = BTreeMap::new();
         let mut described = None;
         let mut family = (String::new(), String::new());
         for line in text.lines() {
             if let Some(help) = line.strip_prefix("# HELP ") {
-                described = help.split_once(' ').map(|(name, _)| name.to_owned());
+                let (name, text) = help.split_once(' ').expect("a help text");
+                helps.insert(name.to_owned(), text.to_owned());
+                described = Some(name.to_owned());
             } else if let Some(kind) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = kind.split_once(' ').expect("a type");
                 assert_eq!(
@@ -46,7 +50,11 @@ impl Exposition {
                 );
             }
         }
-        Self { samples, families }
+        Self {
+            samples,
+            families,
+            helps,
+        }
     }
 
     pub(super) fn value(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
