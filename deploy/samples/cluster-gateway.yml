@@ -17,7 +17,8 @@ cluster:
 #-   dir: /var/lib/roadstead-gateway
 
 gateway:
-  addr: :5000
+  # Other ports than those of a node, which may run on the same machine.
+  addr: :5080
   #- # Nodes that are used while the metadata service has no quorum.
   #- fallback: [node-1:5000, node-2:5000]
   #- # Unless a proxy in front terminates TLS.
@@ -26,7 +27,7 @@ gateway:
   #-   key: /etc/roadstead/certs/registry.example.key
   # Metrics and the state of the nodes.
   debug:
-    addr: localhost:5001
+    addr: localhost:5081
   timeouts:
     # Time between the stop signal and the closing of the port. /readyz answers 503 meanwhile, so this must be longer than
     # the load balancer needs to notice.

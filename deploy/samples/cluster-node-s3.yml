@@ -32,7 +32,8 @@ storage:
   delete:
     enabled: true
   cache:
-    blobdescriptor: redis
+    # Or redis, with the section below.
+    blobdescriptor: inmemory
     # Layers on this node's local disk, served without redirects (docs/cache.md).
     #- disk:
     #-   dir: /var/cache/roadstead
@@ -44,9 +45,9 @@ storage:
       interval: 24h
       dryrun: false
 
-# Optional cache. Nodes in several zones may each use a server of their own.
-redis:
-  addrs: [redis:6379]
+# An optional cache that the nodes share (docs/cache.md).
+# redis:
+#   addrs: [redis:6379]
 
 # Garbage collection while the nodes serve (docs/free-space.md); the same settings for all nodes. Without an interval,
 # only `roadstead garbage-collect` starts a collection. The CNCF registry must not write to the storage while an interval is

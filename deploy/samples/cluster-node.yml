@@ -28,7 +28,8 @@ storage:
   delete:
     enabled: true
   cache:
-    blobdescriptor: redis
+    # Or redis, with the section below.
+    blobdescriptor: inmemory
   maintenance:
     # Removes abandoned uploads, on one node at a time.
     uploadpurging:
@@ -37,9 +38,9 @@ storage:
       interval: 24h
       dryrun: false
 
-# Optional cache. If Redis fails, requests take a moment longer but succeed.
-redis:
-  addrs: [redis:6379]
+# An optional cache that the nodes share (docs/cache.md).
+# redis:
+#   addrs: [redis:6379]
 
 # Garbage collection while the nodes serve (docs/free-space.md); the same settings for all nodes. Without an interval,
 # only `roadstead garbage-collect` starts a collection. The CNCF registry must not write to the storage while an interval is

@@ -70,7 +70,7 @@ impl<'c> Attempts<'c> {
                 writes: call.writes(),
                 session: call.route.session.clone(),
             },
-            tried: Vec::new(),
+            tried: Vec::from_iter(gateway.pool.own()),
             failed: 0,
             is_repeatable: true,
             record: Mutex::new(record),
@@ -120,7 +120,7 @@ impl<'c> Attempts<'c> {
 
     /// Whether an earlier attempt failed with an unknown result.
     pub(crate) fn is_retry(&self) -> bool {
-        self.failed > 1
+        self.failed > 1 || self.call.has_failed_here
     }
 
     /// Resets the counter of failed attempts.

@@ -54,7 +54,13 @@ pub(crate) struct GatewayCall {
     pub(crate) length: Option<u64>,
     /// Whether the client waits for `100 Continue`.
     pub(crate) expects_continue: bool,
+    /// The node in this process has failed the request, maybe after it had an effect.
+    pub(crate) has_failed_here: bool,
 }
+
+/// An extension of a request that the node in this process has failed, with the time of its arrival.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FailedHere(pub(crate) Instant);
 
 /// The values that the access log reports at the end.
 #[derive(Debug, Default)]
@@ -119,6 +125,7 @@ impl GatewayCall {
         let length = length(&parts.headers, &body);
         let expects_continue = expects_continue(&parts.headers);
         let id = headers::for_node(&mut parts.headers, host.as_ref(), &origin, id);
+        let failed = parts.extensions.remove::<FailedHere>();
         let call = Self {
             target: target.unwrap_or_else(|| PathAndQuery::from_static("/")),
             method: parts.method,
@@ -132,10 +139,11 @@ impl GatewayCall {
             handle: parts.extensions.remove().unwrap_or_default(),
             closed: parts.extensions.remove(),
             received_at: roadstead_util::system_clock()(),
-            started_at: Instant::now(),
+            started_at: failed.map_or_else(Instant::now, |it| it.0),
             stats: Arc::default(),
             length,
             expects_continue,
+            has_failed_here: failed.is_some(),
         };
         let body = call.has_body().then(|| call.incoming(options, body));
         (call, body)

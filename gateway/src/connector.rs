@@ -7,6 +7,7 @@ mod tls;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::Scheme;
@@ -14,6 +15,8 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ppp::{v1, v2};
 use roadstead_config::{Config, GatewaySettings, ProxyProtocolVersion};
+use roadstead_http_server::{NODE_TLS_MARK, NodeIdentity};
+use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_util::{BUFFERS, Reservation};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
@@ -49,6 +52,8 @@ pub struct UpstreamConnector {
     pub http2: bool,
     /// The version of the PROXY header; `None` to send none.
     pub proxy: Option<ProxyProtocolVersion>,
+    /// Inside a node: the credentials that replace `tls`, and that node.
+    pub as_node: Option<(ClusterIdentity, Arc<NodeIdentity>)>,
     challenger: Challenger,
 }
 
@@ -63,6 +68,7 @@ impl UpstreamConnector {
             tls: tls.map(|tls| ClientTls::load(tls, alpn)).transpose()?,
             http2,
             proxy: settings.proxy_protocol.send,
+            as_node: None,
             challenger: Challenger::new(config, settings),
         })
     }
@@ -79,9 +85,13 @@ impl UpstreamConnector {
         client: Option<SocketAddr>,
     ) -> io::Result<UpstreamConnection> {
         let mut connection = self.open(&node.info, client).await?;
-        let Some(expected) = node.expected_proof() else {
+        let Some(mut expected) = node.expected_proof() else {
             return Ok(connection);
         };
+        if let Some((_, own)) = &self.as_node {
+            // It knows the id from its storage, also if it reaches no member.
+            expected.cluster = own.cluster();
+        }
         let verifying = self
             .challenger
             .verify(&mut connection, node.name(), &expected);
@@ -123,17 +133,19 @@ impl UpstreamConnector {
             let header = proxy_header(version, client, stream.local_addr()?, stream.peer_addr()?)?;
             stream.write_all(&header).await?;
         }
-        match &self.tls {
-            None => {
-                self.handshake(NodeStream::new(stream, |it| it, class))
-                    .await
+        let stream = match (&self.as_node, &self.tls) {
+            (Some((credentials, _)), _) => {
+                stream.write_u8(NODE_TLS_MARK).await?;
+                credentials.handshake(stream, &to.server_name).await?
             }
-            Some(tls) => {
-                let stream = tls.connect(stream, &to.server_name).await?;
-                self.handshake(NodeStream::new(stream, |it| it.get_ref().0, class))
-                    .await
+            (None, Some(tls)) => tls.connect(stream, &to.server_name).await?,
+            (None, None) => {
+                let stream = NodeStream::new(stream, |it| it, class);
+                return self.handshake(stream).await;
             }
-        }
+        };
+        self.handshake(NodeStream::new(stream, |it| it.get_ref().0, class))
+            .await
     }
 
     async fn handshake<S>(&self, stream: NodeStream<S>) -> io::Result<UpstreamConnection>

@@ -6,7 +6,7 @@ mod known_nodes;
 
 use roadstead_config::ExpectedStatus;
 
-pub use cluster::{ClusterKnowledge, ClusterNodes};
+pub use cluster::{ClusterKnowledge, ClusterNodes, StoredNodes};
 pub use configured::ConfiguredNodes;
 
 /// The discovered properties of a node.

@@ -12,6 +12,9 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub(crate) use roadstead_http_server::responses::{DEGRADED, REQUEST_ID};
 use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, NEW_SECRET_RECEIPT, RECEIPT};
 
+/// In the answer to `/readyz` of a node that serves pulls, and probably fails pushes.
+pub(crate) const NO_PUSHES: HeaderName = HeaderName::from_static("roadstead-no-pushes");
+
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

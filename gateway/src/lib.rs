@@ -2,7 +2,7 @@
 //!
 //! [`roadstead_http_server`] accepts a request, [`route`] classifies it, and [`pool`] selects a node. [`replay`],
 //! [`download`] and [`upload`] forward it, each with its own way to recover from the loss of a node. [`discovery`]
-//! lists the nodes, and [`health`] checks them.
+//! lists the nodes, and [`health`] checks them. [`relay`] puts a gateway inside a node.
 
 mod access_record;
 mod acme_state;
@@ -22,6 +22,7 @@ mod options;
 mod pool;
 mod readiness;
 mod redirect;
+mod relay;
 mod replay;
 mod responses;
 mod retry_budget;
@@ -40,10 +41,13 @@ use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
 pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError, proof_key};
-pub use discovery::{ClusterKnowledge, ClusterNodes, ConfiguredNodes, ExpectedProof, NodeInfo};
+pub use discovery::{
+    ClusterKnowledge, ClusterNodes, ConfiguredNodes, ExpectedProof, NodeInfo, StoredNodes,
+};
 pub use health::try_node;
 pub use options::GatewayOptions;
 pub use redirect::redirect_router;
+pub use relay::{LocalNode, PushAbility, Relay};
 pub use responses::debug_router;
 pub use state_file::StateFile;
 

@@ -1,12 +1,14 @@
 //! The options of a gateway.
 
+use std::sync::Arc;
+
 use roadstead_config::{Config, GatewaySettings};
-use roadstead_http_server::{Readiness, ReceiptKey};
+use roadstead_http_server::{NodeIdentity, Readiness, ReceiptKey};
 
 /// The configuration, and the handles that the process shares with its server.
 #[derive(Debug, Clone)]
 pub struct GatewayOptions {
-    /// Identifies the gateway on the status page.
+    /// Identifies the gateway on the status page. Empty inside a separate node, which is not listed as a gateway.
     pub name: String,
     /// `http.prefix`, `proxies` and `limits` hold for the gateway, too.
     pub config: Config,
@@ -16,4 +18,6 @@ pub struct GatewayOptions {
     pub receipts: Option<ReceiptKey>,
     /// The answer of `/readyz`, which notes that a balancer asked.
     pub readiness: Readiness,
+    /// The node in the same process, if the gateway relays its requests.
+    pub node: Option<Arc<NodeIdentity>>,
 }

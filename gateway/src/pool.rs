@@ -1,5 +1,6 @@
 //! The nodes, and the selection of one for a request.
 
+mod announcement;
 mod listing;
 
 use std::sync::Arc;
@@ -84,6 +85,9 @@ impl NodePool {
 
     /// The state of this gateway for the nodes, if it shares a secret with them.
     pub(crate) fn report(&self) -> Option<HeaderValue> {
+        if self.options.name.is_empty() {
+            return None;
+        }
         let (key, nodes) = (self.options.receipts.as_ref()?, self.all());
         let healthy = nodes.iter().filter(|node| node.state() == NodeState::Up);
         let report = GatewayReport {
@@ -95,6 +99,22 @@ impl NodePool {
             interval: self.options.settings.health.interval,
         };
         report.write(key, roadstead_util::system_clock()())
+    }
+
+    /// The node in this process.
+    pub(crate) fn own(&self) -> Option<Arc<UpstreamNode>> {
+        let own = self.options.node.as_ref()?.address();
+        self.nodes
+            .read()
+            .iter()
+            .find(|it| it.name() == own)
+            .cloned()
+    }
+
+    /// Whether a healthy node of another process meets the condition.
+    pub(crate) fn has_other(&self, condition: impl Fn(&UpstreamNode) -> bool) -> bool {
+        let own = self.options.node.as_ref().map(|own| own.address());
+        healthy(&self.nodes.read(), false).any(|node| Some(node.name()) != own && condition(node))
     }
 
     pub(crate) fn any_healthy(&self) -> bool {
@@ -196,7 +216,15 @@ impl NodePool {
         let mut choice = best(healthy(&all, criteria.writes), |node| {
             let (readiness, is_avoided) = node.penalties.rank();
             let is_full = node.in_flight() >= per_node;
-            (readiness, is_full, !is_untried(node, tried), is_avoided)
+            // A separate gateway keeps trying such a node: only a push shows that its storage works again.
+            let refuses = self.options.node.is_some() && !node.takes_pushes();
+            (
+                readiness,
+                refuses,
+                is_full,
+                !is_untried(node, tried),
+                is_avoided,
+            )
         });
         if choice.is_empty() {
             return Err(NoNodeReason::NoneHealthy);

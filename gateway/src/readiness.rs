@@ -1,5 +1,6 @@
 //! Asks a healthy node's `/readyz`.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -9,7 +10,7 @@ use roadstead_http_server::GATEWAY_AGENT;
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnector;
-use crate::headers::DEGRADED;
+use crate::headers::{DEGRADED, NO_PUSHES};
 use crate::upstream_node::{NodeReadiness, NodeState, UpstreamNode};
 
 /// A registry without `/readyz` logs each request for it. It is asked again after this time, or after a restart.
@@ -83,6 +84,8 @@ async fn ask(connector: &UpstreamConnector, node: &UpstreamNode) -> Option<Ready
         .header(header::CONNECTION, "close");
     let mut sender = connector.connect(node, None).await.ok()?;
     let response = sender.send(request.body(Body::empty()).ok()?).await.ok()?;
+    let refuses = response.headers().contains_key(NO_PUSHES);
+    node.refuses_pushes.store(refuses, Ordering::Relaxed);
     Some(match response.status() {
         StatusCode::SERVICE_UNAVAILABLE => {
             let body = Limited::new(response.into_body(), LONGEST_BODY);

@@ -59,6 +59,8 @@ pub(crate) struct UpstreamNode {
     proof: Mutex<Option<ExpectedProof>>,
     /// Its last health check found a process outside the cluster.
     pub(crate) is_foreign: AtomicBool,
+    /// Its last answer to `/readyz` said so.
+    pub(crate) refuses_pushes: AtomicBool,
     /// Its last valid response to a health check asked for credentials. That stays so while it is down.
     is_protected: AtomicBool,
     /// Its first health check has ended.
@@ -95,6 +97,7 @@ impl UpstreamNode {
             expect: Mutex::new(info.expect),
             proof: Mutex::new(info.proof.clone()),
             is_foreign: AtomicBool::new(false),
+            refuses_pushes: AtomicBool::new(false),
             is_protected: AtomicBool::new(false),
             is_checked: AtomicBool::new(false),
             info,
@@ -170,6 +173,13 @@ impl UpstreamNode {
         self.state() == NodeState::Up
             && !self.draining.load(Ordering::Relaxed)
             && (!writes || self.takes_writes.load(Ordering::Relaxed))
+    }
+
+    /// Whether nothing speaks against a push to it.
+    pub(crate) fn takes_pushes(&self) -> bool {
+        self.is_available(true)
+            && self.penalties.is_ready()
+            && !self.refuses_pushes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_draining(&self) -> bool {

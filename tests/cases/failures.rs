@@ -10,6 +10,7 @@ mod fleet;
 mod gateways;
 mod history;
 mod machine;
+mod machines;
 mod members;
 mod nodes;
 mod record;

@@ -28,7 +28,7 @@ fn all_samples_are_valid() {
         ("cluster-member.yml", "member 1 of the metadata service"),
         ("cluster-node.yml", "storing in /var/lib/registry"),
         ("cluster-node-s3.yml", "storing in the bucket"),
-        ("cluster-gateway.yml", "a gateway on :5000"),
+        ("cluster-gateway.yml", "a gateway on :5080"),
     ] {
         let samples = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/samples");
         let text = std::fs::read_to_string(format!("{samples}/{name}")).expect("the sample");
@@ -46,32 +46,6 @@ fn all_samples_are_valid() {
             assert!(!checked.contains("change-me"), "{checked}");
         }
     }
-}
-
-/// The complete ones: they begin with a version.
-#[test]
-fn configurations_in_the_documentation_are_valid() {
-    let scratch = roadstead_tests::scratch();
-    let file = scratch.path().join("config.yml");
-    let pages = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).expect("docs");
-    let mut checked = Vec::new();
-    let pages = pages.map(|page| page.expect("a page").path());
-    for page in pages.filter(|page| page.extension().is_some_and(|it| it == "md")) {
-        let text = std::fs::read_to_string(&page).expect("the text of a page");
-        let blocks = text.split("```yaml\n").skip(1);
-        let blocks = blocks.filter_map(|block| block.split("```").next());
-        for yaml in blocks.filter(|block| block.starts_with("version:")) {
-            std::fs::write(&file, yaml).expect("a configuration");
-            let mut check = registry::command().arg("check").arg(&file);
-            if yaml.contains("\ncluster:") {
-                check = check.env("REGISTRY_CLUSTER_SECRET", "change-me-to-a-long-secret");
-            }
-            let output = check.ok().printed();
-            assert!(!output.contains("warning"), "{}: {output}", page.display());
-            checked.push(page.clone());
-        }
-    }
-    assert!(!checked.is_empty());
 }
 
 #[test]

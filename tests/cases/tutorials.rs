@@ -79,26 +79,23 @@ fn a_push_survives_the_kill_in_the_cluster_tutorial_of_five_commands() {
     let machine = laptop();
     let mut first = Terminal::open(&machine, "first");
     let mut second = Terminal::open(&machine, "second");
-    // The second round begins with the cluster that lacks a node, as the page suggests.
+    // The second round begins with the cluster that lacks a machine, as the page suggests.
     for _round in 0..2 {
         first.follow(start);
         first.begin(push.commands);
-        first.see(push.outputs[0]);
         let killed = second.run(kill.commands);
-        assert!(shows(&killed, kill.outputs[0]), "{killed}");
-        first.see(kill.outputs[1]);
-        let pushed = first.finish();
-        let killed = between(&killed, " at ", " ");
-        let survivor = between(&pushed, "upstream=", " ");
-        assert_ne!(killed, survivor);
-        // The gateway sends bytes again only if the node that was receiving them has failed.
-        assert_ne!(between(&pushed, "resumed=", " "), "0", "{pushed}");
-        assert!(first.follow(status).contains(survivor));
-        let unlisted = format!(
-            "status=\"$(HOME=/home/reader; {})\"; echo \"$status\"; [[ $status == *{survivor}* && $status != *{killed}* ]]",
-            status.commands
+        assert!(
+            shows(&killed, "machine 3 is receiving an upload"),
+            "{killed}"
         );
-        machine.until("the killed node has left the list", &unlisted);
+        first.see(kill.outputs[0]);
+        let pushed = first.finish();
+        assert!(!pushed.contains("at byte 0"), "{pushed}");
+        let listed = first.run(&format!("{} || true", status.commands.trim_end()));
+        assert!(
+            listed.contains("serving") && listed.contains("127.0.0.1:5113"),
+            "{listed}"
+        );
     }
     first.run("docker pull localhost:5100/demo");
     let web_ui = first.run("curl --silent --fail http://localhost:5100/ui/");

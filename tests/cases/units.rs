@@ -55,6 +55,14 @@ fn the_units_of_a_single_registry_start_with_the_samples() {
     machine.run(pushed);
     machine.run("ls /var/lib/registry/docker/registry/v2/blobs/sha256/2c");
 
+    // The same unit runs a machine of a cluster, which finds its entry and a directory for its log.
+    let cluster = "cluster: {machines: ['meta-1:7000'], secret: hunter2hunter2hunter2}\n";
+    machine.write("/etc/roadstead/config.yml", sample("config.yml") + cluster);
+    machine.run("systemctl restart roadstead");
+    machine.until("the machine takes a push", pushed);
+    machine.run("test -f /var/lib/roadstead-metadata/raft.redb");
+    machine.run("systemctl stop roadstead.socket roadstead.service; rm -r /var/lib/registry/*");
+
     // A port below 1024 and an ACME certificate, without socket activation.
     machine.run("systemctl stop roadstead.socket roadstead.service");
     machine.write("/etc/roadstead/config.yml", sample("letsencrypt.yml"));
@@ -104,12 +112,11 @@ fn the_units_of_a_cluster_start_with_the_samples_on_one_machine() {
     machine.write("/etc/roadstead/member.yml", sample("cluster-member.yml"));
     machine.write("/etc/roadstead/node.yml", sample("cluster-node.yml"));
     machine.write("/etc/roadstead/gateway.yml", sample("cluster-gateway.yml"));
-    // Here one member is the whole group, and the gateway uses another port than the node.
+    // Here one member is the whole group.
     machine.run(
         "(umask 077; echo \"REGISTRY_CLUSTER_SECRET=$(openssl rand -base64 32)\" > /etc/roadstead/cluster.env)
          cd /etc/roadstead
          sed -i '/^    [23]: meta-/d' member.yml
-         sed -i 's/^  addr: :5000/  addr: :443/; s/localhost:5001/localhost:5002/' gateway.yml
          useradd --system --uid 990 roadstead
          install --directory --owner=roadstead /var/lib/registry
          systemctl start roadstead-metadata roadstead-registry roadstead-gateway",
@@ -129,7 +136,7 @@ fn the_units_of_a_cluster_start_with_the_samples_on_one_machine() {
     answers(
         &machine,
         "roadstead-gateway",
-        "http://localhost:443/readyz",
+        "http://localhost:5080/readyz",
         200,
     );
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`registry`] | [`Registry`]: Roadstead or the reference, as a process on its own port |
 //! | [`gateway`] | [`Gateway`]: `roadstead gateway` as a process |
+//! | [`machines`] | [`Machines`]: a cluster of `roadstead serve` processes with one file |
 //! | [`site`] | [`Site`]: a registry that replicates, with a link to it that can be cut |
 //! | [`client`] | [`Client`], [`Repository`]: the HTTP API, one request per call, with the complete response |
 //! | [`image`] | [`Image`], [`Content`]: images and indexes made from a seed, the same bytes in each run |
@@ -14,6 +15,7 @@
 //! | [`redis`] | [`Redis`]: a Redis server that can be killed, paused and inspected |
 //! | [`seaweed`], [`fault_proxy`] | an S3 object store; a proxy to it that records requests, and can cause faults |
 //! | [`azurite`], [`google`] | emulators of Azure Blob Storage and Google Cloud Storage, behind gates with profiles of the real services |
+//! | [`real_store`] | `MinIO` and Garage, for long runs |
 //! | [`object_store`] | [`ObjectStore`]: what these stores have in common, so that a case can run on each |
 //! | [`network`], [`tcp_proxy`] | hosts with their own addresses; connections between them, and to servers, that can be cut |
 //! | [`mock_upstream`] | [`MockUpstream`]: a registry to mirror, which counts requests and can limit, fail, hang and send wrong content |
@@ -41,6 +43,7 @@ pub mod google;
 pub mod image;
 pub mod kubernetes_api;
 pub mod machine;
+pub mod machines;
 pub mod mail;
 pub mod mock_upstream;
 pub mod network;
@@ -51,6 +54,7 @@ pub mod podman;
 pub mod ports;
 pub mod process;
 pub mod proxy;
+pub mod real_store;
 pub mod redis;
 pub mod registry;
 mod rsa_keys;
@@ -76,6 +80,7 @@ pub use google::Google;
 pub use image::{Content, Document, Family, Image};
 pub use kubernetes_api::KubernetesApi;
 pub use machine::Machine;
+pub use machines::Machines;
 pub use mail::{MailMode, MailServer};
 pub use mock_upstream::{Fault, MockUpstream, UpstreamAuth, UpstreamRequest};
 pub use network::{Network, NetworkHost};

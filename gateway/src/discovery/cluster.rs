@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::{ExpectedStatus, GatewaySettings};
 use roadstead_metadata_client::{ClusterView, Metadata as _, Node, RemoteMetadata};
@@ -25,17 +26,26 @@ const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// Nodes are replaced during an outage, and the name is resolved only then.
 const RESOLVE_FALLBACK_EVERY: Duration = Duration::from_secs(2);
 
+/// Each listing is a request to the storage.
+const LIST_STORED_EVERY: Duration = Duration::from_secs(5);
+
+/// Lists the nodes that have written their address to the storage.
+pub type StoredNodes = Box<dyn Fn() -> BoxFuture<'static, Vec<NodeInfo>> + Send + Sync>;
+
 /// The name that nodes report for a registry without authentication.
 const NO_AUTHENTICATION: &str = "none";
 
 /// The nodes of a cluster. While the metadata service is unreachable, the last list stays valid.
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub struct ClusterNodes {
-    metadata: Arc<RemoteMetadata>,
+    pub(crate) metadata: Arc<RemoteMetadata>,
     /// `cluster.metadata`, which tells the file of this cluster from that of another.
     members: Vec<String>,
     fallback: ConfiguredNodes,
     file: Option<StateFile>,
+    /// Only a gateway inside a node has the storage.
+    #[debug(skip)]
+    pub stored: Option<StoredNodes>,
     pub(crate) knowledge: Arc<ClusterKnowledge>,
 }
 
@@ -89,6 +99,7 @@ impl ClusterNodes {
             members,
             fallback: ConfiguredNodes::new(settings.fallback.clone(), resolve_every),
             file,
+            stored: None,
             knowledge: Arc::default(),
         }
     }
@@ -143,6 +154,19 @@ impl ClusterNodes {
                 self.update(|known| known.has_asked_members = true);
             }
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Lists the addresses in the storage, while no quorum answers.
+    async fn poll_storage(&self) {
+        let Some(stored) = &self.stored else { return };
+        loop {
+            sleep(FIRST_ANSWER_WITHIN).await;
+            if self.known().is_unconfirmed() {
+                let nodes = stored().await;
+                self.update(|known| known.add_announced(nodes.into_iter()));
+                sleep(LIST_STORED_EVERY).await;
+            }
         }
     }
 
@@ -240,6 +264,7 @@ impl ClusterNodes {
                 self.identify(),
                 self.poll_leader(),
                 self.poll_members(),
+                self.poll_storage(),
                 self.resolve_fallback(),
                 self.keep_file(saved)
             );

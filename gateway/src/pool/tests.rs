@@ -18,6 +18,7 @@ fn pool(names: &[&str]) -> Arc<NodePool> {
         config: Config::default(),
         settings,
         receipts: None,
+        node: None,
         readiness: Readiness::new(CancellationToken::new(), None),
     };
     let connector = UpstreamConnector::load(&options.config, &options.settings).unwrap();

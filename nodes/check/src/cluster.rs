@@ -6,26 +6,43 @@ use futures::future::join_all;
 use roadstead_config::{Config, ExpectedStatus, GatewaySettings};
 use roadstead_gateway::{ClusterNodes, ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
 use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUTH};
+use roadstead_server::machine;
 use roadstead_server::wiring::metadata::{self, is_cluster};
 
 use crate::finding::Finding;
 use crate::within;
 
 const QUORUM: &str = "quorum";
+const MACHINE: &str = "this machine";
 const NODES: &str = "gateway: nodes";
 
 pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     let (mut findings, mut view) = (Vec::new(), None);
+    let own = config.machines().map(machine::own_entry);
     if is_cluster(config) || config.metadata.is_some() {
-        (findings, view) = Box::pin(members(config, limit)).await;
+        let own = own.as_ref().and_then(|it| it.as_deref().ok());
+        (findings, view) = Box::pin(members(config, own, limit)).await;
     }
+    findings.extend(own.map(|own| match own {
+        Ok(own) => Finding::passed(MACHINE, format!("is {own} of cluster.machines")),
+        Err(error) => Finding::failed(
+            MACHINE,
+            error.to_string(),
+            "run the check on a listed machine",
+        ),
+    }));
     if let Some(settings) = &config.gateway {
         findings.extend(Box::pin(nodes(config, settings, view.as_ref(), limit)).await);
     }
     findings
 }
 
-async fn members(config: &Config, limit: Duration) -> (Vec<Finding>, Option<ClusterView>) {
+/// `entry` is this machine in `cluster.machines`.
+async fn members(
+    config: &Config,
+    entry: Option<&str>,
+    limit: Duration,
+) -> (Vec<Finding>, Option<ClusterView>) {
     let remote = match metadata::client(config, limit) {
         Ok(remote) => remote,
         Err(error) => {
@@ -45,7 +62,10 @@ async fn members(config: &Config, limit: Duration) -> (Vec<Finding>, Option<Clus
     };
     // The members of a new service start one after the other.
     let own = config.metadata.as_ref().map(|own| own.id);
-    let is_before_start = own.is_some_and(|own| statuses().all(|it| it.id != own));
+    let is_before_start = own.is_some_and(|own| statuses().all(|it| it.id != own))
+        || answers
+            .iter()
+            .any(|(address, it)| Some(address.as_str()) == entry && it.is_err());
     let mut findings: Vec<_> = answers
         .iter()
         .map(|it| member(it, is_before_start))

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use roadstead_config::{CertificateSource, Config, DiskCacheSettings};
+use roadstead_server::machine;
 use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
 use rustix::fs::{Access, access};
@@ -20,9 +21,11 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
 fn all(config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(config.storage.disk_cache.as_ref().map(disk_cache));
+    let of_machine = config.machines().map(|_| machine::directory(config));
     let member = config.metadata.as_ref().map(|member| &member.dir);
     findings.extend(
         member
+            .or(of_machine.as_ref())
             .or(config.metadata_dir.as_ref())
             .map(|dir| writable("metadata.dir", dir)),
     );

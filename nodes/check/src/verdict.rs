@@ -2,11 +2,13 @@
 //! reload and `roadstead check` ask here. Reads no file, and connects to nothing.
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use roadstead_config::{AuthSettings, Config, DriverKind, HostPort, HttpUrl, Jwks, ListenAddr};
+use roadstead_config::{
+    AuthSettings, ClusterMachines, Config, DriverKind, HostPort, HttpUrl, Jwks, ListenAddr,
+};
 use roadstead_http_client::ServerUrl;
-use roadstead_server::ServerRole;
 use roadstead_server::wiring::metadata::{credentials, is_cluster, members};
 use roadstead_server::wiring::{acme, bucket};
+use roadstead_server::{ServerRole, machine};
 
 /// The kind of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,11 +103,31 @@ fn registry(config: &Config, is_node: bool) -> Result<()> {
         ListenAddr::Tcp(addr) => Some(addr),
         ListenAddr::Unix(_) => None,
     };
+    let machines = config.machines();
+    if machines.is_some() {
+        machine::validate_directory(config)?;
+    }
     distinct(&[
         ("http.addr", addr),
+        ("cluster.machines", machines.and_then(member_addr).as_ref()),
+        (
+            "metadata.debug.addr",
+            machines.and_then(|it| it.debug.as_ref()),
+        ),
         ("letsencrypt.challengeaddr", challenges),
         ("http.debug.addr", http.debug.as_ref().map(|it| &it.addr)),
     ])
+}
+
+/// The address of a machine's member, if the settings alone tell it.
+fn member_addr(machines: &ClusterMachines) -> Option<HostPort> {
+    let port = |entry: &String| entry.parse::<HostPort>().ok().map(|it| it.port);
+    let first = machines.all.first();
+    let common = first.filter(|first| machines.all.iter().all(|it| port(it) == port(first)));
+    Some(machine::member_addr(
+        machines,
+        machines.named.as_ref().or(common)?,
+    ))
 }
 
 fn gateway(config: &Config) -> Result<()> {

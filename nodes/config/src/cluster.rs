@@ -11,24 +11,45 @@ use crate::secret::Secret;
 /// Possible sizes of a new group: an even number tolerates no more failures than the odd one below it.
 const SIZES: [usize; 3] = [1, 3, 5];
 
+/// The machines that are members, too. More would slow each write, and five tolerate two failures.
+const MOST_MEMBERS: usize = 5;
+
 /// Settings under `cluster`, the same for all processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// `metadata`: `host:port` of the members of the metadata service.
+    /// `metadata` (list of `host:port`): members of the metadata service, for [separate
+    /// roles](cluster.md#separate-roles). Required without `machines`. With `machines`, their first five.
     pub metadata: Vec<String>,
-    /// `secret` or `tls`: the credentials of the processes. Default: none, and then no process of a cluster starts.
+    /// `machines` (list of `host:port`): where `roadstead serve` runs all roles; the first five are members.
+    pub machines: Option<ClusterMachines>,
+    /// Without `secret` and `tls`, no process of a cluster starts.
     pub credentials: Option<ClusterCredentials>,
-    /// `previoussecret`: the former `secret`, which is accepted while the processes change to the new one.
+    /// `previoussecret` (text): the old `secret`, during [its change](cluster-operation.md#clustersecret).
     pub previous_secret: Option<Secret>,
-    /// `advertise`: `host:port` at which the gateway reaches this node. Default: the name of this machine and the
-    /// port.
+    /// `advertise` (`host:port`): address of this node for gateways and other nodes; different for each node. Default:
+    /// this machine's name and the port of `http.addr`.
     pub advertise: Option<String>,
 }
 
-/// The credentials with which the processes of a cluster authenticate each other.
+/// The machines on which `roadstead serve` is member, node and gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterMachines {
+    /// The entries of `cluster.machines`, each with the port of its member.
+    pub all: Vec<String>,
+    /// `self` (entry of `machines`): this machine. Default: found by host name, else by address.
+    pub named: Option<String>,
+    /// The entry of this process, once `roadstead serve` has found it.
+    pub own: Option<String>,
+    /// `metadata.addr`; `None` goes by its entry.
+    pub addr: Option<HostPort>,
+    /// `metadata.debug.addr`.
+    pub debug: Option<HostPort>,
+}
+
+/// Settings under `cluster`: the credentials with which the processes authenticate each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterCredentials {
-    /// `secret`: a secret that all processes share.
+    /// `secret` (text): [shared secret](cluster.md#first-start) of at least 16 characters. Required without `tls`.
     Secret(Secret),
     /// `tls`: certificates of one authority. Takes precedence over `secret`.
     Tls(ClusterTls),
@@ -37,32 +58,37 @@ pub enum ClusterCredentials {
 /// Settings under `cluster.tls`. The files are read later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterTls {
-    /// `certificate`: the certificate chain, in PEM, for the name of this process.
+    /// `certificate` (file): instead of the secret: certificate of this process, for its host name.
     pub certificate: PathBuf,
-    /// `key`: the private key, in PEM.
+    /// `key` (file): its key.
     pub key: PathBuf,
-    /// `ca`: the certificate, in PEM, of the authority that signs all certificates.
+    /// `ca` (file): authority of all processes' certificates.
     pub ca: PathBuf,
 }
 
 /// Settings under `metadata`: a member of the metadata service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataMember {
-    /// `id`: the number of this member in `peers`.
+    /// `id` (number from 1 on): this member's id in `peers`; permanent. Required.
     pub id: u64,
-    /// `addr`: the address to listen on. Default: every address, with the port that `peers` has for this member.
+    /// `addr` (address): listening address. Default: the port in `peers`, on all addresses.
     pub addr: HostPort,
-    /// `dir`: the directory of the log.
+    /// `dir` (directory): holds a member's log (`raft.redb`); [local state with a bucket](storage.md#local-state);
+    /// queued notifications of a cluster's node; a gateway's [last node list and
+    /// certificate](../gateway/DESIGN.md#start-without-a-quorum), only if it is set. Different for each member and
+    /// node. Required for a member; else `data/roadstead` in the working directory, for a program named `registry`
+    /// `/var/lib/registry/roadstead`.
     pub dir: PathBuf,
-    /// `peers`: the first members of the group, `host:port` by id.
+    /// `peers` (map of `host:port` by id): the 1, 3 or 5 members that begin the group; the same for all. Required.
     pub peers: BTreeMap<u64, String>,
-    /// `debug.addr`: the address for health checks and metrics, without authentication. Default: none. Not
-    /// `http.debug`, since a node may run on the same machine with the same file.
+    /// `debug.addr` (address): `/metrics`, `/livez` and `/readyz` of this member, without authentication. Separate from
+    /// `http.debug`, which a node with the same file uses. Default: none.
     pub debug: Option<HostPort>,
 }
 
 impl ClusterSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
+        let machines = ClusterMachines::read(reader);
         let mut reader = reader.below("cluster");
         if !reader.is_set("") {
             return None;
@@ -81,13 +107,61 @@ impl ClusterSettings {
         if let Some(mistake) = mistake {
             reader.mistake("previoussecret", mistake);
         }
+        let mut metadata = reader.list("metadata", host_and_port);
+        if let Some(machines) = &machines {
+            if !metadata.is_empty() {
+                reader.mistake("metadata", "follows from cluster.machines; remove it");
+            }
+            metadata = machines.all.iter().take(MOST_MEMBERS).cloned().collect();
+        }
         Some(Self {
             previous_secret,
-            metadata: reader.list("metadata", host_and_port),
+            metadata,
+            machines,
             credentials: tls
                 .map(ClusterCredentials::Tls)
                 .or_else(|| secret.map(ClusterCredentials::Secret)),
             advertise: reader.read("advertise", host_and_port),
+        })
+    }
+}
+
+impl ClusterMachines {
+    fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
+        let all = reader.list("cluster.machines", host_and_port);
+        let named = reader.text("cluster.self");
+        if all.is_empty() {
+            if named.is_some() || reader.is_set("cluster.machines") {
+                let example = "write all machines, as in [reg-1:7000, reg-2:7000, reg-3:7000]";
+                reader.missing("cluster.machines", example);
+            }
+            return None;
+        }
+        let distinct: BTreeSet<_> = all.iter().map(|it| it.to_ascii_lowercase()).collect();
+        if distinct.len() < all.len() {
+            reader.mistake("cluster.machines", "has one address twice");
+        } else if all.len() == 2 {
+            let text = "with two machines, pushes stop when either fails; add a third";
+            reader.warning("cluster.machines", text);
+        }
+        if named.as_ref().is_some_and(|named| !all.contains(named)) {
+            let reason = format!(
+                "is not in cluster.machines; write one of {}",
+                all.join(", ")
+            );
+            reader.mistake("cluster.self", reason);
+        }
+        for key in ["metadata.id", "metadata.peers"] {
+            if reader.is_set(key) {
+                reader.mistake(key, "follows from cluster.machines; remove it");
+            }
+        }
+        Some(Self {
+            all,
+            named,
+            own: None,
+            addr: reader.read("metadata.addr", scalar::address),
+            debug: reader.read("metadata.debug.addr", scalar::address),
         })
     }
 }
@@ -114,6 +188,9 @@ impl ClusterTls {
 
 impl MetadataMember {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
+        if reader.is_set("cluster.machines") {
+            return None;
+        }
         let mut reader = reader.below("metadata");
         // `metadata.dir` alone belongs to a server that stores in a bucket, not to a member.
         if !["id", "addr", "peers"].iter().any(|key| reader.is_set(key)) {

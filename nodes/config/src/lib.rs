@@ -59,7 +59,9 @@ pub use address::{HostPort, HostPortError, ListenAddr};
 pub use auth::{AuthSettings, Jwks, TokenSettings};
 pub use azure::{AzureCredentials, AzureSettings};
 pub use blocked::BlockedDigests;
-pub use cluster::{ClusterCredentials, ClusterSettings, ClusterTls, MetadataMember};
+pub use cluster::{
+    ClusterCredentials, ClusterMachines, ClusterSettings, ClusterTls, MetadataMember,
+};
 pub use config_path::{
     AmbiguousConfig, ProgramName, ShippedConfig, config_path, is_release_2_path,
 };
@@ -130,68 +132,43 @@ const WITHOUT_FILE: &str =
 /// The configuration, by sections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `log`.
     pub log: LogSettings,
-    /// `storage`.
     pub storage: StorageSettings,
-    /// `middleware.storage`. Default: clients are redirected to the store.
+    /// `middleware.storage`.
     pub redirects: RedirectSettings,
-    /// `http`.
     pub http: HttpSettings,
-    /// `auth`.
     pub auth: AuthSettings,
-    /// `access`. Default: authenticated users may do everything.
     pub access: Option<AccessSettings>,
-    /// `access.blocked`, as of the start. Default: none.
+    /// `access.blocked`, as of the start.
     pub blocked: BlockedDigests,
-    /// `proxies`.
     pub proxies: TrustedProxies,
-    /// `probes`.
     pub probes: ProbeSettings,
-    /// `health`.
     pub health: HealthSettings,
-    /// `notifications`.
     pub notifications: NotificationSettings,
-    /// `redis`. Default: none.
     pub redis: Option<RedisSettings>,
-    /// `proxy`: the registry to mirror. Default: none.
     pub proxy: Option<MirrorSettings>,
-    /// `mirrors`: registries to mirror beside the registry's own content. Default: none.
     pub mirrors: Vec<MirrorSettings>,
-    /// `replication`. Default: no images are copied, and no changes are reported.
     pub replication: Option<ReplicationSettings>,
-    /// `catalog.maxentries`: repositories on one page of the catalogue. Default: 1000.
+    /// `catalog.maxentries` (number): the most repositories on [a page](api.md#lists). Default: 1000.
     pub catalog_max_entries: usize,
-    /// `catalog.challenge`: every client needs a token for the catalogue, if only an anonymous one. Default: false.
+    /// `catalog.challenge` (boolean): Roadstead only; every client needs a token for the catalog, so that it [sends its
+    /// login](authentication.md#anonymous-pulls). Default: false.
     pub catalog_challenges: bool,
-    /// `tags.maxtags`: tags on one page. Default: 1000.
+    /// `tags.maxtags` (number): the most tags on [a page](api.md#lists), if a client names a size (`n`). Default: 1000.
     pub tags_max: usize,
-    /// `validation`.
     pub validation: ValidationSettings,
-    /// `limits`.
     pub limits: RequestLimits,
-    /// `immutable`. Default: every tag may be moved.
     pub immutable: Vec<ImmutableRule>,
-    /// `quotas`. Default: no limits.
     pub quotas: Vec<QuotaSettings>,
-    /// `retention`. Default: no tag is removed.
     pub retention: Option<RetentionSettings>,
-    /// `history`.
     pub history: HistorySettings,
-    /// `gc`.
     pub gc: GcSettings,
-    /// `verify`.
     pub verify: VerifySettings,
-    /// `ui`.
     pub ui: UiSettings,
-    /// `cluster`. Default: no cluster.
     pub cluster: Option<ClusterSettings>,
-    /// `metadata`: this member of the metadata service. Default: none.
     pub metadata: Option<MetadataMember>,
-    /// `gateway`. Default: none.
     pub gateway: Option<GatewaySettings>,
-    /// `metadata.dir`: the directory for upload sessions and notifications of a server that stores content in a
-    /// bucket. Default: a directory beside the default storage root.
+    /// `metadata.dir`, also for processes that are no members.
     pub metadata_dir: Option<PathBuf>,
     /// The doubtful settings, whose sections remove nothing.
     pub suspects: SuspectSettings,
@@ -200,7 +177,6 @@ pub struct Config {
 /// A valid configuration with its warnings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedConfig {
-    /// The configuration.
     pub config: Config,
     /// In the order in which they were found.
     pub warnings: Vec<Warning>,
@@ -229,6 +205,16 @@ impl Default for Config {
 }
 
 impl Config {
+    /// `cluster.machines`, with the settings that belong to it.
+    pub fn machines(&self) -> Option<&ClusterMachines> {
+        self.cluster.as_ref()?.machines.as_ref()
+    }
+
+    /// The entry in `cluster.machines` of a process that runs all roles.
+    pub fn machine(&self) -> Option<&str> {
+        self.machines()?.own.as_deref()
+    }
+
     /// Reads the text of a file and applies the variables; other variables than `REGISTRY_*` are ignored.
     pub fn load(
         text: &str,
@@ -421,7 +407,9 @@ fn store_nothing(tree: &mut ConfigNode) {
 fn check_version(root: &ConfigNode) -> Result<(), Mistake> {
     let node = root.get("version");
     let text = node.and_then(ConfigNode::text);
-    if text == Some(VERSION) {
+    // The CNCF registry has no machines, so such a file cannot be in one of its other formats.
+    let machines = root.get("cluster").and_then(|it| it.get("machines"));
+    if text == Some(VERSION) || (node.is_none() && machines.is_some()) {
         return Ok(());
     }
     let origin = node.map_or(ValueOrigin::Line(1), |node| node.origin.clone());

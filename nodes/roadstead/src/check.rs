@@ -149,7 +149,10 @@ fn summary(config: &Config) -> String {
                 .to_owned()
         }
         _ => format!(
-            "the configuration is valid: a registry on {}, storing in {}",
+            "the configuration is valid: {} on {}, storing in {}",
+            config
+                .machines()
+                .map_or("a registry", |_| "a machine of a cluster"),
             config.http.addr,
             storage_location(&config.storage)
         ),

@@ -13,7 +13,7 @@ use roadstead_metadata_client::read_state;
 use roadstead_objects::ObjectDriver;
 use roadstead_server::serve::{self, ServerProcess};
 use roadstead_server::wiring::metadata::identity;
-use roadstead_server::{ServerRole, gateway, member};
+use roadstead_server::{ServerRole, gateway, machine, member};
 use roadstead_util::Supervisor;
 
 use crate::{configuration, process};
@@ -22,7 +22,12 @@ pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCo
     // This changes the environment, so it precedes the first thread.
     let inherited = SystemdSockets::take(&systemd_variables())?;
     let (loaded, file) = configuration::load_with_path(path)?;
-    process::run_server(loaded, role.into(), |config, instance, log| {
+    let is_machine = role == ServerRole::Alone && loaded.config.machines().is_some();
+    let role = if is_machine { ServerRole::Node } else { role };
+    process::run_server(loaded, role.into(), |mut config, instance, log| {
+        if is_machine {
+            machine::settle(&mut config)?;
+        }
         let process = ServerProcess {
             instance,
             inherited,

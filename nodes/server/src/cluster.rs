@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Secret};
 use roadstead_content::{Backend, SigningKeys};
+use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{
     BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseRenewer,
     Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
@@ -24,6 +25,7 @@ use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
 use roadstead_telemetry::metrics::LeaseStatus;
 use roadstead_util::spawn_worker;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::storage::{self, BucketStart, OpenStorage, SharedStorage};
@@ -37,8 +39,10 @@ use user_comparison::UserComparison;
 
 mod claiming;
 mod cold_start;
+pub mod name_cache;
 mod node_id;
 mod record_writer;
+pub mod recovery;
 mod start_records;
 mod storage_marks;
 mod storage_proof;
@@ -62,8 +66,13 @@ pub struct StartingNode {
     pub claiming: Pin<Box<dyn Future<Output = Result<JoiningNode>> + Send>>,
     /// Receives the claim, for its renewal.
     pub claim: Option<oneshot::Receiver<Claim>>,
+    /// Ends that renewal, for a [`recovery`].
+    pub claim_given_up: CancellationToken,
     pub cold_start: ColdStart,
     pub remote: Arc<RemoteMetadata>,
+    /// Takes writes without the claim.
+    pub driver: Arc<dyn Driver>,
+    pub credentials: ClusterIdentity,
 }
 
 /// A node before it joins.
@@ -123,7 +132,7 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
         node_when_claimed = Box::pin(std::future::ready(Ok(node)));
     }
     Ok(OpenStorage {
-        driver: Arc::new(ClaimedDriver::new(driver, claim_lease.clone())),
+        driver: Arc::new(ClaimedDriver::new(Arc::clone(&driver), claim_lease.clone())),
         bucket,
         metadata: gate,
         local_log: None,
@@ -136,8 +145,11 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
             id: Uuid::from_bytes(id.0),
             claiming: node_when_claimed,
             claim: Some(claim),
+            claim_given_up: CancellationToken::new(),
             cold_start,
             remote,
+            driver,
+            credentials: metadata::identity(config.cluster.as_ref())?,
         }),
     })
 }
@@ -223,8 +235,13 @@ impl JoiningNode {
             (_, self.proof) =
                 Box::pin(claiming.claim(self.cluster, joined_as, &mut Some(claimed))).await?;
         }
-        self.proof.after_joining().await?;
-        spawn_worker("storage proofs", self.proof.answer(backend.wakeup.clone()));
+        let has_others = self.proof.after_joining().await?;
+        let (proof, own) = (self.proof, backend.clone());
+        spawn_worker("storage proofs", async move {
+            // First, or this node would answer its own question.
+            name_cache::report(&own, has_others).await;
+            proof.answer(own.wakeup).await;
+        });
         backend.lease.confirm();
         if let Some(start) = &self.start {
             start.complete(&self.cluster.to_string(), &self.store);

@@ -70,6 +70,7 @@ pub async fn serve(
             settings: settings.clone(),
             receipts: wiring::receipts(config),
             readiness: readiness.clone(),
+            node: None,
         },
         connector,
         nodes,

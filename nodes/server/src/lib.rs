@@ -1,4 +1,5 @@
-//! The servers, from the configuration to their end: a registry ([`serve`]), a [`gateway`] and a [`member`].
+//! The servers, from the configuration to their end: a registry ([`serve`]), a [`gateway`] and a [`member`]; or all
+//! three in one process, on a [`machine`].
 //!
 //! Servers and commands share [`storage`] and [`cluster`], so that a command never writes where a server would be refused.
 
@@ -7,9 +8,11 @@ pub mod cluster;
 pub mod configuration;
 mod debug;
 pub mod gateway;
+pub mod machine;
 pub mod member;
 pub mod memory;
 pub mod open_files;
+pub mod restart;
 pub mod serve;
 mod signals;
 pub mod storage;
@@ -18,6 +21,7 @@ pub mod wiring;
 use std::path::Path;
 use std::time::Duration;
 
+pub use roadstead_api::{GatewayStatus, cluster_state};
 use roadstead_config::ProgramName;
 pub use roadstead_web::{Caller, Right, remote};
 

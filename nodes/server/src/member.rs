@@ -1,20 +1,27 @@
-//! `roadstead metadata`: a member of the metadata service.
+//! A member of the metadata service: `roadstead metadata`, or a part of `roadstead serve` on a machine.
 
 use std::net::Ipv6Addr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::Result;
-use roadstead_config::{HostPort, ListenAddr, MetadataMember};
+use anyhow::{Context as _, Result};
+use roadstead_config::{Config, HostPort, ListenAddr, MetadataMember};
 use roadstead_listen::BindError;
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{BUDGET, RemoteMetadata, boot_clock};
-use roadstead_metadata_server::{MemberOptions, Server};
+use roadstead_metadata_server::{MemberFailure, MemberList, MemberOptions, Server};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_util::system_clock;
 use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
-use crate::{debug, signals};
+use crate::wiring::metadata;
+use crate::{debug, machine, signals};
+
+/// The member's log in its directory.
+const LOG: &str = "raft.redb";
 
 /// Serves until the drain.
 pub async fn serve(
@@ -33,27 +40,117 @@ pub async fn serve(
     group.check_releases(BUDGET).await?;
     drop(group);
     let options = MemberOptions {
-        id,
+        id: Some(id),
         dir: member.dir,
-        peers: member.peers,
+        list: MemberList {
+            own: member.peers.get(&id).cloned().unwrap_or_default(),
+            all: member.peers.into_values().collect(),
+            may_found: None,
+        },
         identity,
         clock: system_clock(),
         import,
     };
-    let server = Server::build(options).await?;
-    let listener = bind(&addr).await.map_err(|error| bind_error(error, addr))?;
-    if let Some(addr) = member.debug {
-        debug::serve_member(&addr, server.monitor(), drain.clone()).await?;
-    }
+    let (server, listener) = open(options, ("metadata.addr", addr), member.debug, &drain).await?;
     tracing::info!(id, "member listening on {}", listener.local_addr()?);
-    server.run(listener, drain).await?;
+    match server.run(listener, drain).await {
+        Err(MemberFailure::Retired) => crate::restart::request(),
+        ended => ended?,
+    }
     tracing::info!("stopped");
     Ok(ExitCode::SUCCESS)
 }
 
+/// The member of a machine. It has threads of its own, so that a busy node delays no heartbeat.
+pub(crate) struct Embedded {
+    runtime: Runtime,
+    drain: CancellationToken,
+    running: JoinHandle<Result<()>>,
+}
+
+impl Embedded {
+    /// `None` if the process is no machine, or one of the further ones. A failure of the member drains the node. Blocks.
+    pub(crate) fn start(config: &Config, node: &CancellationToken) -> Result<Option<Self>> {
+        let (Some(machines), Some(own)) = (config.machines(), config.machine()) else {
+            return Ok(None);
+        };
+        let (listed, dir) = (metadata::members(config)?, machine::directory(config));
+        // A machine that has moved down the list votes until the group has removed it.
+        if !listed.iter().any(|it| it == own) && !dir.join(LOG).is_file() {
+            tracing::info!("this machine is {own} of cluster.machines: node and gateway");
+            return Ok(None);
+        }
+        let state = dir.display().to_string();
+        let options = MemberOptions {
+            id: None,
+            dir,
+            list: MemberList {
+                own: own.to_owned(),
+                all: listed.into_iter().collect(),
+                may_found: Some(crate::cluster::recovery::founding_check(config)),
+            },
+            identity: metadata::identity(config.cluster.as_ref())?,
+            clock: system_clock(),
+            import: None,
+        };
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(2).enable_all().build()?;
+        let (drain, node) = (CancellationToken::new(), node.clone());
+        let setting = machines
+            .addr
+            .as_ref()
+            .map_or("cluster.machines", |_| "metadata.addr");
+        let addr = (setting, machine::member_addr(machines, own));
+        let (server, listener) =
+            runtime.block_on(open(options, addr, machines.debug.clone(), &drain))?;
+        tracing::info!(
+            "this machine is {own} of cluster.machines: member, node and gateway, with its log in {state}"
+        );
+        let running = server.run(listener, drain.clone());
+        let running = runtime.spawn(async move {
+            let drains_node = node.drop_guard();
+            match running.await {
+                Ok(()) => drop(drains_node.disarm()),
+                Err(MemberFailure::Retired) => crate::restart::request(),
+                Err(failure) => return Err(failure.into()),
+            }
+            Ok(())
+        });
+        Ok(Some(Self {
+            runtime,
+            drain,
+            running,
+        }))
+    }
+
+    /// Hands the leadership over, and stops. Returns the member's failure, if it had one. Blocks.
+    pub(crate) fn end(self) -> Result<()> {
+        self.drain.cancel();
+        let ended = self.runtime.block_on(self.running);
+        self.runtime.shutdown_background();
+        ended.context("the member")?
+    }
+}
+
+/// Opens the log, and the ports. `addr` has the name of its setting.
+async fn open(
+    options: MemberOptions,
+    (setting, addr): (&'static str, HostPort),
+    debug: Option<HostPort>,
+    drain: &CancellationToken,
+) -> Result<(Server, TcpListener)> {
+    let server = Server::build(options).await?;
+    let listener = bind(&addr).await;
+    let listener = listener.map_err(|error| bind_error(error, setting, addr))?;
+    if let Some(addr) = debug {
+        debug::serve_member(&addr, server.monitor(), drain.clone()).await?;
+    }
+    Ok((server, listener))
+}
+
 /// In the words of the other listeners.
-fn bind_error(source: std::io::Error, addr: HostPort) -> BindError {
-    let (setting, address) = ("metadata.addr", ListenAddr::Tcp(addr));
+fn bind_error(source: std::io::Error, setting: &'static str, addr: HostPort) -> BindError {
+    let address = ListenAddr::Tcp(addr);
     match source.kind() {
         std::io::ErrorKind::AddrInUse => BindError::InUse { setting, address },
         _ => BindError::System {

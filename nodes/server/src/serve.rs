@@ -9,6 +9,7 @@ use roadstead_admin::AdminSocket;
 use roadstead_api::{ApiService, Health, Registry};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::{Backend, Content};
+use roadstead_gateway::Relay;
 use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
@@ -28,7 +29,7 @@ use crate::debug::{self, DebugSources};
 use crate::signals::{self, Signals};
 use crate::storage::{self, OpenStorage};
 use crate::wiring::{self, acme, listeners, notifications};
-use crate::{ServerRole, access_log, cluster, memory, open_files};
+use crate::{ServerRole, access_log, cluster, member, memory, open_files};
 use membership::ClusterMembership;
 use telemetry::Telemetry;
 
@@ -39,6 +40,7 @@ mod logins;
 mod membership;
 mod outages;
 mod purging;
+mod relay;
 mod replication_metrics;
 mod startup_report;
 mod telemetry;
@@ -59,7 +61,11 @@ pub fn run(config: Config, process: ServerProcess, log: LogHandle) -> Result<Exi
         .max_blocking_threads(disk_threads)
         .build()?;
     roadstead_util::BUFFERS.set_limit(config.limits.memory);
-    runtime.block_on(serve(config, process, log))
+    let signals = runtime.block_on(async { signals::listen(log) })?;
+    let member = member::Embedded::start(&config, &signals.drain)?;
+    let served = runtime.block_on(serve(config, process, signals));
+    // The member ends last: the node needs a quorum for its open pushes, and to release its lease.
+    member.map_or(Ok(()), member::Embedded::end).and(served)
 }
 
 /// Properties of the process.
@@ -80,9 +86,8 @@ pub struct ServerProcess {
     pub run_command: roadstead_web::CommandRunner,
 }
 
-async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
+async fn serve(config: Config, process: ServerProcess, signals: Signals) -> Result<ExitCode> {
     memory::return_periodically();
-    let signals = signals::listen(log)?;
     let tls = listeners::tls(&config.http)?;
     let redirects = Box::pin(Redirects::start(
         &config.redirects,
@@ -152,6 +157,7 @@ async fn serve_from(
     let ready = (health.clone(), options.readiness.clone());
     let (content, jobs) = (&registry.content, registry.jobs(metrics, &drain));
     let (requests, commands) = (telemetry.requests(), jobs.dispatcher.clone());
+    let relay = relay::start(&membership, &content.backend, &ready, telemetry, workers).await?;
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
     let watched = (process.file.as_ref(), api.authenticator.access_rules());
     access_reload::start(watched, content, role, accepts, metrics, &mut signals).await?;
@@ -161,7 +167,7 @@ async fn serve_from(
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(content, metrics, workers).await;
     let cluster = config.cluster.as_ref().zip(shared);
-    let cluster = outages::start(cluster, &registry, &listeners, workers)?;
+    let cluster = outages::start(cluster, &registry, workers)?;
     certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     (process.watch_pushes)(&content.backend, store.bucket, workers);
     wiring::health_checks::start(&content.backend, &health, workers);
@@ -180,7 +186,9 @@ async fn serve_from(
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
     let web = Web::new(&registry, Some(process.run_command));
     let service = ApiService::new(Arc::clone(&registry), api, Some(web));
+    outages::announce(&membership, &service, config, workers)?;
     membership.begin_serving(&registry.content.backend);
+    let service = Relay::around(relay, service);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
     let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;
@@ -277,6 +285,7 @@ async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &
     if config.storage.read_only {
         return;
     }
+    workers.spawn("log time", content.maintenance.clone().keep_log_time());
     // A postponed start leaves that to the purge: when it ends, pushes begin.
     if content.backend.lease.is_unlimited() && !content.backend.store.health().is_degraded() {
         clean_up(content).await;

@@ -19,7 +19,7 @@ use super::cluster::StartingNode;
 use crate::wiring::bucket::{self, Writers};
 pub use crate::wiring::bucket::{BucketLocation, NO_DRIVER};
 use crate::{DEFAULT_ROOT, program_name};
-pub(crate) use bucket_start::{BucketStart, store_error};
+pub(crate) use bucket_start::{BucketStart, LastStart, store_error};
 pub use root_lock::RootLock;
 use session_directory::SessionDirectory;
 
@@ -143,8 +143,7 @@ pub fn log_directory(config: &Config) -> Option<PathBuf> {
         DriverKind::InMemory | DriverKind::Unnamed => None,
         DriverKind::Filesystem { root, .. } => Some(roadstead_storage_driver::home(root)),
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
-            let named = config.metadata_dir.clone();
-            Some(named.unwrap_or_else(default_directory))
+            Some(local_directory(config))
         }
     }
 }
@@ -190,7 +189,7 @@ pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
         DriverKind::InMemory => bail!(bucket::NOT_SHARED),
         DriverKind::Filesystem { root, .. } => {
             let driver = FilesystemDriver::open(root)?;
-            lock = Some(RootLock::shared(root)?);
+            lock = Some(RootLock::shared(root, config.machine().is_some()).await?);
             Arc::new(driver)
         }
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) | DriverKind::Unnamed => {
@@ -271,7 +270,7 @@ async fn claim_after_cluster(
 async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
     let (driver, start) = BucketStart::connect(config, writers).await?;
     let bucket = Some(start.driver.clone());
-    let (is_postponed, may_write) = (start.postponed().is_some(), !config.storage.read_only);
+    let may_write = !config.storage.read_only;
     let (named, is_command) = (config.metadata_dir.as_deref(), writers == Writers::Command);
     // A command leaves no directory behind in the place where it is run.
     let has_directory =
@@ -285,19 +284,9 @@ async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<
         liveness: Liveness::Answers,
         is_command,
     });
-    let (lease, kind) = (ClaimLease::pending(), config.storage.driver.clone());
-    let claiming = claim_bucket(
-        start,
-        kind,
-        Arc::clone(&driver),
-        claimant.clone(),
-        lease.clone(),
-    );
-    let (claim, postponed) = if is_postponed {
-        (None, Some(AbortOnDropHandle::new(tokio::spawn(claiming))))
-    } else {
-        Box::pin(claim_or_postpone(claiming, &driver, claimant, &lease)).await?
-    };
+    let lease = ClaimLease::pending();
+    let claiming = claim_or_postpone(start, Arc::clone(&driver), claimant, lease.clone());
+    let (claim, postponed) = Box::pin(claiming).await?;
     let claim_lease = may_write.then_some(lease);
     let driver: Arc<dyn Driver> = match &claim_lease {
         Some(lease) => Arc::new(ClaimedDriver::new(driver, lease.clone())),
@@ -316,13 +305,39 @@ async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<
     })
 }
 
-/// A bucket that is full, or was a moment ago, is claimed while the server serves pulls.
+/// A bucket that fails is claimed while the server serves pulls.
 async fn claim_or_postpone(
-    claiming: impl Future<Output = Result<Option<Claim>>>,
+    start: BucketStart,
+    driver: Arc<dyn Driver>,
+    claimant: Option<Claimant>,
+    lease: ClaimLease,
+) -> Result<(Option<Claim>, Option<PostponedClaim>)> {
+    if start.postponed().is_none() {
+        let claimed = claim_unless_full(&start, &driver, claimant.clone(), &lease).await;
+        if start.postponed().is_none() {
+            return claimed;
+        }
+    }
+    let later = tokio::spawn(async move {
+        match claim_unless_full(&start, &driver, claimant, &lease).await? {
+            (_, Some(when_it_has_room)) => {
+                start.complete("", "");
+                when_it_has_room.await?
+            }
+            (claim, None) => Ok(claim),
+        }
+    });
+    Ok((None, Some(AbortOnDropHandle::new(later))))
+}
+
+/// So is a bucket that is full, or was a moment ago.
+async fn claim_unless_full(
+    start: &BucketStart,
     driver: &Arc<dyn Driver>,
     claimant: Option<Claimant>,
     lease: &ClaimLease,
 ) -> Result<(Option<Claim>, Option<PostponedClaim>)> {
+    let claiming = Box::pin(claim_bucket(start, driver, claimant.clone(), lease.clone()));
     let Some(claimant) = claimant else {
         return Ok((claiming.await?, None));
     };
@@ -344,20 +359,19 @@ async fn claim_or_postpone(
 
 /// Completes the start of a single registry. A read-only one has no claimant.
 async fn claim_bucket(
-    start: BucketStart,
-    kind: DriverKind,
-    driver: Arc<dyn Driver>,
+    start: &BucketStart,
+    driver: &Arc<dyn Driver>,
     claimant: Option<Claimant>,
     lease: ClaimLease,
 ) -> Result<Option<Claim>> {
     let take = || async {
         anyhow::Ok(match claimant.clone() {
-            Some(claimant) => Some(Claim::take_or_resume(Arc::clone(&driver), claimant).await?),
+            Some(claimant) => Some(Claim::take_or_resume(Arc::clone(driver), claimant).await?),
             None => None,
         })
     };
     let claim = start.claim(take).await.map_err(|error| {
-        let Some(bucket) = BucketLocation::of(&kind) else {
+        let Some(bucket) = BucketLocation::of(&start.kind) else {
             return error;
         };
         let of_claim = error.downcast::<ClaimError>();
@@ -368,8 +382,16 @@ async fn claim_bucket(
     Ok(claim)
 }
 
+/// `metadata.dir`, or its default.
+fn local_directory(config: &Config) -> PathBuf {
+    match config.machines() {
+        Some(_) => crate::machine::directory(config),
+        None => (config.metadata_dir.clone()).unwrap_or_else(default_directory),
+    }
+}
+
 /// In the volume of the CNCF registry's images, or beside the default storage root.
-fn default_directory() -> PathBuf {
+pub(crate) fn default_directory() -> PathBuf {
     match program_name() {
         ProgramName::Roadstead | ProgramName::Htpasswd => {
             [DEFAULT_ROOT, "roadstead"].iter().collect()

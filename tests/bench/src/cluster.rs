@@ -69,6 +69,38 @@ pub(crate) fn start_behind(
     })
 }
 
+/// Three machines, each with all roles in one process.
+pub(crate) fn start_machines(setting: ServerOptions<'_>, more: &str) -> Result<Server> {
+    let home = home()?;
+    let [one, two, three, nodes @ ..] = ports::<{ MEMBERS + NODES }>()?;
+    let members = [one, two, three];
+    let begun = Instant::now();
+    let mut processes = Vec::new();
+    for (number, (member, port)) in members.iter().zip(nodes).enumerate() {
+        let own = format!("  self: '{}'\n  machines:", local(*member));
+        let text = node(setting, port, &members).replace("  metadata:", &own);
+        let text = format!("{text}metadata: {{dir: member}}\n{}{more}", setting.logs);
+        processes.push(launch(setting, home.path(), "serve", number, &text)?);
+    }
+    // For the commands.
+    fs::copy(
+        home.path().join("serve-0.yml"),
+        home.path().join("registry-0.yml"),
+    )?;
+    let targets = nodes.map(|port| Target::plain(local(port)));
+    for (process, target) in processes.iter_mut().zip(&targets) {
+        answers(process, target, setting.ready)?;
+    }
+    let [target, others @ ..] = targets;
+    Ok(Server {
+        processes,
+        target,
+        others: others.into(),
+        started_in: begun.elapsed(),
+        home,
+    })
+}
+
 /// A gateway that finds the nodes by itself, and gives each its full share at once.
 pub(crate) fn gateway(cluster: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
     let (home, [addr, debug]) = (cluster.home.path(), ports()?.map(local));

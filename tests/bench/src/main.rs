@@ -59,6 +59,9 @@ struct Options {
     /// Instead of rows: runs the mix against a cluster under garbage collection and faults, and checks every answer
     #[arg(long, value_name = "MINUTES", conflicts_with = "rows")]
     soak: Option<u32>,
+    /// The soak runs on three machines with all roles, instead of separate roles
+    #[arg(long, requires = "soak")]
+    machines: bool,
     /// Number of rounds, in which each server runs each row
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -129,7 +132,8 @@ fn main() -> Result<()> {
     let bench = bench(&options, directory.path())?;
     machine::raise_open_files()?;
     if let Some(minutes) = options.soak {
-        return soak::run(&bench, Duration::from_mins(minutes.into()), &mut out);
+        let length = Duration::from_mins(minutes.into());
+        return soak::run(&bench, length, options.machines, &mut out);
     }
     let programs = programs(&options, &bench.roadstead)?;
     let mut notes = notes(&options, &programs, &bench);
@@ -345,6 +349,7 @@ fn bench(options: &Options, directory: &Path) -> Result<Bench> {
 fn programs(options: &Options, roadstead: &str) -> Result<Vec<ServerKind>> {
     let mut all = vec![
         ServerKind::Cluster,
+        ServerKind::Machines,
         ServerKind::Roadstead,
         ServerKind::Reference,
     ];
@@ -452,6 +457,7 @@ fn field<'a>(
             row.field(),
             Field::Clusters | Field::ClusterAlone | Field::Ours
         ),
+        ServerKind::Machines => row.field() == Field::Clusters,
         ServerKind::Reference if row.field() == Field::Ours => false,
         ServerKind::Roadstead | ServerKind::Reference => {
             !matches!(row.field(), Field::Proxies | Field::ClusterAlone)

@@ -29,6 +29,8 @@ pub(crate) enum ServerKind {
     Roadstead,
     /// Three members of the metadata service, and three nodes.
     Cluster,
+    /// Three processes that each run all roles.
+    Machines,
     /// Debian's `docker-registry`.
     Reference,
     Peer(Peer),
@@ -44,6 +46,7 @@ impl ServerKind {
         match self {
             Self::Roadstead => "roadstead",
             Self::Cluster => "roadstead cluster",
+            Self::Machines => "roadstead machines",
             Self::Reference => "docker-registry",
             Self::Peer(peer) => &peer.name,
             Self::Files => "nginx (files)",
@@ -55,12 +58,15 @@ impl ServerKind {
 
     /// Whether the server is Roadstead, with which the others are compared.
     pub(crate) fn is_ours(&self) -> bool {
-        matches!(self, Self::Roadstead | Self::Cluster | Self::Gateway)
+        matches!(
+            self,
+            Self::Roadstead | Self::Cluster | Self::Machines | Self::Gateway
+        )
     }
 
     fn executable<'a>(&'a self, roadstead: &'a str) -> &'a str {
         match self {
-            Self::Roadstead | Self::Cluster | Self::Gateway => roadstead,
+            Self::Roadstead | Self::Cluster | Self::Machines | Self::Gateway => roadstead,
             Self::Reference => "docker-registry",
             Self::Peer(peer) => peer.command.first().map_or("", String::as_str),
             Self::Files | Self::NginxProxy => "nginx",
@@ -143,6 +149,9 @@ impl Server {
     pub(crate) fn start(program: &ServerKind, setting: ServerOptions<'_>) -> Result<Self> {
         if *program == ServerKind::Cluster {
             return cluster::start(setting, "");
+        }
+        if *program == ServerKind::Machines {
+            return cluster::start_machines(setting, "");
         }
         let home = home()?;
         let [port] = ports()?;
@@ -251,7 +260,9 @@ fn configure(
         ServerKind::Roadstead => registry(setting, port, home)? + setting.logs,
         ServerKind::Reference => registry(setting, port, home)?,
         ServerKind::Peer(peer) => peer.configuration(setting.root, port),
-        ServerKind::Cluster => bail!("a cluster has no single configuration"),
+        ServerKind::Cluster | ServerKind::Machines => {
+            bail!("a cluster has no single configuration")
+        }
         ServerKind::Files => nginx(
             setting.connections,
             home,
@@ -286,7 +297,10 @@ fn configure(
             .collect()
     };
     Ok(match program {
-        ServerKind::Roadstead | ServerKind::Reference | ServerKind::Cluster => words(&["serve"]),
+        ServerKind::Roadstead
+        | ServerKind::Reference
+        | ServerKind::Cluster
+        | ServerKind::Machines => words(&["serve"]),
         ServerKind::Peer(peer) => peer.arguments(&file, setting.root, port),
         ServerKind::Files | ServerKind::NginxProxy => words(&["-e", "stderr", "-c"]),
         ServerKind::Gateway => words(&["gateway"]),

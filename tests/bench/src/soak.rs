@@ -7,6 +7,7 @@ mod client;
 mod entry;
 mod faults;
 mod fleet;
+mod machines;
 mod secrets;
 
 use std::io::Write;
@@ -23,10 +24,12 @@ use crate::measure::Bench;
 use crate::mix::{CLIENTS, Mix};
 use crate::process::pause;
 use crate::registry::Client;
+use crate::server::Server;
 use crate::work::together;
 use client::{PULLERS, SoakClient, SoakTally, verify};
-use faults::Fault;
+use entry::Entry;
 use fleet::Fleet;
+use machines::Machines;
 
 /// `gc.window`. A run waits for it and two seconds: one begins every 20 s.
 const WINDOW: Duration = Duration::from_secs(15);
@@ -40,25 +43,51 @@ const REMOVES_WITHIN: Duration = Duration::from_mins(5);
 /// From the recovery to the next fault, while the run's time lasts: collections need calm to finish.
 const CALM: Duration = Duration::from_secs(5);
 
+/// A cluster in one of its two forms.
+trait Soaked {
+    /// The number of kinds of faults, with which each run begins.
+    fn kinds(&self) -> usize;
+    fn entry(&self) -> Arc<Entry>;
+    /// Its first processes are the nodes.
+    fn cluster(&mut self) -> &mut Server;
+    /// Causes the fault with this number, which has healed at the return, and names it.
+    fn suffer(&mut self, count: usize, dice: &mut Rng) -> Result<String>;
+
+    fn logged_by_nodes(&mut self, text: &str) -> Result<usize> {
+        let nodes = self.cluster().processes.iter().take(NODES);
+        nodes.map(|node| node.count_in_log(text)).sum()
+    }
+}
+
 /// Runs for this long, and at least until each kind of fault has happened and garbage was removed.
-pub(crate) fn run(bench: &Bench, length: Duration, out: &mut impl Write) -> Result<()> {
+pub(crate) fn run(
+    bench: &Bench,
+    length: Duration,
+    on_machines: bool,
+    out: &mut impl Write,
+) -> Result<()> {
     let root = bench.empty_root()?;
     let window = WINDOW.as_secs();
     let gc = format!("gc: {{interval: 3s, grace: 5s, window: {window}s, untagged: true}}\n");
-    let mut fleet = Fleet::start(bench, bench.setting(root.path(), "/v2/"), &gc)?;
-    let outcome = soak(bench, &mut fleet, length, out);
-    let home = &mut fleet.cluster.home;
+    let setting = bench.setting(root.path(), "/v2/");
+    let mut fleet: Box<dyn Soaked> = if on_machines {
+        Box::new(Machines::start(bench, setting, &gc)?)
+    } else {
+        Box::new(Fleet::start(bench, setting, &gc)?)
+    };
+    let outcome = soak(bench, &mut *fleet, length, out);
+    let home = &mut fleet.cluster().home;
     home.disable_cleanup(outcome.is_err());
     outcome.with_context(|| format!("the soak failed; the logs are in {}", home.path().display()))
 }
 
 fn soak(
     bench: &Bench,
-    fleet: &mut Fleet<'_>,
+    fleet: &mut dyn Soaked,
     length: Duration,
     out: &mut impl Write,
 ) -> Result<()> {
-    let entry = Arc::clone(&fleet.entry);
+    let entry = fleet.entry();
     let mix = Mix::push(&entry.gateway(), bench.is_quick)?;
     let rate = if bench.is_quick { 40.0 } else { 100.0 };
     let (stop, began) = (AtomicBool::new(false), Instant::now());
@@ -75,8 +104,9 @@ fn soak(
         .into_iter()
         .fold(SoakTally::default(), SoakTally::plus);
     tally.kept.extend(mix.content().cloned());
+    let cluster = &*fleet.cluster();
     let lost = together(NODES, |node| {
-        let mut client = Client::new(fleet.cluster.target_of(node))?;
+        let mut client = Client::new(cluster.target_of(node))?;
         let lost = tally
             .kept
             .iter()
@@ -112,18 +142,17 @@ fn soak(
 
 /// Returns their number.
 fn cause_faults(
-    fleet: &mut Fleet<'_>,
+    fleet: &mut dyn Soaked,
     (began, length): (Instant, Duration),
     out: &mut impl Write,
 ) -> Result<usize> {
     let (mut dice, mut count) = (Rng::with_seed(1), 0);
-    while count < faults::FIRST.len() || began.elapsed() < length {
+    while count < fleet.kinds() || began.elapsed() < length {
         if began.elapsed() < length {
             pause(CALM);
         }
-        let fault = Fault::nth(count, &mut dice);
-        writeln!(out, "{:5} s: {fault}", began.elapsed().as_secs())?;
-        fault.cause(fleet, &mut dice).context(fault)?;
+        let at = began.elapsed().as_secs();
+        writeln!(out, "{at:5} s: {}", fleet.suffer(count, &mut dice)?)?;
         count += 1;
     }
     let ended = Instant::now();

@@ -37,6 +37,7 @@ fn every_row_of_clusters_is_measured() {
     let printed = measured(&["cluster-"]);
     let unharmed = printed.matches("beside a greedy client: 0 failures; p99 ");
     assert_eq!(unharmed.count(), 2, "{printed}");
+    assert!(printed.contains("roadstead machines"), "{printed}");
 }
 
 #[test]
@@ -108,8 +109,18 @@ fn no_server_and_no_file_is_left_when_the_benchmark_is_killed() {
 
 #[test]
 fn the_mix_loses_nothing_and_is_never_refused_under_collections_and_faults() {
+    soak(&[]);
+}
+
+#[test]
+fn the_mix_loses_nothing_and_is_never_refused_on_machines() {
+    soak(&["--machines"]);
+}
+
+fn soak(more: &[&str]) {
     let ran = Command::new(env!("CARGO_BIN_EXE_roadstead-bench"))
         .args(["--quick", "--soak", "0"])
+        .args(more)
         .output()
         .expect("the soak starts");
     let printed = String::from_utf8_lossy(&ran.stdout);

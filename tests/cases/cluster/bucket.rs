@@ -75,6 +75,7 @@ fn the_shipped_configurations_serve_a_bucket() {
                 "REGISTRY_STORAGE_S3_REGIONENDPOINT",
                 format!("http://{}", seaweed.addr()),
             )
+            .env("REGISTRY_STORAGE_CACHE_BLOBDESCRIPTOR", "redis")
             .env("REGISTRY_REDIS_ADDRS", format!("[{}]", redis.addr()))
             .env("REGISTRY_HTTP_ADDR", "127.0.0.1:0")
             .env("REGISTRY_HTTP_DEBUG_ADDR", "127.0.0.1:0");

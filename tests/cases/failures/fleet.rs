@@ -144,6 +144,48 @@ impl Fleet {
         fleet
     }
 
+    /// Three machines with one file, which find their entries by their addresses. They are the `nodes`. Clients reach
+    /// the first `entries` of them.
+    #[track_caller]
+    pub(super) fn of_machines(entries: usize) -> Self {
+        let (scratch, network, program) = (scratch(), Network::start(), &built("roadstead"));
+        let path = scratch.path();
+        let hosts = MEMBERS.map(|id| (id, network.join()));
+        let at =
+            |(id, host): &(u64, NetworkHost)| (*id, format!("{}:{METADATA_PORT}", host.addr()));
+        let text = format!(
+            "log: {{accesslog: {{disabled: true}}}}\nstorage:\n{}http: {{lameduck: 2s}}\n\
+             cluster:\n  secret: {SECRET}\n  machines: [{}]\n",
+            directory(&path.join("root")),
+            listed(&hosts.iter().map(at).collect())
+        );
+        let config = path.join("node-0.yml");
+        std::fs::write(&config, text).expect("a configuration");
+        let nodes = hosts.map(|(id, host)| {
+            let (name, home) = (format!("machine-{id}"), Home { program, path });
+            let mut machine = Machine::new(host, &name, "serve", &config, &home);
+            machine.variables = vec![("REGISTRY_METADATA_DIR".to_owned(), "log".to_owned())];
+            machine.launch();
+            machine
+        });
+        let addrs: Vec<_> = nodes.iter().take(entries).map(node_addr).collect();
+        let mut fleet = Self {
+            members: BTreeMap::new(),
+            nodes: nodes.into(),
+            gateways: Vec::new(),
+            redis: Redis::start(),
+            seaweed: None,
+            _emulator: None,
+            store_proxies: Vec::new(),
+            proxy: Proxy::connections(&addrs),
+            _network: network,
+            home: scratch,
+        };
+        fleet.serves("the start");
+        fleet.front_uses_all();
+        fleet
+    }
+
     /// Waits until every node accepts a push.
     #[track_caller]
     pub(super) fn serves(&mut self, after: &str) {
@@ -182,7 +224,7 @@ impl Fleet {
 
     /// A client of the entry point.
     pub(super) fn client(&self) -> Client {
-        if self.gateways.is_empty() {
+        if self.gateways.is_empty() && !self.members.is_empty() {
             Client::new(&self.proxy.url())
         } else {
             // A reused connection may end at any time, because processes restart.

@@ -1,4 +1,4 @@
-//! The compose file of a whole cluster: images are pushed and pulled while containers are killed.
+//! The compose files of a whole cluster: images are pushed and pulled while containers are killed.
 
 use std::time::Duration;
 
@@ -14,6 +14,28 @@ const HEALTHY: usize = 7;
 
 /// Only ends a case that hangs.
 const ELECTS_WITHIN: Duration = Duration::from_mins(10);
+
+#[test]
+fn three_composed_machines_take_pushes_while_one_is_killed() {
+    let machine = Machine::with_registry(&["roadstead:latest"]);
+    machine.add_image("app");
+    machine.write("/root/cluster/docker-compose.yml", composed("cluster.yml"));
+    machine.run(&format!(
+        "{HERE}
+         (umask 077; echo \"REGISTRY_CLUSTER_SECRET=$(openssl rand -base64 32)\" > cluster.env)
+         docker-compose up -d"
+    ));
+    let status = format!("{HERE}; docker-compose exec -T reg-1 roadstead cluster status");
+    let serve = format!("{status} | grep -c serving | grep -x 3");
+    machine.until("three machines serve", &serve);
+    machine.run("docker tag app localhost:5001/app; docker push localhost:5001/app");
+    machine.run("docker kill cluster_reg-1_1; docker pull localhost:5002/app");
+    machine.run("docker tag app localhost:5003/again");
+    pushed_and_pulled_back(&machine, "localhost:5003/again");
+    machine.run(&format!("{HERE}; docker-compose up -d --force-recreate"));
+    machine.until("the new containers serve", &serve);
+    machine.run(&format!("{HERE}; docker-compose down --volumes"));
+}
 
 #[test]
 fn a_composed_cluster_survives_killed_containers() {
@@ -33,7 +55,10 @@ fn a_composed_cluster_survives_killed_containers() {
 }
 
 fn start_cluster(machine: &Machine) {
-    machine.write("/root/cluster/docker-compose.yml", composed("cluster.yml"));
+    machine.write(
+        "/root/cluster/docker-compose.yml",
+        composed("cluster-roles.yml"),
+    );
     for (file, sample) in [
         ("cluster-member.yml", "cluster-member.yml"),
         ("cluster-node.yml", "cluster-node.yml"),

@@ -133,3 +133,32 @@ fn a_member_may_have_a_debug_address() {
     let member = load(&debug).metadata.unwrap();
     assert_eq!(member.debug.unwrap().to_string(), "localhost:7002");
 }
+
+const MACHINES: &str = "storage: inmemory
+cluster:
+  machines: [a:7000, b:7000, c:7000, d:7000, e:7000, f:7000]
+  secret: hunter2hunter2hunter2
+";
+
+#[test]
+fn the_first_five_machines_are_the_members() {
+    let config = load(&format!("{MACHINES}metadata: {{addr: ':7001'}}"));
+    assert_eq!((&config.metadata, config.machine()), (&None, None));
+    assert_eq!(config.machines().unwrap().all.len(), 6);
+    assert_eq!(config.cluster.unwrap().metadata.last().unwrap(), "e:7000");
+}
+
+#[test]
+fn settings_that_contradict_the_machines_are_mistakes() {
+    for (text, expected) in [
+        (format!("{MACHINES}  self: g:7000"), "write one of a:7000"),
+        (format!("{MACHINES}  metadata: [a:7000]"), "follows from"),
+        (format!("{MACHINES}metadata: {{id: 1}}"), "follows from"),
+        (MACHINES.replace("b:", "A:"), "twice"),
+        (MACHINES.replace("b:7000", "b"), "meta-1:7000"),
+        (MEMBER.replace("advertise", "self"), "cluster.machines"),
+    ] {
+        let found = reported(&text);
+        assert!(found.contains(expected), "{found}");
+    }
+}

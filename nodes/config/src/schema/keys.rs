@@ -2,7 +2,7 @@
 //! `mirrors`, `proxies`, `probes`, `limits`, `cluster`, `metadata`, `gateway`, `immutable`, `quotas`,
 //! `replication`, `retention`, `ui`, `gc`, `verify`).
 //!
-//! `DESIGN.md` says how to add a setting.
+//! Keys without a field have their row of the manual here, as a comment. `DESIGN.md` says how to add a setting.
 
 use super::ignored::{boolean, redis_backoff, redis_idle_time, repository_class, s3_log_level};
 use super::{KeyRow, Sensitivity, Status, ValueCheck, ValueSyntax};
@@ -12,11 +12,14 @@ const OBJECTS: &str = "this storage driver is not supported by this version yet;
      copy what lies under docker/registry/v2 there";
 
 pub(super) const KEYS: &[KeyRow] = &[
+    // `version` (`0.1`): version of the format; cannot be set by a variable. Required.
     used("version"),
     // Logging.
     used("loglevel"),
     used("log.{level,formatter,accesslog.disabled,reportcaller,shortversion}"),
     used("log.fields.*").text(),
+    // `log.hooks[].type` (`mail`): the only kind. Required.
+    // `log.hooks[].disabled` (boolean): turns the hook off. Default: false.
     used("log.hooks[].{type,disabled,levels[],options.from,options.to[]}"),
     used("log.hooks[].options.smtp.{addr,insecure}"),
     used("log.hooks[].options.smtp.username").text(),
@@ -28,6 +31,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("storage.inmemory.**"),
     used("storage.delete.enabled"),
     used("storage.redirect.disable"),
+    // `storage.tag.concurrencylimit` (number): no effect. Default: 0.
     ignored("storage.tag.concurrencylimit", |text| {
         scalar::count::<usize>(text).map(drop)
     }),
@@ -36,7 +40,9 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("storage.cache.{blobdescriptor,blobdescriptorsize,layerinfo}"),
     used("storage.cache.disk.dir").path(),
     used("storage.cache.disk.{maxsize,stale,pinned[]}"),
+    // `storage.{swift,oss}` (refused): drivers of the CNCF registry 2.
     refused("storage.{swift,oss}", OBJECTS),
+    // `storage.s3.v4auth` (boolean): no effect: requests always have version 4 signatures. Default: true.
     used(
         "storage.s3.{region,regionendpoint,forcepathstyle,bucket,encrypt,keyid,secure,skipverify,v4auth}",
     ),
@@ -48,6 +54,9 @@ pub(super) const KEYS: &[KeyRow] = &[
     ),
     used("storage.s3.{usedualstack,accelerate,usefipsendpoint}"),
     used("storage.s3.{accesskey,secretkey,sessiontoken}").secret(),
+    // `storage.s3.loglevel` (word): [no effect](#unsupported-settings); `debug`, `debugwithsigning`,
+    // `debugwithhttpbody`, `debugwithrequestretries`, `debugwithrequesterrors`, `debugwitheventstreambody`. Default:
+    // `off`.
     not_yet("storage.s3.loglevel").checked_by(s3_log_level),
     used("storage.gcs.{bucket,chunksize,maxconcurrency}"),
     used("storage.gcs.rootdirectory").path(),
@@ -59,9 +68,11 @@ pub(super) const KEYS: &[KeyRow] = &[
     ),
     used("storage.azure.rootdirectory").path(),
     // Releases before 3.1.
+    // `storage.azure.{copy_status_poll_max_retry,copy_status_poll_delay}` (texts): [no effect](#unsupported-settings).
     not_yet("storage.azure.{copy_status_poll_max_retry,copy_status_poll_delay}"),
     used("storage.azure.{accountkey,credentials.secret}").secret(),
     used("storage.azure.credentials.{type,clientid,tenantid}"),
+    // `storage.azure.connectionstring` (text): [no effect](#unsupported-settings).
     not_yet("storage.azure.connectionstring").secret(),
     not_yet("storage.swift.**").secret(),
     not_yet("storage.oss.**").secret(),
@@ -74,16 +85,25 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("auth.token.{service,issuer}").text(),
     used("auth.token.{rootcertbundle,jwks}").file(),
     used("auth.token.{realm,signingalgorithms[],autoredirect,autoredirectpath}"),
+    // `middleware.registry[].{name,disabled,options}` (refused unless disabled): middleware that is compiled into the
+    // CNCF registry, and may restrict access.
     not_yet("middleware.registry[].{name,disabled,options.**}"),
+    // `middleware.repository[].{name,disabled,options}` (refused unless disabled): middleware that is compiled into the
+    // CNCF registry, and may restrict access.
     not_yet("middleware.repository[].{name,disabled,options.**}"),
+    // `middleware.storage[].name` (`cloudfront`, `redirect`, `rewrite`): the kind of middleware. Required.
+    // `middleware.storage[].disabled` (boolean): ignores the entry. Default: false.
     used("middleware.storage[].{name,disabled}"),
     used("middleware.storage[].options.{baseurl,keypairid,duration,ipfilteredby}"),
     used("middleware.storage[].options.privatekey").file(),
     used("middleware.storage[].options.{awsregion,updatefrequency,updatefrenquency,iprangesurl}"),
     used("middleware.storage[].options.{scheme,host,trimpathprefix}"),
+    // `policy.repository.classes` (no effect): limits repositories to the classes `image` or `plugin`.
     not_yet("policy.repository.classes[]").checked_by(repository_class),
     // The HTTP server.
     used("http.{addr,net,host,aliases[],prefix,relativeurls,draintimeout,http2.disabled}"),
+    // `http.h2c.enabled` (boolean): no effect: HTTP/2 without TLS (h2c, by prior knowledge) is served unless
+    // `http2.disabled` is set. Default: false.
     ignored("http.h2c.enabled", boolean),
     used("http.headers.*[]").header(),
     used("http.{secret,previoussecret}").secret(),
@@ -99,6 +119,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("http.tls.letsencrypt.{encryptionkey,eab.key}").secret(),
     // Connections to other servers.
     used("notifications.events.includereferences"),
+    // `notifications.endpoints[].disabled` (boolean): turns it off; its undelivered events wait. Default: false.
     used("notifications.endpoints[].{disabled,url,timeout,threshold,backoff,ordered}"),
     used("notifications.endpoints[].name").text(),
     used("notifications.endpoints[].headers.*[]")
@@ -114,13 +135,18 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("redis.tls.enabled"),
     used("redis.tls.{certificate,key,rootcas[],clientcas[]}").file(),
     // All requests to Redis share one connection, and none is retried.
+    // `redis.{contexttimeoutenabled,poolfifo,unstableresp3}` (booleans): no effect.
     ignored(
         "redis.{contexttimeoutenabled,poolfifo,unstableresp3}",
         boolean,
     ),
+    // `redis.{maxretries,poolsize,minidleconns,maxidleconns,maxactiveconns,pool.maxidle,pool.maxactive}` (numbers): no
+    // effect.
     ignored("redis.maxretries", |text| {
         scalar::attempts(text, 0).map(drop)
     }),
+    // `redis.{minretrybackoff,maxretrybackoff,pooltimeout,connmaxidletime,connmaxlifetime,pool.idletimeout}` (durations):
+    // no effect.
     ignored("redis.{minretrybackoff,maxretrybackoff}", redis_backoff),
     ignored("redis.pooltimeout", |text| scalar::duration(text).map(drop)),
     ignored(
@@ -138,9 +164,11 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("proxy.{anonymous,freshness,delay,maxsize,bandwidth,pinned[],repositories[],realms[]}"),
     used("proxy.token").secret(),
     used("proxy.{cacert,certificate,key}").file(),
-    used("mirrors.*.{remoteurl,ns[],exec.command,exec.lifetime,ttl,cachewritetimeout}"),
-    used("mirrors.*.delay"),
+    used("mirrors.*.{remoteurl,ns[],exec.command,exec.lifetime,delay,ttl,cachewritetimeout}"),
+    // `mirrors.*.{delay,repositories,ttl,cachewritetimeout,maxsize,pinned,bandwidth}` (as in `proxy`): what is cached.
     used("mirrors.*.{anonymous,freshness,maxsize,bandwidth,pinned[],repositories[],realms[]}"),
+    // `mirrors.*.{username,password,exec.command,exec.lifetime,token,realms,cacert,certificate,key}` (as in `proxy`):
+    // the login, if there is one.
     used("mirrors.*.username").text(),
     used("mirrors.*.{password,token}").secret(),
     used("mirrors.*.{cacert,certificate,key}").file(),
@@ -152,7 +180,9 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("replication.peers.*.{password,token}").secret(),
     used("replication.peers.*.{cacert,certificate,key}").file(),
     used("replication.peers.*.pull[].{repositories[],tags[],prefix}").text(),
+    // `reporting.bugsnag.{apikey,releasestage,endpoint}` (no effect): error reports of the CNCF registry 2.
     not_yet("reporting.bugsnag.{releasestage,endpoint}"),
+    // `reporting.newrelic.{licensekey,name,verbose}` (no effect): error reports of the CNCF registry 2.
     not_yet("reporting.newrelic.{name,verbose}"),
     not_yet("reporting.{bugsnag.apikey,newrelic.licensekey}").secret(),
     // Health and limits.
@@ -162,19 +192,22 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("health.http[].{uri,statuscode,timeout,interval,threshold}"),
     used("health.http[].headers.*[]").secret().header(),
     used("health.tcp[].{addr,timeout,interval,threshold}"),
-    used("catalog.maxentries"),
+    used("catalog.{maxentries,challenge}"),
     used("tags.maxtags"),
     used("validation.{enabled,disabled,manifests.layers}"),
     used("validation.manifests.urls.{allow[],deny[]}").text(),
     used("validation.manifests.indexes.{platforms,platformlist[].architecture,platformlist[].os}"),
+    // `compatibility.schema1.{enabled,signingkeyfile}` (no effect): docker schema 1 manifests, in the CNCF registry 2.
     not_yet("compatibility.schema1.signingkeyfile").file(),
     not_yet("compatibility.schema1.enabled").checked_by(boolean),
     // Roadstead's own.
-    used("catalog.challenge"),
     used("ui.oidc.{issuer,discovery,clientauth,userinfo,tokendays}"),
     used("ui.oidc.cacert").file(),
     used("ui.oidc.{name,clientid,scopes[],userclaim,groupsclaim}").text(),
     used("ui.oidc.clientsecret").secret(),
+    // `access.blocked[].digest` (digest, also as `name@sha256:…`): an image, an index with its platforms, or a layer
+    // with the images that contain it. Required.
+    // `access.blocked[].reason` (text): shown to clients, in the log and in the web UI. Default: `no reason given`.
     used("access.blocked[].{digest,reason}").text(),
     used("access.groups.*[]").text(),
     used("access.rules[].{repositories[],users[],groups[]}").text(),
@@ -187,7 +220,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("limits.{manifestsize,bodyidle,memory,requests,connections}"),
     used("limits.clients.{rate,burst,transfers,dryrun,exempt.networks[]}"),
     used("limits.clients.exempt.users[]").text(),
-    used("cluster.{metadata[],advertise}"),
+    used("cluster.{machines[],self,metadata[],advertise}"),
     used("cluster.{secret,previoussecret}").secret(),
     used("cluster.tls.{certificate,key,ca}").file(),
     used("metadata.dir").path(),
@@ -197,9 +230,13 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("gateway.tls.{certificate,key,clientcas[]}").file(),
     used("gateway.tls.{clientauth,minimumtls,ciphersuites[]}"),
     used("gateway.tls.more[].{certificate,key}").file(),
+    // `gateway.tls.letsencrypt.{email,hosts,directoryurl,directoryca,eab.keyid,eab.key}` (as in
+    // [`http.tls.letsencrypt`](#httptlsletsencrypt)): account, names and authority.
     used("gateway.tls.letsencrypt.{email,hosts[],directoryurl}"),
+    // `gateway.tls.letsencrypt.cachefile` (path): as in `http.tls.letsencrypt`. Required without `cluster.metadata`.
     used("gateway.tls.letsencrypt.cachefile").file(),
-    // Roadstead's own.
+    // `gateway.tls.letsencrypt.{challenge,challengeaddr,encryptionkey}` (as in
+    // [`http.tls.letsencrypt`](#httptlsletsencrypt)): challenge, and encryption of the keys.
     used("gateway.tls.letsencrypt.{challenge,challengeaddr,eab.keyid}"),
     used("gateway.tls.letsencrypt.directoryca").file(),
     used("gateway.tls.letsencrypt.{encryptionkey,eab.key}").secret(),

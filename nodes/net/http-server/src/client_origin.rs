@@ -15,7 +15,7 @@ use host::is_host;
 /// The connection that a request arrived on.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ConnectionInfo {
-    /// `None` for a unix socket, whose clients are trusted.
+    /// `None` for a unix socket, and for a node that has the credentials of the cluster: these peers are trusted.
     pub address: Option<SocketAddr>,
     pub is_tls: bool,
 }

@@ -37,6 +37,7 @@ pub use receipt::{
     ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport, NEW_SECRET_RECEIPT, RECEIPT, ReceiptKey,
     ReceiptRequest,
 };
+pub use roadstead_listen::NODE_TLS_MARK;
 pub use tcp_keepalive::enable_tcp_keepalive;
 pub use unsent::{MANY_UNSENT, limit_unsent};
 pub use workers::Workers;

@@ -15,6 +15,6 @@ pub use listener::{Listener, Peer};
 pub use prefixed_stream::PrefixedStream;
 pub use stream::Stream;
 pub use tls::{
-    AcceptError, ChallengeCertificate, KernelTlsStream, PLAIN_HTTP_ANSWER, PlainHttp, RecordReader,
-    ServerTls, SuppliedCertificate, TlsError, TlsOptions, TlsStream,
+    AcceptError, ChallengeCertificate, KernelTlsStream, NODE_TLS_MARK, NodeTls, PLAIN_HTTP_ANSWER,
+    PlainHttp, RecordReader, ServerTls, SuppliedCertificate, TlsError, TlsOptions, TlsStream,
 };

@@ -6,6 +6,7 @@ mod error;
 mod expiry;
 mod files;
 mod kernel;
+mod node_tls;
 mod parsed_certificate;
 mod reload;
 mod server_certificate;
@@ -25,6 +26,7 @@ use tokio::sync::Mutex;
 pub use accept::{AcceptError, PLAIN_HTTP_ANSWER, PlainHttp, TlsStream};
 pub use error::TlsError;
 pub use kernel::{KernelTlsStream, RecordReader};
+pub use node_tls::{NODE_TLS_MARK, NodeTls};
 pub use supplied::{ChallengeCertificate, SuppliedCertificate};
 
 use reload::ReloadState;

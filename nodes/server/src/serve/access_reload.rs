@@ -131,6 +131,9 @@ impl AccessReload {
         new.suspects.clone_from(&self.current.suspects);
         let access = std::mem::replace(&mut new.access, self.current.access.clone());
         let blocked = std::mem::replace(&mut new.blocked, self.current.blocked.clone());
+        if let Some(machines) = new.cluster.as_mut().and_then(|it| it.machines.as_mut()) {
+            machines.own = self.current.machine().map(str::to_owned);
+        }
         if new != self.current {
             tracing::warn!(
                 file = %self.file.display(),

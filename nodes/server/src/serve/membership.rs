@@ -6,12 +6,14 @@ use anyhow::{Context as _, Result};
 use roadstead_content::Backend;
 use roadstead_gateway::proof_key;
 use roadstead_http_server::NodeIdentity;
-use roadstead_listen::Listener;
+use roadstead_listen::{Listener, NodeTls};
+use roadstead_metadata_client::transport::ClusterIdentity;
+use roadstead_storage_driver::Driver;
 use roadstead_util::Supervisor;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{ColdNode, JoiningNode, LeaseReader, StartingNode};
+use crate::cluster::{ColdNode, JoiningNode, LeaseReader, StartingNode, recovery};
 use crate::wiring::listeners;
 
 /// The tasks of a membership. A single registry has none.
@@ -25,10 +27,14 @@ pub(super) struct ClusterMembership {
     pub(super) has_failed_to_start: bool,
     /// Set if the node serves before it has joined.
     pub(super) cold: Option<ColdNode>,
+    /// The node's address for gateways, and its storage without the claim's guard.
+    pub(super) node: Option<(String, Arc<dyn Driver>)>,
     /// For the metrics of the debug server.
     pub(super) lease_reader: Option<LeaseReader>,
     /// Proves the membership to gateways.
     pub(super) identity: Option<Arc<NodeIdentity>>,
+    /// For connections to other nodes.
+    pub(super) credentials: Option<ClusterIdentity>,
 }
 
 /// The state of the task that joins.
@@ -56,11 +62,12 @@ impl ClusterMembership {
             return membership;
         };
         membership.lease_reader = Some(node.lease_reader(backend.lease.clone()));
-        let cluster = backend.config.cluster.as_ref();
-        let advertised = cluster.and_then(|cluster| cluster.advertise.clone());
-        let address = advertised.unwrap_or_else(|| listeners::address(listeners));
-        let identity = NodeIdentity::new(proof_key(&backend.config), address.clone());
+        let address = listeners::advertised(&backend.config, listeners);
+        let tls = Some(NodeTls(node.credentials.server_config()));
+        let identity = NodeIdentity::new(proof_key(&backend.config), address.clone(), tls);
+        membership.credentials = Some(node.credentials);
         membership.identity = Some(Arc::clone(&identity));
+        membership.node = Some((address.clone(), node.driver));
         let (joined, mut cold_start) = (membership.joined.clone(), node.cold_start);
         let task = MembershipTask {
             backend: backend.clone(),
@@ -70,7 +77,14 @@ impl ClusterMembership {
             drain: drain.clone(),
             ended: membership.ended.clone(),
         };
-        let clocks = node.remote.follow_clocks(task.address.clone());
+        let clocks = Arc::clone(&node.remote).follow_clocks(task.address.clone());
+        let (remote, has_joined) = (Arc::clone(&node.remote), joined.clone().cancelled_owned());
+        let following =
+            recovery::follow(backend.clone(), remote, node.claim_given_up, drain.clone());
+        Supervisor::until(drain).spawn("recovery", async {
+            has_joined.await;
+            following.await;
+        });
         membership.tasks.push(tokio::spawn(task.run(node.claiming)));
         Supervisor::until(&membership.ended).spawn("clock comparison", clocks.await);
         tokio::select! {

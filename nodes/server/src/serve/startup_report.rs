@@ -83,7 +83,7 @@ fn log_unshared_settings(config: &Config, role: ServerRole) {
 fn warn_of_single_server(config: &Config, role: ServerRole) {
     if config.cluster.is_some() && role == ServerRole::Alone {
         tracing::warn!(
-            "cluster: has no effect on `roadstead serve`; start a node of the cluster with `roadstead registry`"
+            "cluster: has no effect on `roadstead serve` without cluster.machines; write that, or start a node of the cluster with `roadstead registry`"
         );
     }
 }

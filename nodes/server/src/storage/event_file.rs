@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use roadstead_config::Config;
 
-use super::{EVENTS, default_directory};
+use super::{EVENTS, local_directory};
 
 /// The file for a cluster node's queues of notifications, if there are endpoints.
 pub(super) fn of_node(config: &Config) -> Result<Option<PathBuf>> {
@@ -14,7 +14,7 @@ pub(super) fn of_node(config: &Config) -> Result<Option<PathBuf>> {
         return Ok(None);
     }
     let named = config.metadata_dir.as_deref();
-    let path = named.map_or_else(default_directory, Path::to_owned);
+    let path = local_directory(config);
     match (usable(&path), named) {
         (Ok(()), _) => Ok(Some(path.join(EVENTS))),
         (Err(error), Some(_)) => {

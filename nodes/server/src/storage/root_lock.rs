@@ -6,12 +6,16 @@
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_util::{Reserve, is_disk_full};
+use roadstead_util::{FailureStreak, Reserve, is_disk_full};
 
 /// In the storage root, outside the CNCF registry's layout.
 const FILE: &str = "lock";
+
+/// Longer than the restart of a single registry that is to stay one.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Held until dropped.
 #[derive(Debug)]
@@ -30,10 +34,20 @@ impl RootLock {
         Self::take(root, File::try_lock, taken)
     }
 
-    /// For a node of a cluster.
-    pub(super) fn shared(root: &Path) -> Result<Self> {
+    /// For a node of a cluster. A new machine waits for the single registry that is about to become a machine, too.
+    pub(super) async fn shared(root: &Path, waits: bool) -> Result<Self> {
         let taken = "is in use by a roadstead that serves it alone, not as a node of a cluster; stop that one first";
-        Self::take(root, File::try_lock_shared, taken)
+        let failures = FailureStreak::default();
+        loop {
+            match Self::take(root, File::try_lock_shared, taken) {
+                Err(error) if waits && error.to_string().ends_with(taken) => {}
+                locked => return locked,
+            }
+            if failures.begin() {
+                tracing::warn!(root = %root.display(), "waiting until the single registry on this storage stops, or restarts with cluster.machines");
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 
     fn take(

@@ -1,7 +1,7 @@
 //! Listeners and their TLS: `http.addr`, `http.net`, `http.tls` and the like.
 
 use anyhow::{Context as _, Result};
-use roadstead_config::{GatewaySettings, HostPort, HttpSettings, ListenAddr};
+use roadstead_config::{Config, GatewaySettings, HostPort, HttpSettings, ListenAddr};
 use roadstead_listen::{BindOptions, Listener, ServerTls, SystemdSockets, TlsOptions, bind};
 
 /// Binds `http.addr`, unless systemd has opened a socket.
@@ -36,6 +36,15 @@ pub(crate) fn port(listeners: &[Listener]) -> Option<u16> {
 pub(crate) fn address(listeners: &[Listener]) -> String {
     let host = crate::host_name();
     port(listeners).map_or_else(|| host.clone(), |port| format!("{host}:{port}"))
+}
+
+/// The address of a node for gateways and other nodes.
+pub(crate) fn advertised(config: &Config, listeners: &[Listener]) -> String {
+    let named = config.cluster.as_ref().and_then(|it| it.advertise.clone());
+    named.unwrap_or_else(|| match config.machine().zip(port(listeners)) {
+        Some((entry, port)) => format!("{}:{port}", crate::machine::host(entry)),
+        None => address(listeners),
+    })
 }
 
 /// Reads the certificate and its key. Blocks.

@@ -4,11 +4,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use fastrand::Rng;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::Soaked;
 use super::entry::{EarlierWork, Entry};
+use super::faults::{FIRST, Fault};
 use super::secrets::Secrets;
 use crate::cluster::{self, MEMBERS, NODES};
 use crate::content::Blob;
@@ -169,10 +172,25 @@ impl<'a> Fleet<'a> {
     pub(super) fn running_work_ends(&self) -> Result<()> {
         self.entry.move_to(self.gateway.target.clone()).wait()
     }
+}
 
-    pub(super) fn logged_by_nodes(&self, text: &str) -> Result<usize> {
-        let nodes = self.cluster.processes.iter().take(NODES);
-        nodes.map(|node| node.count_in_log(text)).sum()
+impl Soaked for Fleet<'_> {
+    fn kinds(&self) -> usize {
+        FIRST.len()
+    }
+
+    fn entry(&self) -> Arc<Entry> {
+        Arc::clone(&self.entry)
+    }
+
+    fn cluster(&mut self) -> &mut Server {
+        &mut self.cluster
+    }
+
+    fn suffer(&mut self, count: usize, dice: &mut Rng) -> Result<String> {
+        let fault = Fault::nth(count, dice);
+        fault.cause(self, dice).context(fault)?;
+        Ok(fault.to_string())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The credentials of a process: a key derived from the cluster's secret, or the operator's certificates.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,6 +11,9 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use super::connect_failure::PeerAuth;
 use super::pinned_key::PinnedKey;
@@ -119,6 +123,22 @@ impl ClusterIdentity {
             client: Arc::new(client),
             keys,
         }
+    }
+
+    /// The server side, for a node's port.
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.server)
+    }
+
+    /// The handshake with the node at `host`, for HTTP/1.1.
+    pub async fn handshake(
+        &self,
+        stream: TcpStream,
+        host: &str,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let name = self.name_of(host).ok_or(io::ErrorKind::InvalidInput)?;
+        let connector = TlsConnector::from(Arc::clone(&self.client));
+        connector.with_alpn(Vec::new()).connect(name, stream).await
     }
 
     pub(super) fn auth(&self) -> PeerAuth {

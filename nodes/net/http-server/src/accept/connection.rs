@@ -4,10 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt as _;
-use roadstead_listen::{AcceptError, Peer, Stream};
+use futures::{FutureExt as _, TryFutureExt as _};
+use roadstead_listen::{AcceptError, NODE_TLS_MARK, Peer, Stream};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio_io_timeout::TimeoutStream;
 
 use super::connection_limit::ConnectionPermit;
@@ -36,6 +37,8 @@ pub(super) struct Connection {
     /// Whether the socket still has to take bytes that were written.
     pub(super) unwritten: PendingWrites,
     pub(super) hangup: Hangup,
+    /// The peer has asked for TLS with the cluster's credentials. It sends no request unless it has them.
+    pub(super) is_from_node: bool,
 }
 
 impl Connection {
@@ -48,6 +51,7 @@ impl Connection {
             files: None,
             unwritten: PendingWrites::default(),
             hangup: Hangup::default(),
+            is_from_node: false,
         }
     }
 
@@ -57,6 +61,12 @@ impl Connection {
         if let Stream::Tcp(socket) = &stream {
             enable_tcp_keepalive(socket);
             limit_unsent(socket, false);
+            if self.context.options.node.is_some() {
+                let Some(first) = self.first_byte(socket).await else {
+                    return;
+                };
+                self.is_from_node = first == NODE_TLS_MARK;
+            }
         }
         let Some(stream) = self.kernel_handshake(stream).await else {
             return;
@@ -64,7 +74,7 @@ impl Connection {
         let encrypts = self.context.tls.is_some() && !matches!(stream, Stream::KernelTls(_));
         let stream = SendfileStream::new(stream);
         self.unwritten = stream.unwritten.clone();
-        if !encrypts {
+        if !encrypts && !self.is_from_node {
             self.files = Some(stream.files.clone());
         }
         let mut stream = TimeoutStream::new(stream);
@@ -87,10 +97,22 @@ impl Connection {
         }
     }
 
+    /// Leaves the byte in the socket. `None` if none arrives.
+    async fn first_byte(&self, socket: &TcpStream) -> Option<u8> {
+        let within = match self.context.tls {
+            Some(_) => HANDSHAKE_TIMEOUT,
+            None => self.context.options.keep_alive,
+        };
+        let mut first = [0];
+        let peeking = Box::pin(tokio::time::timeout(within, socket.peek(&mut first)));
+        let peeked = self.unless_closing(peeking).await;
+        matches!(peeked, Some(Ok(Ok(1)))).then_some(first[0])
+    }
+
     /// The stream after its handshake if the kernel encrypts it, else unchanged. `None` if the handshake failed.
     async fn kernel_handshake(&self, stream: Stream) -> Option<Stream> {
         let tls = self.context.tls.as_ref().filter(|tls| tls.is_in_kernel());
-        match (tls, stream) {
+        match (tls.filter(|_| !self.is_from_node), stream) {
             // A PROXY header would come before the handshake.
             (Some(tls), Stream::Tcp(socket)) if self.context.options.proxy_protocol.is_none() => {
                 let handshake = Box::pin(tls.accept_in_kernel(socket, HANDSHAKE_TIMEOUT));
@@ -105,11 +127,18 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Some(tls) = self.context.tls.clone().filter(|_| self.files.is_none()) else {
-            return self.detect_http(stream).await;
+        let context = Arc::clone(&self.context);
+        let of_nodes = context.options.node.as_ref().and_then(|it| it.tls.as_ref());
+        let handshake = match (self.is_from_node, of_nodes, &context.tls) {
+            (true, Some(tls), _) => tls.accept(stream, HANDSHAKE_TIMEOUT).boxed(),
+            (true, None, _) => return,
+            (false, _, Some(tls)) if self.files.is_none() => {
+                tls.accept(stream, HANDSHAKE_TIMEOUT).boxed()
+            }
+            (false, ..) => return self.detect_http(stream).await,
         };
         // Each future that the stream is passed to would keep a kilobyte for it.
-        let handshake = Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT).map_ok(Box::new));
+        let handshake = Box::pin(handshake.map_ok(Box::new));
         if let Some(stream) = Box::pin(self.established(handshake)).await {
             Box::pin(self.detect_http(stream)).await;
         }

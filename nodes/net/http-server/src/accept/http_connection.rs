@@ -208,7 +208,7 @@ impl Connection {
             read_ahead: http_stream.read_ahead.clone(),
             peer: self.peer,
             connection: ConnectionInfo {
-                address: self.peer.address(),
+                address: self.peer.address().filter(|_| !self.is_from_node),
                 is_tls: self.context.tls.is_some(),
             },
             files: self.files.clone(),

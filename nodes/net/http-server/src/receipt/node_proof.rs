@@ -14,6 +14,7 @@ use axum::body::Body;
 use hmac::{Hmac, Mac as _};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
+use roadstead_listen::NodeTls;
 use roadstead_util::hex;
 use sha2::Sha256;
 
@@ -79,18 +80,31 @@ impl NodeChallenge<'_> {
 pub struct NodeIdentity {
     key: ReceiptKey,
     address: String,
+    /// For the connections of other nodes.
+    pub(crate) tls: Option<NodeTls>,
     /// A node that has started without a quorum may join the successor of a lost metadata service.
     clusters: RwLock<Vec<String>>,
 }
 
 impl NodeIdentity {
-    pub fn new(key: ReceiptKey, address: String) -> Arc<Self> {
+    pub fn new(key: ReceiptKey, address: String, tls: Option<NodeTls>) -> Arc<Self> {
         let clusters = RwLock::new(vec![String::new()]);
         Arc::new(Self {
             key,
             address,
+            tls,
             clusters,
         })
+    }
+
+    /// The advertised address.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The id of the cluster that was added last.
+    pub fn cluster(&self) -> Option<String> {
+        self.clusters.read().last().cloned()
     }
 
     /// Adds the id of a cluster whose storage the node serves.
@@ -147,7 +161,7 @@ mod tests {
     };
 
     fn prove(key: &ReceiptKey, challenge: &str) -> Option<HeaderValue> {
-        let node = NodeIdentity::new(key.clone(), "a:1".to_owned());
+        let node = NodeIdentity::new(key.clone(), "a:1".to_owned(), None);
         node.add_cluster("c".to_owned());
         node.prove(challenge)
     }

@@ -8,6 +8,10 @@ use crate::StorePath;
 
 /// The problems that each node of a cluster sees, for the web UI.
 pub const NODE_REPORTS: StorePath = StorePath::literal("/roadstead/status");
+/// The addresses of the nodes with a lease, for a node that reaches no member.
+pub const NODE_ADDRESSES: StorePath = StorePath::literal("/roadstead/nodes");
+/// The reports of nodes that reach no member of the metadata service.
+pub const CUT_OFF_NODES: StorePath = StorePath::literal("/roadstead/cut-off");
 /// The claim of the single server.
 pub const SERVER: StorePath = StorePath::literal("/roadstead/server");
 /// Flags that tell whether a process has removed content without a claim.
@@ -20,6 +24,8 @@ pub const CLOCK: StorePath = StorePath::literal("/roadstead/clock");
 pub const STORE_ID: StorePath = StorePath::literal("/roadstead/store");
 /// The id of the cluster that serves the storage.
 pub const CLUSTER_ID: StorePath = StorePath::literal("/roadstead/cluster");
+/// A flag while `roadstead cluster recover` runs: nodes without a quorum give up the claim.
+pub const RECOVERY: StorePath = StorePath::literal("/roadstead/recovery");
 /// Proofs that a joining node has the cluster's storage.
 pub const JOINS: StorePath = StorePath::literal("/roadstead/joins");
 /// The state that a node needs to serve pulls before it has joined.

@@ -1,0 +1,156 @@
+//! A machine of `cluster.machines`: its entry in the list, and its directory.
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail, ensure};
+use roadstead_config::{ClusterMachines, Config, DriverKind, HostPort, ProgramName};
+
+use crate::storage::default_directory;
+use crate::{host_name, program_name};
+
+/// The systemd units create it. A separate member has the same, so it can become a machine with its log.
+const OF_UNITS: &str = "/var/lib/roadstead-metadata";
+
+/// Makes this process the machine that it runs on, if the configuration has machines. Blocks.
+pub fn settle(config: &mut Config) -> Result<()> {
+    if let Some(machines) = config.cluster.as_mut().and_then(|it| it.machines.as_mut()) {
+        machines.own = Some(own_entry(machines)?);
+    }
+    Ok(())
+}
+
+/// The entry that `cluster.self` names, else the one with this machine's name, else the one with one of its addresses.
+/// Blocks.
+pub fn own_entry(machines: &ClusterMachines) -> Result<String> {
+    if let Some(named) = &machines.named {
+        return Ok(named.clone());
+    }
+    let name = host_name();
+    let all = machines.all.iter().map(String::as_str);
+    let mut found: Vec<_> = all.clone().filter(|it| has_name(it, &name)).collect();
+    if found.len() != 1 {
+        let resolved = |entry: &str| entry.to_socket_addrs().into_iter().flatten();
+        let by_address: Vec<_> = all.filter(|it| resolved(it).any(is_local)).collect();
+        if !by_address.is_empty() {
+            found = by_address;
+        }
+    }
+    match found[..] {
+        [own] => Ok(own.to_owned()),
+        [] => bail!(
+            "cluster.machines: no entry has the name of this machine ({name}) or one of its addresses; add the machine, or name \
+             its entry in cluster.self (REGISTRY_CLUSTER_SELF)"
+        ),
+        _ => bail!(
+            "cluster.machines: several entries lead to this machine ({}); name that of this process in cluster.self \
+             (REGISTRY_CLUSTER_SELF)",
+            found.join(", ")
+        ),
+    }
+}
+
+/// The host of an entry, as it is written.
+pub(crate) fn host(entry: &str) -> &str {
+    entry.rsplit_once(':').map_or(entry, |(host, _port)| host)
+}
+
+/// One of the two names may lack the domain.
+fn has_name(entry: &str, name: &str) -> bool {
+    let is_short_for = |short: &str, long: &str| {
+        let first = long.split('.').next().unwrap_or_default();
+        short.eq_ignore_ascii_case(first) || short.eq_ignore_ascii_case(long)
+    };
+    is_short_for(name, host(entry)) || is_short_for(host(entry), name)
+}
+
+/// Asks the routing table, and sends nothing. A bind would also succeed for a floating address of another machine.
+fn is_local(address: SocketAddr) -> bool {
+    let any = if address.is_ipv4() {
+        "0.0.0.0:0"
+    } else {
+        "[::]:0"
+    };
+    let source = UdpSocket::bind(any).and_then(|it| it.connect(address).and(it.local_addr()));
+    address.ip().is_loopback() || source.is_ok_and(|source| source.ip() == address.ip())
+}
+
+/// `metadata.addr`, else the port of the entry: at its IP address if it is one of this machine, or at all.
+pub fn member_addr(machines: &ClusterMachines, entry: &str) -> HostPort {
+    let mut listed: HostPort = entry.parse().unwrap_or_default();
+    let ip = listed.connect_host().parse::<IpAddr>();
+    if !ip.is_ok_and(|ip| is_local((ip, listed.port).into())) {
+        listed.host = None;
+    }
+    machines.addr.clone().unwrap_or(listed)
+}
+
+/// `metadata.dir`, else the first of the usual directories that is not in the storage.
+pub fn directory(config: &Config) -> PathBuf {
+    let (first, second) = match program_name() {
+        // The image's volume comes first.
+        ProgramName::Registry => (default_directory(), "/var/lib/roadstead".into()),
+        _ if Path::new(OF_UNITS).symlink_metadata().is_ok() => {
+            (OF_UNITS.into(), default_directory())
+        }
+        _ => (default_directory(), "metadata".into()),
+    };
+    let default = if is_shared(config, &first) {
+        second
+    } else {
+        first
+    };
+    config.metadata_dir.clone().unwrap_or(default)
+}
+
+/// Fails if the machines would share their member's log.
+pub fn validate_directory(config: &Config) -> Result<()> {
+    let directory = directory(config);
+    ensure!(
+        !is_shared(config, &directory),
+        "metadata.dir: {} is inside the storage, which all machines share; name a directory on a local disk",
+        directory.display()
+    );
+    Ok(())
+}
+
+fn is_shared(config: &Config, directory: &Path) -> bool {
+    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
+        return false;
+    };
+    resolved(directory).starts_with(resolved(root))
+}
+
+/// Without symbolic links, as far as the path exists.
+fn resolved(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_no_working_directory| path.to_owned());
+    let real = |above: &Path| {
+        Some(
+            above
+                .canonicalize()
+                .ok()?
+                .join(path.strip_prefix(above).ok()?),
+        )
+    };
+    path.ancestors()
+        .find_map(real)
+        .unwrap_or_else(|| path.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_matches_with_and_without_its_domain() {
+        for (entry, name, matches) in [
+            ("reg1.example.com:7000", "reg1", true),
+            ("REG1:7000", "reg1.example.com", true),
+            ("reg1.example.com:7000", "reg1.example.com", true),
+            ("reg1.example.com:7000", "reg1.example.org", false),
+            ("reg10:7000", "reg1", false),
+        ] {
+            assert_eq!(has_name(entry, name), matches, "{entry} {name}");
+        }
+    }
+}

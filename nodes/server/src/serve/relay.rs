@@ -1,0 +1,185 @@
+//! The gateway inside a node, which relays requests that the node cannot serve.
+//!
+//! ```text
+//! /roadstead/nodes/<epoch>-<host>_<port>      empty; written by each node when it gets a lease
+//! ```
+//! By these files, a node that reaches no member finds the others. They are hints: health checks decide.
+
+use std::net::Ipv6Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use roadstead_api::Health;
+use roadstead_config::{AuthSettings, Config, ExpectedStatus, GatewaySettings};
+use roadstead_content::Backend;
+use roadstead_gateway::{
+    ClusterNodes, Gateway, GatewayOptions, GatewayTelemetry, LocalNode, NodeInfo, PushAbility,
+    Relay, UpstreamConnector, debug_router,
+};
+use roadstead_http_server::Readiness;
+use roadstead_metadata_client::BUDGET;
+use roadstead_storage_driver::layout::own::NODE_ADDRESSES;
+use roadstead_storage_driver::{Driver, Put};
+use roadstead_telemetry::metrics::GatewayMetrics;
+use roadstead_util::{Supervisor, system_clock};
+
+use super::membership::ClusterMembership;
+use super::telemetry::Telemetry;
+use crate::wiring::{self, metadata, side_server};
+
+/// A check reads only memory.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+
+/// `None` for a single registry.
+pub(super) async fn start(
+    membership: &ClusterMembership,
+    backend: &Backend,
+    (health, readiness): &(Health, Readiness),
+    telemetry: &Telemetry,
+    workers: &Supervisor,
+) -> Result<Option<Arc<Relay>>> {
+    let (Some(node), Some(credentials)) = (&membership.identity, &membership.credentials) else {
+        return Ok(None);
+    };
+    let (config, address) = (&*backend.config, node.address().to_owned());
+    let (settings, is_machine) = (settings(config), config.machine().is_some());
+    let mut connector = UpstreamConnector::load(config, &settings)?;
+    connector.as_node = Some((credentials.clone(), Arc::clone(node)));
+    let remote = Arc::new(metadata::client(config, BUDGET)?);
+    let mut nodes = ClusterNodes::new(remote, metadata::members(config)?, &settings, None);
+    let store = Arc::clone(&backend.store);
+    nodes.stored = Some(Box::new(move || Box::pin(stored_nodes(Arc::clone(&store)))));
+    let debug = settings.debug.clone().filter(|_| is_machine);
+    let options = GatewayOptions {
+        name: config.machine().unwrap_or_default().to_owned(),
+        config: config.clone(),
+        settings,
+        receipts: wiring::receipts(config),
+        readiness: readiness.clone(),
+        node: Some(Arc::clone(node)),
+    };
+    let telemetry = GatewayTelemetry {
+        metrics: GatewayMetrics::new(roadstead_telemetry::program_version(), system_clock()()),
+        access_log: telemetry.access_log.clone(),
+    };
+    let (of_node, health, drain) = (backend.clone(), health.clone(), workers.stop.clone());
+    let local = LocalNode {
+        prefix: config.http.prefix.clone(),
+        is_machine,
+        ability: Box::new(move || ability(&of_node, &health)),
+    };
+    let build = move || Gateway::build(options, connector, Some(nodes), telemetry, &drain);
+    let relay = Relay::new(local, build);
+    workers.spawn("relay", Arc::clone(&relay).watch());
+    workers.spawn("node address", keep_address(backend.clone(), address));
+    if let Some(address) = &debug {
+        let router = debug_router(Arc::clone(relay.gateway()));
+        side_server::serve("gateway.debug.addr", address, router, &workers.stop).await?;
+    }
+    Ok(Some(relay))
+}
+
+/// Of the section `gateway`, only the settings that do not depend on its addresses count.
+fn settings(config: &Config) -> GatewaySettings {
+    let given = config.gateway.clone().unwrap_or_default();
+    let mut health = given.health;
+    // No request reaches a node that admits more clients than this one.
+    health.expect = Some(match config.auth {
+        AuthSettings::None => ExpectedStatus::Ok,
+        _ => ExpectedStatus::Unauthorized,
+    });
+    GatewaySettings {
+        health,
+        debug: given.debug,
+        timeouts: given.timeouts,
+        retries: given.retries,
+        limits: given.limits,
+        ..GatewaySettings::default()
+    }
+}
+
+fn ability(backend: &Backend, health: &Health) -> PushAbility {
+    let is_postponed = backend.store.health().is_start_postponed();
+    if backend.is_read_only() || backend.auth_status.superseded_for().is_some() {
+        PushAbility::SwitchedOff
+    } else if !backend.lease.is_held() || is_postponed || health.is_degraded() {
+        PushAbility::Unable
+    } else if backend.problems.push_refusal().is_some() {
+        PushAbility::Doubtful
+    } else {
+        PushAbility::Able
+    }
+}
+
+/// Writes the node's address once for each lease.
+async fn keep_address(backend: Backend, address: String) {
+    let mut written = None;
+    loop {
+        let may_write = !backend.is_read_only() && !backend.store.health().is_degraded();
+        let epoch = backend.lease.epoch().filter(|_| may_write);
+        if let Some(epoch) = epoch.filter(|epoch| written != Some(*epoch)) {
+            match write_address(&backend, epoch, &address).await {
+                Ok(()) => written = Some(epoch),
+                Err(error) => {
+                    tracing::debug!(%error, "could not write this node's address to the storage");
+                    tokio::time::sleep(FAILURE_PAUSE).await;
+                }
+            }
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Also removes the files of ended leases. The listing comes first: each file in it is of a lease that the view knows.
+async fn write_address(backend: &Backend, epoch: u64, address: &str) -> Result<()> {
+    let store = &*backend.store;
+    let earlier = store.list_paths(&NODE_ADDRESSES).await?;
+    let own = NODE_ADDRESSES.join(&file_name(epoch, address))?;
+    store.put(vec![Put::flag(own)]).await?;
+    let nodes = backend.metadata.cluster_view().await?.nodes;
+    for path in earlier {
+        let mut names = nodes.values().map(|it| file_name(it.epoch, &it.address));
+        if !names.any(|name| name == path.name()) {
+            store.remove_if_exists(&path).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn stored_nodes(store: Arc<dyn Driver>) -> Vec<NodeInfo> {
+    let files = store.list_paths(&NODE_ADDRESSES).await.unwrap_or_default();
+    files.iter().filter_map(|it| node_of(it.name())).collect()
+}
+
+fn file_name(epoch: u64, address: &str) -> String {
+    let address = address.replace(['[', ']'], "").replace(':', "_");
+    format!("{epoch}-{address}")
+}
+
+fn node_of(file: &str) -> Option<NodeInfo> {
+    let (host, port) = file.split_once('-')?.1.rsplit_once('_')?;
+    let ipv6 = Some(host.replace('_', ":")).filter(|it| it.parse::<Ipv6Addr>().is_ok());
+    Some(NodeInfo::at(
+        ipv6.as_deref().unwrap_or(host),
+        port.parse().ok()?,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_of_the_files_are_frozen() {
+        for (address, file) in [
+            ("reg-1:5000", "7-reg-1_5000"),
+            ("app_node_1:80", "7-app_node_1_80"),
+            ("[fd00::1]:443", "7-fd00__1_443"),
+        ] {
+            assert_eq!(file_name(7, address), file);
+            assert_eq!(node_of(file).unwrap().name, address);
+        }
+    }
+}
