@@ -158,7 +158,6 @@ fn cache_hits_and_misses_are_counted() {
         [
             "registry_storage_cache_requests_total 2",
             "registry_storage_cache_hits_total 1",
-            "registry_storage_cache_redis_seconds_count{operation=\"Stat\"} 1",
             "registry_storage_cache_redis_seconds_count{operation=\"SetDescriptor\"} 1",
             "roadstead_cache_redis_up 1",
         ]

@@ -28,6 +28,10 @@ impl NodePool {
         let settings = &self.options.settings;
         let configured = ConfiguredNodes::new(settings.upstreams.clone(), settings.resolve);
         let mut watched = vec![configured.watch(drain)];
+        if let Some(cluster) = cluster.as_ref().filter(|_| !self.options.name.is_empty()) {
+            let announcing = Arc::clone(self).announce(Arc::clone(&cluster.metadata));
+            Supervisor::until(drain).spawn("gateway announcement", announcing);
+        }
         watched.extend(cluster.map(|nodes| nodes.watch(drain)));
         self.take_over(&watched);
         let pool = Arc::clone(self);

@@ -2,9 +2,11 @@
 
 mod allow_auth;
 mod changes;
+mod members;
 mod report;
 mod rotate;
 mod secret_change;
+mod tables;
 mod view;
 
 use std::path::PathBuf;
@@ -20,6 +22,7 @@ use roadstead_metadata_client::{
 };
 use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
 use roadstead_retention::retention_differences;
+use roadstead_server::cluster_state::StoredReports;
 use roadstead_server::storage;
 use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::Driver;
@@ -39,20 +42,16 @@ const SECOND_STATUS_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterSubcommand {
-    /// Show the members of the metadata service, the nodes, open uploads and versions.
+    /// Show the members, nodes and gateways as clients see them, and name their problems.
     ///
     /// With the configuration of a node that has mirrors, it also shows their space and traffic.
     ///
     /// Without a leader and a quorum, it shows the last state that the members know.
     Status,
-    /// Add a member to the metadata service.
+    /// Add one member to the metadata service. `apply` does that for a whole list.
     ///
-    /// Start the member first, with an empty `metadata.dir` and a `metadata.id` that was never used. Its
-    /// `metadata.peers` must list 1, 3 or 5 members, as the service is to be, with this one among them. With only
-    /// itself in the list it would start a service of its own.
-    ///
-    /// The member receives the state, and then votes. To grow from 1 to 3 members, or from 3 to 5, add two, one after
-    /// the other: an even number tolerates no more failures than the odd number below it.
+    /// Start the member first, with an empty `metadata.dir`, a `metadata.id` of its own, and `metadata.peers` as the
+    /// service is to be. It receives the state, and then votes.
     Add {
         /// The `metadata.id` of the member.
         id: u64,
@@ -70,6 +69,14 @@ pub(crate) enum ClusterSubcommand {
         #[arg(value_parser = ["none", "htpasswd", "token", "silly"])]
         kind: String,
     },
+    /// Make the members of the metadata service those that the configuration lists.
+    ///
+    /// The list is `cluster.machines`, else `metadata.peers`, else `cluster.metadata`. Start new machines first, and keep
+    /// at least one present member on the list. The command adds the new members, and then removes those that are not
+    /// listed. It refuses each step after which too few members would answer.
+    ///
+    /// New addresses, another order, and a new disk at the same address need no command.
+    Apply,
     /// Send no new requests to the nodes at an address.
     ///
     /// /readyz of these nodes answers 503, so that load balancers remove them. Open requests are finished, and new ones
@@ -81,17 +88,23 @@ pub(crate) enum ClusterSubcommand {
         #[arg(long)]
         undo: bool,
     },
+    /// Start a new metadata service after most or all members have lost their disks.
+    ///
+    /// Start all listed members first, and give the command a configuration with the storage. It takes about a minute.
+    /// Images, tags and access tokens stay; open uploads are lost. Running members and nodes restart by themselves.
+    ///
+    /// It refuses while the old service has most of its disks, or one of its nodes still holds the storage.
+    Recover,
     /// Replace the secret that signs the state of uploads, if `http.secret` is not set.
     ///
     /// Uploads continue: signatures of the old secret are accepted for another 24 hours.
     RotateSecret,
-    /// Remove a member from the metadata service.
+    /// Remove one member from the metadata service. `apply` does that for a whole list.
     ///
     /// Stop its process afterwards. The removal needs a quorum: 2 of 3 members, or 3 of 5. If several members are lost for
     /// good, remove one after the other while there is a quorum.
     ///
-    /// Do not use the id again with the same disk. To return, the member needs an empty `metadata.dir` and
-    /// `roadstead cluster add`.
+    /// To return, the member needs an empty `metadata.dir`, and `add` or `apply`.
     Remove {
         /// The `metadata.id` of the member.
         id: u64,
@@ -115,6 +128,10 @@ pub(crate) fn run(
             ClusterSubcommand::Status => status(&remote, &config, output.is_json).await,
             ClusterSubcommand::Add { id, addr } => Box::pin(add(&remote, id, &addr, output)).await,
             ClusterSubcommand::AllowAuth { kind } => allow_auth::run(&remote, &kind, output).await,
+            ClusterSubcommand::Apply => Box::pin(members::apply(&remote, &config, output)).await,
+            ClusterSubcommand::Recover => {
+                Box::pin(members::recover(&remote, &config, output)).await
+            }
             ClusterSubcommand::Drain { addr, undo } => drain(&remote, addr, !undo, output).await,
             ClusterSubcommand::RotateSecret => rotate::secret(&remote, output).await,
             ClusterSubcommand::Remove { id } => {
@@ -197,10 +214,16 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
         let patient = metadata::client(config, SECOND_STATUS_WITHIN)?;
         Ok(ask_members(&patient, SECOND_STATUS_WITHIN).await)
     });
-    let (asked, mirrors) = tokio::join!(asking, mirror_space(config));
+    let stored = read_storage(config, async |store, _| {
+        Ok(StoredReports::read(store).await?)
+    });
+    let (asked, mirrors, stored) = tokio::join!(asking, mirror_space(config), stored);
     let (answers, nodes) = asked?;
     let retention = retention_problems(config, nodes.as_ref()).await;
-    let mut view = ClusterReport::new(answers, nodes).with_mirrors(mirrors);
+    let view = ClusterReport::new(answers, nodes).with_stored(stored);
+    let mut view = view.with_mirrors(mirrors);
+    let machines = config.cluster.as_ref().and_then(|it| it.machines.as_ref());
+    view.machines = machines.map(|it| it.all.clone()).unwrap_or_default();
     view.retention = retention;
     let text = if json {
         report::json(&view)
@@ -208,11 +231,7 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
         report::report_text(&view)
     };
     output::line(text)?;
-    Ok(if view.has_quorum {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(ExitCode::from(u8::from(!view.is_well())))
 }
 
 /// The space of the mirrors, if the configuration has some, and the storage of the nodes.
@@ -220,25 +239,31 @@ async fn mirror_space(config: &Config) -> Result<Vec<MirrorSpaceStatus>, String>
     if config.proxy.is_none() && config.mirrors.is_empty() {
         return Ok(Vec::new());
     }
-    let read = read_storage(config, async |store| {
+    let read = read_storage(config, async |store, config| {
         Ok(read_mirror_space(store, config).await?)
     });
-    read.await.map_err(|error| format!("{error:#}"))
+    read.await
 }
 
-/// Reads from the storage of the nodes. The result is empty if the configuration names none.
-async fn read_storage<T>(
+/// Reads from the storage of the nodes. The result is empty if the configuration names none. A directory that hangs
+/// blocks its thread, so the command does not wait for that.
+async fn read_storage<T: Default + Send + 'static>(
     config: &Config,
-    read: impl AsyncFnOnce(&dyn Driver) -> Result<Vec<T>>,
-) -> Result<Vec<T>> {
-    let reading = async {
-        match storage::open_to_read(config).await? {
-            Some(store) => read(&*store).await,
-            None => Ok(Vec::new()),
-        }
-    };
-    let result = tokio::time::timeout(STATUS_WITHIN, reading).await;
-    result.unwrap_or_else(|_elapsed| Err(anyhow!("the storage does not answer")))
+    read: impl AsyncFnOnce(&dyn Driver, &Config) -> Result<T> + Send + 'static,
+) -> Result<T, String> {
+    let (config, (done, result)) = (config.clone(), tokio::sync::oneshot::channel());
+    std::thread::spawn(move || {
+        let _too_late = done.send(process::block_on(async {
+            match storage::open_to_read(&config).await? {
+                Some(store) => read(&*store, &config).await,
+                None => Ok(T::default()),
+            }
+        }));
+    });
+    match tokio::time::timeout(STATUS_WITHIN, result).await {
+        Ok(Ok(read)) => read.map_err(|error| format!("{error:#}")),
+        _ => Err("the storage does not answer".to_owned()),
+    }
 }
 
 /// The nodes with other settings for retention, if the configuration has rules, and the storage of the nodes.
@@ -246,12 +271,13 @@ async fn retention_problems(config: &Config, nodes: Option<&Nodes>) -> Vec<Strin
     let Some(nodes) = nodes.filter(|_| config.retention.is_some()) else {
         return Vec::new();
     };
-    let read = read_storage(config, async |store| {
-        Ok(retention_differences(store, nodes).await?)
+    let nodes = nodes.clone();
+    let read = read_storage(config, async move |store, _| {
+        Ok(retention_differences(store, &nodes).await?)
     });
     read.await.unwrap_or_else(|error| {
         vec![format!(
-            "the nodes' settings for retention are unknown: {error:#}"
+            "the nodes' settings for retention are unknown: {error}"
         )]
     })
 }

@@ -4,6 +4,9 @@ pub struct StatusRequest {
     /// The caller's clock, if it is a node. The member remembers it for some seconds. Members of 1.0.0 ignore it.
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<NodeClock>,
+    /// Asks for `reports`.
+    #[prost(bool, tag = "40")]
+    pub with_reports: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeClock {
@@ -75,6 +78,21 @@ pub struct StatusResponse {
     /// The clocks that nodes have lately reported, advanced to the present.
     #[prost(message, repeated, tag = "32")]
     pub node_clocks: ::prost::alloc::vec::Vec<NodeClock>,
+    /// A sentence for operators while the member's disk syncs too slowly for a stable leader.
+    #[prost(string, tag = "33")]
+    pub slow_disk: ::prost::alloc::string::String,
+    /// Why the member does not vote, or is not recorded at its configured address; with the remedy.
+    #[prost(string, tag = "34")]
+    pub waiting: ::prost::alloc::string::String,
+    /// Random id of the data directory.
+    #[prost(bytes = "vec", tag = "35")]
+    pub incarnation: ::prost::alloc::vec::Vec<u8>,
+    /// The reports that nodes and gateways have lately announced, if they were requested.
+    #[prost(bytes = "vec", repeated, tag = "40")]
+    pub reports: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The newest format of log entries that the member applies; 0 up to format 9.
+    #[prost(uint32, tag = "41")]
+    pub entry_format: u32,
 }
 /// Changes of `http.secret` and `auth` that are under way, as applied by this member. Nodes are named by their addresses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -167,6 +185,14 @@ pub struct RejoinRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RejoinResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetireRequest {
+    /// The disk that is meant. A member with another one does nothing.
+    #[prost(bytes = "vec", tag = "1")]
+    pub incarnation: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetireResponse {}
 /// Generated client implementations.
 pub mod cluster_client {
     #![allow(
@@ -178,7 +204,7 @@ pub mod cluster_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Administration of the group. Every member answers Status with its own view; only the leader answers the other calls.
+    /// Administration of the group. Every member answers Status and Retire for itself; only the leader answers the other calls.
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -331,7 +357,7 @@ pub mod cluster_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Asks for readmission of a member that lost its disk.
+        /// Asks for readmission of a member that lost its disk, or to record its new address.
         pub async fn rejoin(
             &mut self,
             request: impl tonic::IntoRequest<super::RejoinRequest>,
@@ -351,6 +377,28 @@ pub mod cluster_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("roadstead.metadata.v1.Cluster", "Rejoin"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets the member of a lost group set its log aside, and start again blank. Refused while it has a leader.
+        pub async fn retire(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetireRequest>,
+        ) -> std::result::Result<tonic::Response<super::RetireResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Cluster/Retire",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Cluster", "Retire"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -387,13 +435,18 @@ pub mod cluster_server {
             tonic::Response<super::RemoveMemberResponse>,
             tonic::Status,
         >;
-        /// Asks for readmission of a member that lost its disk.
+        /// Asks for readmission of a member that lost its disk, or to record its new address.
         async fn rejoin(
             &self,
             request: tonic::Request<super::RejoinRequest>,
         ) -> std::result::Result<tonic::Response<super::RejoinResponse>, tonic::Status>;
+        /// Lets the member of a lost group set its log aside, and start again blank. Refused while it has a leader.
+        async fn retire(
+            &self,
+            request: tonic::Request<super::RetireRequest>,
+        ) -> std::result::Result<tonic::Response<super::RetireResponse>, tonic::Status>;
     }
-    /// Administration of the group. Every member answers Status with its own view; only the leader answers the other calls.
+    /// Administration of the group. Every member answers Status and Retire for itself; only the leader answers the other calls.
     #[derive(Debug)]
     pub struct ClusterServer<T> {
         inner: Arc<T>,
@@ -629,6 +682,49 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RejoinSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Cluster/Retire" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetireSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::RetireRequest>
+                    for RetireSvc<T> {
+                        type Response = super::RetireResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetireRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::retire(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetireSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -956,6 +1052,9 @@ pub struct AnnounceRequest {
     /// The node's storage fails. Such a node announces itself also while it holds a lease.
     #[prost(bool, tag = "3")]
     pub is_degraded: bool,
+    /// The state of a node or gateway, in JSON. Members pass it on unread.
+    #[prost(bytes = "vec", tag = "40")]
+    pub report: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceResponse {}
@@ -2624,8 +2723,17 @@ pub mod metadata_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct IdentifyRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyRequest {
+    /// The caller and its configured address, if the group may know it by another one.
+    #[prost(message, optional, tag = "1")]
+    pub from: ::core::option::Option<Addressee>,
+    #[prost(string, tag = "2")]
+    pub addr: ::prost::alloc::string::String,
+    /// The leader is about to admit the blank member with this incarnation in place of a lost disk.
+    #[prost(bytes = "vec", tag = "3")]
+    pub invites: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IdentifyResponse {
     #[prost(uint64, tag = "1")]
@@ -2636,6 +2744,15 @@ pub struct IdentifyResponse {
     /// The member has neither voted nor logged anything.
     #[prost(bool, tag = "3")]
     pub blank: bool,
+    /// The voting entries of its `cluster.machines`, sorted; empty with `metadata.peers`.
+    #[prost(string, repeated, tag = "4")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A leader has begun to admit this member, so the next leader may finish that.
+    #[prost(bool, tag = "5")]
+    pub invited: bool,
+    /// A write to its disk does not return.
+    #[prost(bool, tag = "6")]
+    pub hangs: bool,
 }
 /// The intended receiver. A member with another id or incarnation answers FAILED_PRECONDITION.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -49,11 +49,7 @@ fn left_by(kind: Kind) -> BTreeMap<String, Vec<String>> {
 
 #[test]
 fn redis_keys_equal_those_of_the_reference() {
-    let [mut ours, theirs] = [Kind::under_test(), Kind::Reference].map(left_by);
-    for entries in ours.values_mut() {
-        // The additional field of Roadstead.
-        entries.retain(|entry| !entry.starts_with("roadstead="));
-    }
+    let [ours, theirs] = [Kind::under_test(), Kind::Reference].map(left_by);
     assert_eq!(ours, theirs);
 }
 

@@ -1,15 +1,20 @@
-//! Logins at a cluster in which one machine has a wrong clock.
+//! Logins and collections while one machine has a wrong clock, and after its correction.
 
 use std::path::Path;
 
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::registry::command;
 use roadstead_tests::tokens::{claims, now};
 use roadstead_tests::tools::curl;
-use roadstead_tests::{Run, Seaweed, Signer, TokenServer, scratch, wait_until};
+use roadstead_tests::{
+    Client, Image, Options, Registry, Run, Seaweed, Signer, TokenServer, scratch,
+    shorten_protocol_times, wait_until,
+};
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::figures::debug_of;
-use super::nodes::{Cluster, DEADLINE, Node};
+use super::nodes::{Cluster, DEADLINE, Node, path_of};
 use crate::auth::access_tokens::{status, token};
 use crate::metadata::group::Group;
 use crate::web::session_cookie;
@@ -169,4 +174,94 @@ fn a_node_with_a_wrong_clock_checks_a_token_servers_tokens_by_the_clusters_time(
         wait_for_offset(node, offset);
         assert_eq!(statuses(), [404, 401], "{offset}");
     }
+}
+
+const GC: &str = "gc: {grace: 0s, window: 1s}\n";
+const TWO_DAYS: i64 = 2 * 86_400;
+const SET_BACK: &str = "set the time of the metadata log back";
+
+/// Pushes an image that has no tag, and begins an upload with bytes and one without.
+fn leave_work(client: &Client) -> [String; 2] {
+    let repository = client.repository("a");
+    repository.push("lost", &Image::new(1).build());
+    repository.delete_manifest("lost").expect_status(202);
+    let begun = repository.patch(&path_of(&repository.open_upload()), b"by");
+    [
+        begun.expect_status(202).location(),
+        &repository.open_upload(),
+    ]
+    .map(path_of)
+}
+
+fn assert_work_ends(client: &Client, config: &Path, [begun, empty]: [String; 2]) {
+    let (repository, digest) = (
+        client.repository("a"),
+        Digest::of(Algorithm::Sha256, b"bytes"),
+    );
+    let collect = command().args(["garbage-collect", "-m"]).arg(config);
+    let report = collect.deadline(DEADLINE).ok().text();
+    assert!(report.contains("bytes freed"), "{report}");
+    repository
+        .manifest(&Image::new(1).build().root().digest.to_string())
+        .expect_status(404);
+    repository
+        .close_upload(&begun, b"tes", &digest)
+        .expect_status(201);
+    repository
+        .close_upload(&empty, b"bytes", &digest)
+        .expect_status(201);
+}
+
+#[test]
+fn a_single_registry_collects_again_after_its_clock_was_ahead() {
+    shorten_protocol_times();
+    let (clock, options) = (WrongClock::new(TWO_DAYS), Options::default().yaml(GC));
+    let variables = clock.variables();
+    let options = variables
+        .iter()
+        .fold(options, |it, (name, value)| it.env(name, value));
+    let mut registry = Registry::roadstead(options);
+    let uploads = leave_work(&registry.client());
+    registry.stop();
+    clock.step_to(0);
+    registry.restart();
+    assert_work_ends(&registry.client(), &registry.config(), uploads);
+    assert!(registry.log().contains(SET_BACK), "{}", registry.log());
+}
+
+#[test]
+fn a_cluster_names_a_log_time_that_is_ahead_and_sets_it_back() {
+    shorten_protocol_times();
+    let (clock, keys) = (WrongClock::new(TWO_DAYS), format!("{HTTP}{GC}"));
+    let mut group = Group::new([1]);
+    group.variables = clock.variables();
+    group.start_all();
+    let mut cluster = Cluster::around(group, 0);
+    cluster.add_with(&keys, None);
+    cluster.add_with(&keys, None);
+    let uploads = leave_work(&cluster.node(0).client());
+    let wait_until_named = |is_named: bool| {
+        let metric = format!(
+            "roadstead_problems{{kind=\"log time ahead\"}} {}\n",
+            u8::from(is_named)
+        );
+        wait_until(
+            "status and metric say whether the time is ahead",
+            DEADLINE,
+            || {
+                let status = cluster.command(&["status"]).output().text();
+                let metrics = debug_of(&cluster.node(0).log()).map(|it| it.get("/metrics").text());
+                status.contains("time of the metadata log is ahead") == is_named
+                    && metrics.is_some_and(|it| it.contains(&metric))
+            },
+        );
+    };
+    wait_until_named(true);
+    clock.step_to(0);
+    wait_until_named(false);
+    assert_work_ends(
+        &cluster.node(1).client(),
+        &cluster.node_with(&keys, None),
+        uploads,
+    );
 }

@@ -214,3 +214,28 @@ fn a_node_with_a_warm_cache_sends_no_request_to_the_bucket() {
     at(1).delete_manifest(&manifest).expect_status(202);
     at(0).manifest(&manifest).expect_status(404);
 }
+
+/// As after a failover that a proxy hides: the connections stay open.
+#[test]
+fn old_entries_in_redis_bring_no_deleted_blob_back() {
+    let (seaweed, redis, mut cluster) = (Seaweed::start(), Redis::start(), Cluster::start(0));
+    cluster.share(&seaweed, "old-entries");
+    cluster.add_with_redis(&redis.addr());
+    let (repository, digest) = (
+        cluster.node(0).repository("a"),
+        Digest::of(Algorithm::Sha256, b"a"),
+    );
+    repository.push_blob(b"a", &digest).expect_status(201);
+    wait_until("redis has the entry", DEADLINE, || {
+        redis.command(&["DBSIZE"]) == "4"
+    });
+    let keys = redis.command(&["KEYS", "*blobs*"]);
+    for key in keys.lines() {
+        assert_eq!(redis.command(&["COPY", key, key, "DB", "1"]), "1");
+    }
+    repository.delete_blob(&digest).expect_status(202);
+    assert_eq!(head(&repository, &digest), 404);
+    assert_eq!(redis.command(&["SWAPDB", "0", "1"]), "OK");
+    assert_eq!(head(&repository, &digest), 404);
+    repository.blob(&digest).expect_status(404);
+}

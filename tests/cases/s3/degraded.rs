@@ -275,7 +275,7 @@ fn a_node_starts_and_joins_during_an_outage_and_the_status_says_so() {
     assert_degraded(&cluster.node(1).client());
     cluster.node(1).client().post(UPLOADS).expect_status(503);
     wait_for_states(&cluster, "degraded");
-    let status = cluster.command(&["status"]).ok().text();
+    let status = cluster.command(&["status"]).fails().text();
     assert!(
         status.contains("DEGRADED: the storage fails at 2 of 2 nodes"),
         "{status}"

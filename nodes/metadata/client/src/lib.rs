@@ -29,8 +29,9 @@ pub use roadstead_machine::{
     ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
     CollectionState, Command, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
     InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationUpdate, MAX_CONDEMNED,
-    MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, Revocation, SINGLE_NODE_EPOCH, Segment,
-    SessionId, SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
+    MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, Revocation, SET_BACK_FROM,
+    SINGLE_NODE_EPOCH, Segment, SessionId, SessionOrigin, SessionStatus, StoredAccessToken,
+    Timestamp,
 };
 use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
@@ -55,8 +56,8 @@ pub use roadstead_machine::{
     encode_command, encode_nodes, encode_outcome, is_weaker_auth,
 };
 pub use roadstead_proto::metadata::v1::{
-    Certificate, DropTagsRequest, Member, PollTagsRequest, PollTagsResponse, RelayPosition,
-    SecretStatus, SettingChanges, StatusResponse,
+    AnnounceRequest, Certificate, DropTagsRequest, Member, PollTagsRequest, PollTagsResponse,
+    RelayPosition, SecretStatus, SettingChanges, StatusResponse,
 };
 pub use sealed_records::SealedRecords;
 pub use secrets::{SigningSecret, SigningSecrets};
@@ -153,6 +154,17 @@ pub trait Metadata: Send + Sync + fmt::Debug {
 
     /// The current time of the log.
     async fn now(&self) -> Result<Timestamp, Unavailable>;
+
+    /// The time by which ages are measured: that of the log, unless it is ahead of the clocks. So a clock that was
+    /// ahead makes no file and no upload older.
+    async fn now_for_ages(&self) -> Result<Timestamp, Unavailable> {
+        self.now().await
+    }
+
+    /// Whether each member was last seen with a release that applies all commands of this one.
+    fn knows_all_commands(&self) -> bool {
+        true
+    }
 }
 
 /// A member's address, and its status if it answers.

@@ -290,6 +290,10 @@ impl Metadata for LocalMetadata {
         let clock = Timestamp::from((self.clock)());
         Ok(self.read(|machine| machine.present(clock)))
     }
+
+    async fn now_for_ages(&self) -> Result<Timestamp, Unavailable> {
+        Ok((self.clock)().into())
+    }
 }
 
 #[cfg(test)]

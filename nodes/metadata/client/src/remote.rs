@@ -2,6 +2,7 @@
 
 mod calls;
 mod cluster_clock;
+mod entry_formats;
 mod group_client;
 mod last_known;
 mod leader_clock;
@@ -21,9 +22,10 @@ use roadstead_machine::{
     decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
+use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_util::{Clock, random_bytes};
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use self::cluster_clock::ClusterClock;
 pub use self::cluster_clock::{CLOCKS_APART, wrong_clocks};
@@ -207,7 +209,8 @@ fn repeatable(command: Command) -> Result<Command, Unavailable> {
         | Command::Collect(_)
         | Command::Certificates(_)
         | Command::Invalidation(_)
-        | Command::AccessTokens(_) => Ok(command),
+        | Command::AccessTokens(_)
+        | Command::SetTimeBack { .. } => Ok(command),
     }
 }
 
@@ -390,6 +393,16 @@ impl Metadata for RemoteMetadata {
     async fn now(&self) -> Result<Timestamp, Unavailable> {
         self.leader_time().await
     }
+
+    async fn now_for_ages(&self) -> Result<Timestamp, Unavailable> {
+        let (log, agreed) = (self.now().await?, Timestamp::from(self.cluster_clock.now()));
+        let is_ahead = log > agreed.plus(Duration::from_secs(CLOCKS_APART));
+        Ok(if is_ahead { agreed } else { log })
+    }
+
+    fn knows_all_commands(&self) -> bool {
+        self.cluster_clock.formats.are_current()
+    }
 }
 
 /// Why a change or a status of the group failed.
@@ -425,10 +438,41 @@ impl RemoteMetadata {
         within: Duration,
     ) -> Vec<MemberAnswer> {
         let queries = members.into_iter().map(async |addr| {
-            let answer = self.group.ask_status(&addr, within).await;
-            (addr, answer.map_err(|status| admin_error(&status)))
+            let answer = self.status_of(&addr, within).await;
+            (addr, answer)
         });
         join_all(queries).await
+    }
+
+    /// The status of the member at an address.
+    pub async fn status_of(
+        &self,
+        addr: &str,
+        within: Duration,
+    ) -> Result<wire::StatusResponse, AdminError> {
+        let answer = self.group.ask_status(addr, within).await;
+        answer.map_err(|status| admin_error(&status))
+    }
+
+    /// Asks a member of a lost group to start again blank. Returns whether the member at `addr` has another disk now.
+    pub async fn retire(&self, addr: &str, incarnation: &[u8]) -> Result<bool, AdminError> {
+        let failed =
+            |reason: &str| AdminError(format!("the member at {addr} keeps its log: {reason}"));
+        let connection = self
+            .group
+            .connection(addr)
+            .map_err(|it| failed(&it.to_string()))?;
+        let incarnation = incarnation.to_vec();
+        match ClusterClient::new(connection)
+            .retire(wire::RetireRequest { incarnation })
+            .await
+        {
+            Err(status) if status.code() == Code::AlreadyExists => Err(failed(status.message())),
+            Err(status) if status.code() == Code::Unimplemented => Err(failed(
+                "it runs an earlier release; empty its metadata.dir, and start it again",
+            )),
+            answer => Ok(answer.is_ok()),
+        }
     }
 
     /// Adds a blank member that runs at `addr`.

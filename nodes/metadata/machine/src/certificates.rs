@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::NodeId;
 use crate::hex_id::hex_id;
-use crate::time::Timestamp;
+use crate::time::{TimeJump, Timestamp};
 pub use command::{CertificateCommand, CertificateOutcome};
 
 /// How long a process counts as a follower after its last `Follow`.
@@ -121,6 +121,13 @@ impl CertificateRecords {
                 }
                 CertificateOutcome::Left
             }
+        }
+    }
+
+    pub(crate) fn jump(&mut self, jump: TimeJump) {
+        let records = self.records.values_mut();
+        for follower in records.flat_map(|record| record.followers.values_mut()) {
+            follower.until = jump.expiry(follower.until);
         }
     }
 

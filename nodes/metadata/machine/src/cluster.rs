@@ -16,7 +16,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::hex_id::hex_id;
-use crate::time::Timestamp;
+use crate::time::{TimeJump, Timestamp};
 pub(crate) use changes::Changes;
 use changes::JoinSettings;
 pub use changes::{AUTH_ALLOWED_FOR, NO_AUTH, NodeChange, SecretId, is_weaker_auth};
@@ -160,6 +160,14 @@ impl ClusterState {
                 id: *self.id.get_or_insert(id),
             },
         }
+    }
+
+    /// The time of a join stays: it is part of the names of the node's files.
+    pub(crate) fn jump(&mut self, jump: TimeJump) {
+        for former in &mut self.former {
+            former.good_until = jump.expiry(former.good_until);
+        }
+        self.changes.jump(jump);
     }
 
     pub(crate) fn id(&self) -> Option<ClusterId> {

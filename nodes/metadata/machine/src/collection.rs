@@ -25,7 +25,7 @@ use roadstead_oci::{Digest, Name};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Nodes, holds_lease};
-use crate::time::Timestamp;
+use crate::time::{TimeJump, Timestamp};
 pub use command::{CollectCommand, CollectOutcome};
 pub use run::CollectionRun;
 
@@ -175,6 +175,12 @@ impl CollectionState {
         if let Some(run) = &mut self.run {
             run.awaited.retain(|epoch| is_live(*epoch, nodes));
             run.settle(now);
+        }
+    }
+
+    pub(crate) fn jump(&mut self, jump: TimeJump) {
+        if let Some(run) = &mut self.run {
+            run.settled = run.settled.map(|settled| jump.start(settled));
         }
     }
 

@@ -1,5 +1,7 @@
 //! The commands of the machine, and their outcomes.
 
+use std::time::Duration;
+
 use roadstead_oci::{Digest, HashState};
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +81,10 @@ pub enum Command {
     Invalidation(InvalidationCommand),
     /// Access tokens.
     AccessTokens(AccessTokenCommand),
+    /// Sets the log's time back to the later of two clocks: the proposer's, and that of the entry.
+    SetTimeBack {
+        to: Timestamp,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
@@ -125,6 +131,10 @@ pub enum Outcome {
     Certificates(CertificateOutcome),
     Invalidation(InvalidationOutcome),
     AccessTokens(AccessTokenOutcome),
+    /// Zero if one of the clocks is near the log's time.
+    TimeSetBack {
+        by: Duration,
+    },
 }
 
 impl Command {
@@ -145,6 +155,7 @@ impl Command {
             Self::Certificates(command) => command.name(),
             Self::Invalidation(command) => command.name(),
             Self::AccessTokens(command) => command.name(),
+            Self::SetTimeBack { .. } => "set_time_back",
         }
     }
 
@@ -177,6 +188,7 @@ impl Outcome {
             Self::Certificates(outcome) => outcome.name(),
             Self::Invalidation(outcome) => outcome.name(),
             Self::AccessTokens(outcome) => outcome.name(),
+            Self::TimeSetBack { .. } => "time_set_back",
         }
     }
 

@@ -1,5 +1,6 @@
 //! The state machine, and `apply`, its only transition.
 
+mod time_jump;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,8 @@ use crate::command::{Command, LogEntry, Outcome};
 use crate::invalidation::Invalidations;
 use crate::renounced::Renounced;
 use crate::session::{Session, SessionId};
-use crate::time::Timestamp;
+use crate::time::{TimeJump, Timestamp};
+pub use time_jump::SET_BACK_FROM;
 
 /// How long an upload session without any byte lives. It has no record, only its token.
 pub const EMPTY_SESSION_LIFETIME: Duration = Duration::from_hours(1);
@@ -35,7 +37,7 @@ pub const MAX_SEGMENTS: usize = 100_000;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, derive_more::Debug)]
 #[debug("Machine({now:?}, {sessions:?}, {cluster:?})")]
 pub struct Machine {
-    /// The latest time in the log. An older entry (a clock was set back) counts as this.
+    /// The latest time in the log. An older entry (a clock was set back) counts as this, until [`Command::SetTimeBack`].
     now: Timestamp,
     sessions: BTreeMap<SessionId, Session>,
     /// Ended sessions by the time at which their record expires.
@@ -51,11 +53,14 @@ pub struct Machine {
     /// As `invalidations`.
     #[serde(skip)]
     access_tokens: AccessTokens,
+    /// As `invalidations`.
+    #[serde(skip)]
+    pub(crate) jump: Option<TimeJump>,
 }
 
 impl Machine {
     pub fn apply(&mut self, entry: LogEntry) -> Outcome {
-        self.now = self.now.max(entry.at);
+        self.advance(entry.at);
         self.forget_ended();
         self.renounced.forget(self.now);
         if entry
@@ -108,6 +113,7 @@ impl Machine {
             Command::AccessTokens(command) => {
                 Outcome::AccessTokens(self.access_tokens.apply(command, self.now))
             }
+            Command::SetTimeBack { to } => self.set_time_back(to.max(entry.at)),
         }
     }
 
@@ -129,7 +135,8 @@ impl Machine {
     /// Whether the token of a session without a record is still valid.
     pub fn is_fresh(&self, opened: Timestamp, now: Timestamp) -> bool {
         let now = now.max(self.now);
-        opened.minus(AHEAD_AT_MOST) <= now && now < opened.plus(EMPTY_SESSION_LIFETIME)
+        let lifetime = opened.minus(AHEAD_AT_MOST)..opened.plus(EMPTY_SESSION_LIFETIME);
+        lifetime.contains(&now) || self.is_fresh_from_jump(opened, now)
     }
 
     /// The time at which new sessions open: never before the latest time in the log. Otherwise a clock that was ahead
@@ -213,6 +220,7 @@ impl Machine {
         let tokens: AccessTokens = take(bytes, version >= 6)?;
         state.access_tokens = tokens.with_groups(take(bytes, version >= 8)?);
         state.cluster.changes = take(bytes, version >= 9)?;
+        state.jump = take(bytes, version >= 10)?;
         Ok(state)
     }
 

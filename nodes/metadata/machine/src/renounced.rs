@@ -30,6 +30,13 @@ impl Renounced {
         self.forget.insert((until, staging_key.to_owned()));
     }
 
+    /// Refuses each key for the whole time from `now` on.
+    pub(crate) fn renew(&mut self, now: Timestamp) {
+        for staging_key in std::mem::take(self).staging_keys.into_keys() {
+            self.add(&staging_key, now);
+        }
+    }
+
     pub(crate) fn contains(&self, staging_key: &str) -> bool {
         self.staging_keys.contains_key(staging_key)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_oci::{Digest, HashState, Name};
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::time::{TimeJump, Timestamp};
 
 /// A session's id: the 16 bytes of a UUID.
 #[derive(
@@ -184,6 +184,14 @@ impl Session {
     /// Staging keys are unique, so a segment that the session holds came from this same proposal.
     pub(crate) fn holds(&self, segment: &Segment) -> bool {
         self.segments().iter().rev().any(|held| held == segment)
+    }
+
+    pub(crate) fn jump(&mut self, jump: TimeJump) {
+        match self {
+            Self::Receiving { progress, .. } => progress.touched = jump.start(progress.touched),
+            Self::Sealed { touched, .. } => *touched = jump.start(*touched),
+            Self::Completed { .. } | Self::Cancelled { .. } | Self::CancelledBy { .. } => {}
+        }
     }
 
     pub fn touched(&self) -> Option<Timestamp> {

@@ -14,10 +14,13 @@ use crate::machine::Machine;
 use crate::session::SessionStatus;
 
 /// The newest version of each encoding.
-const ENTRY: u8 = 9;
-const MACHINE: u8 = 9;
+const ENTRY: u8 = 10;
+const MACHINE: u8 = 10;
 /// Version of what processes send to each other.
 const WIRE: u8 = 1;
+
+/// Members report it, so that nodes propose no command that would stop one of them.
+pub const ENTRY_FORMAT: u32 = ENTRY as u32;
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +36,7 @@ pub enum FormatError {
 /// Encodes an entry in the oldest version that has its command, so that earlier releases can read it.
 pub fn encode_entry(entry: &LogEntry) -> Result<Vec<u8>, FormatError> {
     let version = match entry.command {
+        Command::SetTimeBack { .. } => 10,
         Command::Cluster(
             ClusterCommand::JoinChanging { .. }
             | ClusterCommand::EnforceAuth { .. }
@@ -109,8 +113,13 @@ impl Machine {
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
         let (invalidations, tokens) = (self.invalidations(), self.access_tokens());
         let (groups, changes) = (tokens.groups(), self.changes());
-        if !changes.is_blank() {
-            encode(MACHINE, &(self, invalidations, tokens, groups, changes))
+        if self.jump.is_some() {
+            encode(
+                MACHINE,
+                &(self, invalidations, tokens, groups, changes, self.jump),
+            )
+        } else if !changes.is_blank() {
+            encode(9, &(self, invalidations, tokens, groups, changes))
         } else if !groups.is_empty() {
             encode(8, &(self, invalidations, tokens, groups))
         } else if !tokens.is_blank() {

@@ -38,3 +38,27 @@ impl From<Timestamp> for SystemTime {
         UNIX_EPOCH + Duration::from_millis(time.0)
     }
 }
+
+/// A step of the log's time in which no time has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TimeJump {
+    pub(crate) from: Timestamp,
+    pub(crate) to: Timestamp,
+}
+
+impl TimeJump {
+    pub(crate) fn is_back(self) -> bool {
+        self.to < self.from
+    }
+
+    /// The start of a wait that protects data, after the jump. It is no older than before.
+    pub(crate) fn start(self, start: Timestamp) -> Timestamp {
+        let skipped = self.to.0.saturating_sub(self.from.0);
+        Timestamp(start.0.saturating_add(skipped)).min(self.to)
+    }
+
+    /// The end of a permission, after the jump. No more is left of it than before.
+    pub(crate) fn expiry(self, end: Timestamp) -> Timestamp {
+        Timestamp(end.0.saturating_sub(self.from.0.saturating_sub(self.to.0)))
+    }
+}

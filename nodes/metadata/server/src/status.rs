@@ -8,7 +8,7 @@ use roadstead_proto::metadata::v1 as wire;
 use tokio::time::Instant;
 
 use crate::contacts::Contacts;
-use crate::store::MemberStore;
+use crate::store::{DiskTrouble, MemberStore};
 use crate::types::Raft;
 
 /// An upload without a new byte for this long is taken as left by its client. Its record stays for days.
@@ -43,7 +43,9 @@ pub(crate) fn status(
             .filter(|_| metrics.state.is_leader()),
         calls: contacts.has_called(*id),
     });
+    let trouble = |kind| (store.trouble() == Some(kind)).then(|| kind.to_string());
     let failed = store.failure().borrow().clone();
+    let failed = failed.or_else(|| trouble(DiskTrouble::Hangs));
     let stopped = metrics
         .running_state
         .as_ref()
@@ -54,7 +56,7 @@ pub(crate) fn status(
         id: metrics.id,
         version: roadstead_telemetry::program_version().to_owned(),
         term: metrics.current_term,
-        leader: contacts.leader(&metrics),
+        leader: contacts.leader(&metrics).filter(|_| !store.hangs()),
         last_log: metrics.last_log_index,
         applied: metrics.last_applied.map(|log_id| log_id.index),
         snapshot: metrics.snapshot.map(|log_id| log_id.index),
@@ -62,6 +64,9 @@ pub(crate) fn status(
         open_sessions: machine.open_sessions() as u64,
         failure: failed.or(stopped).unwrap_or_default(),
         blank,
+        slow_disk: trouble(DiskTrouble::Slow).unwrap_or_default(),
+        waiting: String::new(),
+        incarnation: store.incarnation().to_vec(),
         // Nodes in memory can always be encoded, and an operator could not act on an error here.
         nodes: encode_nodes(machine.nodes()).unwrap_or_default(),
         cluster: machine
@@ -75,6 +80,8 @@ pub(crate) fn status(
         secret: None,
         degraded_nodes: Vec::new(),
         node_clocks: Vec::new(),
+        reports: Vec::new(),
+        entry_format: roadstead_machine::ENTRY_FORMAT,
         changes: Some(changes(machine, machine.present(clock))),
     })
 }

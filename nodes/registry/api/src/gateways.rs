@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_http_server::GatewayReport;
 use roadstead_util::{OutdatedProcess, is_outdated};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 /// Far more than a cluster has, also while all of them are replaced.
@@ -17,8 +18,9 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Long enough for an operator to look after an alert. Replaced pods never return under their names.
 const SHOWN_FOR: Duration = Duration::from_mins(15);
 
-/// A gateway, by its last health check of this node.
-#[derive(Debug)]
+/// A gateway, by its last health check of a node, or by its announcement to the members.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GatewayStatus {
     pub name: String,
     pub version: String,
@@ -27,9 +29,19 @@ pub struct GatewayStatus {
     pub nodes: usize,
     /// Since that check, if the next ones are overdue.
     pub silent: Option<Duration>,
+    /// The addresses of the nodes that fail its checks. Only an announcement has them.
+    pub down: Vec<String>,
 }
 
 impl GatewayStatus {
+    pub fn state(&self) -> String {
+        match (self.silent, self.is_draining) {
+            (Some(_), _) => "silent".to_owned(),
+            (None, true) => "draining".to_owned(),
+            (None, false) => format!("{} of {} nodes up", self.healthy_nodes, self.nodes),
+        }
+    }
+
     /// A gateway that was draining has been stopped on purpose.
     pub(crate) fn problem(&self) -> Option<String> {
         let problem = match (self.silent, self.healthy_nodes) {
@@ -72,6 +84,7 @@ impl Gateways {
                 healthy_nodes: report.healthy_nodes,
                 nodes: report.nodes,
                 silent: Some(heard.elapsed()).filter(|since| *since > overdue),
+                down: Vec::new(),
             }
         };
         self.recent().values().map(status).collect()

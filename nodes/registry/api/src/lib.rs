@@ -6,9 +6,11 @@
 mod accept;
 mod acme_state;
 mod admission;
+mod announcer;
 pub mod authorize;
 mod blobs;
 mod budget;
+pub mod cluster_state;
 mod debug;
 mod dispatch;
 pub mod error;
@@ -42,6 +44,7 @@ mod telemetry;
 mod uploads;
 mod visibility;
 
+pub use announcer::Announcer;
 pub use debug::{Debug, DebugVars, MetricsText, debug_router, status_router};
 pub use health::{Health, HealthCheck, HealthProbe};
 pub use registry::Registry;

@@ -3,7 +3,8 @@
 //! ```text
 //! /roadstead/status/<epoch>-<joined>-<number>      the report of the node with this lease, in JSON
 //! ```
-//! A node writes when its report changes. A node without a file has nothing to report, or may not write.
+//! A node writes when its report changes. A node without a file has nothing to report, or may not write. The files serve
+//! processes of 1.0.0, whose members pass on no [announcements](crate::cluster_state).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -11,10 +11,9 @@ use tokio::time::Instant;
 
 use crate::change::{Dropped, Listeners};
 use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
-use crate::generation::RedisGeneration;
 use crate::memory::{MemoryTier, ReadGeneration, Stats};
 use crate::options::{CacheOptions, TrustedWhile};
-use crate::redis::{RedisEntry, RedisTier};
+use crate::redis::RedisTier;
 use leases::Leases;
 
 /// Cheap to clone.
@@ -25,7 +24,6 @@ pub struct Cache(Arc<CacheTiers>);
 struct CacheTiers {
     memory: Arc<MemoryTier>,
     redis: Option<Arc<RedisTier>>,
-    generation: Arc<RedisGeneration>,
     trusted_while: TrustedWhile,
     /// A further condition, set later.
     trusted_while_also: OnceLock<TrustedWhile>,
@@ -41,7 +39,7 @@ impl Cache {
         let redis = options.redis.take();
         let mut tiers = CacheTiers::in_memory(options, metrics.clone());
         if let Some(redis) = redis {
-            let redis = RedisTier::build(redis, Arc::clone(&tiers.generation), metrics).await;
+            let redis = RedisTier::build(redis, metrics).await;
             tiers.redis = Some(Arc::new(redis));
             tiers.has_descriptors = true;
         }
@@ -89,53 +87,26 @@ impl Cache {
         self.0.memory.has_kept_manifests(read_generation, name)
     }
 
-    /// Finds content that exists. An entry from Redis is copied to the memory with the read generation.
-    pub async fn find(
-        &self,
-        read_generation: ReadGeneration,
-        key: &CacheKey,
-    ) -> Option<CachedDescriptor> {
-        let (memory, metrics) = (&self.0.memory, &self.0.metrics);
+    /// Finds content that this process has seen in the store. Redis is not asked: it may have entries of deleted content.
+    pub fn find(&self, key: &CacheKey) -> Option<CachedDescriptor> {
         if !self.0.has_descriptors || !self.0.is_trusted() {
             return None;
         }
         let began = Instant::now();
-        let known = memory.get(key);
-        if let Some(metrics) = metrics {
+        let found = self.0.memory.get(key);
+        if let Some(metrics) = &self.0.metrics {
             metrics.observe_cache_operation(CacheBackend::Memory, "Stat", began.elapsed());
-        }
-        let (found, result) = match &self.0.redis {
-            _ if known.is_some() => (known, CacheEvent::Hit),
-            Some(redis) if key.kind == ContentKind::Blob => match redis.find(key).await {
-                // Unless it was removed since the read generation.
-                RedisEntry::Exists(descriptor)
-                    if self.0.is_trusted() && memory.insert(read_generation, key, &descriptor) =>
-                {
-                    (Some(descriptor), CacheEvent::Hit)
-                }
-                RedisEntry::Failed => (None, CacheEvent::Error),
-                RedisEntry::Exists(_) | RedisEntry::Described(_) | RedisEntry::Missing => {
-                    (None, CacheEvent::Miss)
-                }
-            },
-            _ => (None, CacheEvent::Miss),
-        };
-        if let Some(metrics) = metrics {
-            metrics.cache_requested(result);
+            metrics.cache_requested(found.as_ref().map_or(CacheEvent::Miss, |_| CacheEvent::Hit));
         }
         found
     }
 
-    /// The size and type of content that is known to exist. Any entry is good for that, also one of an old generation.
+    /// The size and type of content that is known to exist. Any entry is good for that: they follow from the digest.
     pub async fn describe(&self, key: &CacheKey) -> Option<CachedDescriptor> {
         if let Some(known) = self.0.memory.get(key) {
             return Some(known);
         }
-        let redis = self.0.redis.as_ref()?;
-        match redis.find(key).await {
-            RedisEntry::Exists(descriptor) | RedisEntry::Described(descriptor) => Some(descriptor),
-            RedisEntry::Missing | RedisEntry::Failed => None,
-        }
+        self.0.redis.as_ref()?.describe(key).await
     }
 
     /// Adds content that exists in the store. Redis is written in the background.
@@ -165,7 +136,6 @@ impl Cache {
         let removal = CacheRemoval {
             cache: self.clone(),
             key: key.clone(),
-            is_ended: false,
         };
         removal.clear_redis().await;
         removal
@@ -186,7 +156,6 @@ impl Cache {
     pub fn clear(&self) {
         self.0.memory.clear();
         self.0.listeners.notify(Dropped::AnyLink);
-        self.0.generation.void();
     }
 
     /// Removes the bytes of all manifests, so that damage to their files shows.
@@ -197,33 +166,6 @@ impl Cache {
     /// Adds a condition for trust, which is checked each time. Only the first call has an effect.
     pub fn trust_while(&self, condition: TrustedWhile) {
         let _first = self.0.trusted_while_also.set(condition);
-    }
-
-    /// Whether an entry in Redis of the current generation proves that content exists.
-    pub fn redis_proves_existence(&self) -> bool {
-        let redis = self.0.redis.as_ref();
-        redis.is_some_and(|redis| redis.link.proves_existence())
-    }
-
-    /// Whether the entries in Redis are void until `set_generation` is called.
-    pub fn needs_generation(&self) -> bool {
-        self.redis_proves_existence() && self.0.generation.current().is_none()
-    }
-
-    /// The number of generations that were voided.
-    pub fn voided_generations(&self) -> u64 {
-        self.0.generation.voided()
-    }
-
-    /// Sets a generation ([`crate::GenerationSource::Caller`]) that no process used before `voided_generations` returned
-    /// `voided`. Ignored if another generation was voided since.
-    pub fn set_generation(&self, generation: u64, voided: u64) {
-        self.0.generation.set(generation, voided);
-    }
-
-    /// Replaces the current generation. Ignored if it is void: the new one may be from before that.
-    pub fn replace_generation(&self, generation: u64) {
-        self.0.generation.replace(generation);
     }
 
     /// `None` without Redis.
@@ -248,18 +190,12 @@ impl CacheTiers {
             memory: Arc::new(MemoryTier::new(options.descriptors, options.manifest_bytes)),
             has_descriptors: options.descriptors.is_some(),
             redis: None,
-            generation: Arc::new(RedisGeneration::new(options.generation)),
             trusted_while: options.trusted_while,
             trusted_while_also: OnceLock::new(),
             metrics,
             leases: options.leases.map(Leases::new),
             listeners: Listeners::default(),
         }
-    }
-
-    fn end_removal(&self, key: &CacheKey) {
-        self.listeners.notify(Dropped::Link(key));
-        self.memory.end_removal(key);
     }
 
     fn is_trusted(&self) -> bool {
@@ -274,33 +210,27 @@ impl CacheTiers {
 pub struct CacheRemoval {
     cache: Cache,
     key: CacheKey,
-    is_ended: bool,
 }
 
 impl CacheRemoval {
-    /// Call it once the store has responded. Returns whether Redis has no entry of the content. If it may have one, the
-    /// generation is void, and a caller that sets generations must set another before it acknowledges the removal.
-    pub async fn end(mut self) -> bool {
-        let is_cleared = self.clear_redis().await;
-        self.is_ended = true;
-        self.cache.0.end_removal(&self.key);
-        is_cleared
+    /// Call it once the store has responded. A CNCF registry on the same Redis may have added the entry again meanwhile.
+    pub async fn end(self) {
+        self.clear_redis().await;
     }
 
-    async fn clear_redis(&self) -> bool {
-        match &self.cache.0.redis {
-            Some(redis) if self.key.kind == ContentKind::Blob => redis.remove(&self.key).await,
-            _ => true,
+    async fn clear_redis(&self) {
+        if let Some(redis) = &self.cache.0.redis
+            && self.key.kind == ContentKind::Blob
+        {
+            redis.remove(&self.key).await;
         }
     }
 }
 
-/// A dropped request leaves the outcome of the removal unknown.
+/// Also if the request was dropped.
 impl Drop for CacheRemoval {
     fn drop(&mut self) {
-        if !self.is_ended {
-            self.cache.0.generation.void();
-            self.cache.0.end_removal(&self.key);
-        }
+        self.cache.0.listeners.notify(Dropped::Link(&self.key));
+        self.cache.0.memory.end_removal(&self.key);
     }
 }

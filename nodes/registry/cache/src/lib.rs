@@ -1,13 +1,12 @@
 //! A cache of blob and manifest descriptors, of the bytes of manifests, and of hot tags.
 //!
-//! It has two tiers: the memory of this process, and Redis with the keys of the CNCF registry. A failure of the cache
+//! It has two tiers: the memory of this process, and Redis with the keys of the CNCF registry, for sizes. A failure of the cache
 //! never fails a request, and the cache never reports deleted content: `DESIGN.md` has the reasons.
 
 mod bounded_lru;
 mod cache;
 mod change;
 mod content;
-mod generation;
 mod memory;
 mod options;
 mod redis;
@@ -16,7 +15,6 @@ pub use self::redis::RedisTrial;
 pub use cache::{Cache, CacheRemoval};
 pub use change::{Dropped, TagChange};
 pub use content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
-pub use generation::GenerationSource;
 pub use memory::{ReadGeneration, Stats};
 pub use options::{
     CacheOptions, Descriptors, LeaseOptions, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,

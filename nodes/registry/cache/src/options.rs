@@ -6,8 +6,6 @@ use std::time::Duration;
 use roadstead_config::{RedisSettings, RedisTimeouts};
 use roadstead_util::TimeSource;
 
-use crate::generation::GenerationSource;
-
 /// Selects the cached content and the tiers that hold it. By default, the cache holds only the bytes of manifests,
 /// which needs no configuration.
 #[derive(Clone, Debug)]
@@ -20,7 +18,6 @@ pub struct CacheOptions {
     pub redis: Option<RedisOptions>,
     /// Whether this process knows of every deletion in the store. If not, the cache finds no content.
     pub trusted_while: TrustedWhile,
-    pub generation: GenerationSource,
     /// Answers pulls from recent reads. `None` for a store that costs next to nothing to read.
     pub leases: Option<LeaseOptions>,
 }
@@ -86,7 +83,6 @@ impl Default for CacheOptions {
             manifest_bytes: 16 << 20,
             redis: None,
             trusted_while: TrustedWhile::default(),
-            generation: GenerationSource::Random,
             leases: None,
         }
     }

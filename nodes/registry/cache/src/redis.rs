@@ -1,8 +1,7 @@
-//! The tier in Redis. It uses the keys of the CNCF registry, and a field of its own.
+//! The tier in Redis. It uses the keys of the CNCF registry.
 //!
-//! No request waits for Redis longer than a moment, or fails because of it. An entry proves existence only with the
-//! current generation. A lock keeps the order of an insertion and a removal of the same content, and an operation with
-//! an unknown outcome voids the generation.
+//! No request waits for Redis longer than a moment, or fails because of it. An entry never proves that content exists.
+//! The CNCF registry trusts entries, so a lock keeps the order of an insertion and a removal of the same content.
 
 mod connect;
 mod keys;
@@ -13,14 +12,12 @@ mod trial;
 
 use std::sync::Arc;
 
-use roadstead_config::RedisServers;
-use roadstead_telemetry::metrics::{CacheBackend, Metrics};
+use roadstead_telemetry::metrics::{CacheBackend, CacheEvent, Metrics};
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::content::{CacheKey, CachedDescriptor};
-use crate::generation::RedisGeneration;
 use crate::memory::{MemoryTier, ReadGeneration, group};
 use crate::options::{RedisOptions, RedisTimeLimits};
 use link::{RedisFault, RedisLink};
@@ -35,40 +32,20 @@ const LOCKS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct RedisTier {
     pub(crate) link: Arc<RedisLink>,
-    generation: Arc<RedisGeneration>,
     timeouts: RedisTimeLimits,
     locks: Box<[Mutex<()>]>,
     insertions: Arc<Semaphore>,
     _reconnecting: AbortOnDropHandle<()>,
 }
 
-/// The entry of a blob.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum RedisEntry {
-    Missing,
-    /// The blob's size and type are known, but it may have been deleted.
-    Described(CachedDescriptor),
-    /// The blob exists.
-    Exists(CachedDescriptor),
-    /// Redis did not respond.
-    Failed,
-}
-
 impl RedisTier {
     /// Connects in the background. Returns after the first attempt, or after a moment.
-    pub(crate) async fn build(
-        options: RedisOptions,
-        generation: Arc<RedisGeneration>,
-        metrics: Option<Metrics>,
-    ) -> Self {
+    pub(crate) async fn build(options: RedisOptions, metrics: Option<Metrics>) -> Self {
         let timeouts = options.timeouts;
-        let is_cluster = matches!(options.settings.servers, RedisServers::Cluster(_));
-        let link = Arc::new(RedisLink::new(metrics, is_cluster));
-        let reconnecting =
-            reconnect::start(options, Arc::clone(&link), Arc::clone(&generation)).await;
+        let link = Arc::new(RedisLink::new(metrics));
+        let reconnecting = reconnect::start(options, Arc::clone(&link)).await;
         Self {
             link,
-            generation,
             timeouts,
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             insertions: Arc::new(Semaphore::new(INSERTIONS)),
@@ -76,26 +53,15 @@ impl RedisTier {
         }
     }
 
-    pub(crate) async fn find(&self, key: &CacheKey) -> RedisEntry {
+    pub(crate) async fn describe(&self, key: &CacheKey) -> Option<CachedDescriptor> {
         let began = Instant::now();
         let response = self.link.run(&keys::lookup(key), self.timeouts.read).await;
         self.notify_operation("Stat", began);
-        let found = match response {
-            Ok(values) => keys::parse(key, &values),
-            // Without a connection, no request was sent that could fail.
-            Err(RedisFault::Down) => return RedisEntry::Missing,
-            Err(RedisFault::Refused | RedisFault::Unknown) => return RedisEntry::Failed,
-        };
-        match found {
-            None => RedisEntry::Missing,
-            Some((descriptor, Some(generation)))
-                if self.link.proves_existence()
-                    && self.generation.current() == Some(generation) =>
-            {
-                RedisEntry::Exists(descriptor)
-            }
-            Some((descriptor, _)) => RedisEntry::Described(descriptor),
+        // Without a connection, no request was sent that could fail.
+        if let (Err(RedisFault::Failed), Some(metrics)) = (&response, &self.link.metrics) {
+            metrics.cache_requested(CacheEvent::Error);
         }
+        keys::parse(key, &response.ok()?)
     }
 
     /// Inserts content in the background. Skipped while too many insertions are in progress, and if the content may
@@ -118,32 +84,22 @@ impl RedisTier {
         tokio::spawn(async move {
             let _permit = permit;
             let _lock = redis.lock(&key).await;
-            // A later removal waits for the lock: before it clears the entry, this write has been confirmed or the
-            // generation voided.
+            // A later removal waits for the lock.
             if !memory.is_current(read_generation, &key) {
                 return;
             }
             let began = Instant::now();
-            let commands = keys::insert(&key, &descriptor, redis.generation.current());
-            let written = redis.link.run(&commands, redis.timeouts.write).await;
+            let commands = keys::insert(&key, &descriptor);
+            let _logged = redis.link.run(&commands, redis.timeouts.write).await;
             redis.notify_operation("SetDescriptor", began);
-            if matches!(written, Err(RedisFault::Unknown)) {
-                // Redis may carry it out after the next removal.
-                redis.generation.void();
-            }
         });
     }
 
-    /// Removes an entry. After a failure the generation is void. Returns whether it succeeded.
-    pub(crate) async fn remove(&self, key: &CacheKey) -> bool {
+    pub(crate) async fn remove(&self, key: &CacheKey) {
         let _lock = self.lock(key).await;
         let began = Instant::now();
-        let removed = self.link.run(&keys::remove(key), self.timeouts.write).await;
+        let _logged = self.link.run(&keys::remove(key), self.timeouts.write).await;
         self.notify_operation("Clear", began);
-        if removed.is_err() {
-            self.generation.void();
-        }
-        removed.is_ok()
     }
 
     pub(crate) async fn mark(&self, proposed: &str) -> Option<String> {

@@ -121,7 +121,7 @@ impl Blobs {
         // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
         let damage = &self.backend.damage;
         damage.catch_up().await;
-        let known = self.backend.known_to_exist(generation, &key, link);
+        let known = self.backend.known_to_exist(&key, link);
         let leased = || {
             self.backend
                 .cache

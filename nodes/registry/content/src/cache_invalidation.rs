@@ -20,11 +20,10 @@ use roadstead_metadata_client::{
     InvalidationUpdate, Lease, Metadata, Outcome, TagUpdate, Unavailable, follow_tags,
 };
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::in_flight::InFlightRequests;
 use crate::pauses::PauseDetector;
-use crate::upload_token;
 pub(crate) use announced_removal::AnnouncedRemoval;
 
 /// How long one request to the metadata service waits for a change.
@@ -32,9 +31,6 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause after a failed request to the metadata service.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// Interval between new Redis generations while no deletion waits for one: it bounds the cost of an unstable Redis.
-const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -56,7 +52,6 @@ struct Progress {
     lease_count: u64,
     /// Keeps pending objects out of the cache.
     pending: HashMap<InvalidationId, Vec<(GcObject, CacheRemoval)>>,
-    generation_replaced: Option<Instant>,
 }
 
 impl CacheInvalidation {
@@ -90,13 +85,11 @@ impl CacheInvalidation {
         progress.lease_count += 1;
         cache.clear();
         end_removals(std::mem::take(&mut progress.pending)).await;
-        let voided = cache.voided_generations();
-        let generation = cache.redis_proves_existence().then(random_generation);
         let announced = self.propose(InvalidationCommand::Announce {
             epoch,
             // Deletions wait for this node also if it has no cache: it may be writing.
             must_acknowledge: true,
-            redis_generation: generation,
+            redis_generation: None,
         });
         if announced.await? != InvalidationOutcome::Announced {
             return Err(Unavailable::because("the lease has expired already"));
@@ -105,9 +98,6 @@ impl CacheInvalidation {
         let state = state.unwrap_or_default();
         for (id, objects) in &state.pending {
             progress.pending.insert(*id, self.uncache(objects).await);
-        }
-        if let Some(generation) = generation.filter(|new| state.redis_generation == Some(*new)) {
-            cache.set_generation(generation, voided);
         }
         self.0.applied.send_replace(Arc::new(state));
         Ok(())
@@ -158,12 +148,6 @@ impl CacheInvalidation {
         }
         let is_settled = |id: &InvalidationId, _: &mut _| !state.pending.contains_key(id);
         end_removals(progress.pending.extract_if(is_settled).collect()).await;
-        if let Some(generation) = state
-            .redis_generation
-            .filter(|_| state.redis_generation != before.redis_generation)
-        {
-            self.0.cache.replace_generation(generation);
-        }
         self.0.applied.send_replace(Arc::new(state));
     }
 
@@ -214,14 +198,7 @@ impl CacheInvalidation {
     /// pushed there.
     async fn acknowledge(&self, epoch: u64) -> Result<(), Unavailable> {
         let state = self.applied();
-        let is_awaited = state.awaits(epoch);
-        if self.0.cache.needs_generation() {
-            let replaced = self.0.progress.lock().await.generation_replaced;
-            if is_awaited || replaced.is_none_or(|at| at.elapsed() >= GENERATION_INTERVAL) {
-                self.replace_generation(epoch).await?;
-            }
-        }
-        if is_awaited {
+        if state.awaits(epoch) {
             let pending = state.pending.values().flatten().collect();
             let writes_ended = timeout(POLL_TIMEOUT, self.0.in_flight.writes_ended(&pending)).await;
             if writes_ended.is_err() {
@@ -232,31 +209,6 @@ impl CacheInvalidation {
                 .await?;
         }
         Ok(())
-    }
-
-    /// Voids all entries in Redis, for all nodes: this node failed to clear some of them.
-    async fn replace_generation(&self, epoch: u64) -> Result<(), Unavailable> {
-        self.0.progress.lock().await.generation_replaced = Some(Instant::now());
-        let (voided, next) = (self.0.cache.voided_generations(), random_generation());
-        let Some(of) = self.applied().redis_generation else {
-            return Ok(());
-        };
-        self.propose(InvalidationCommand::Distrust { epoch, of, next })
-            .await?;
-        self.refresh(Duration::ZERO).await?;
-        if self.applied().redis_generation == Some(next) {
-            self.0.cache.set_generation(next, voided);
-        }
-        Ok(())
-    }
-
-    /// Makes sure that no node trusts an entry in Redis that this node failed to clear.
-    pub(crate) async fn distrust_uncleared(&self, epoch: u64) -> Result<(), Unavailable> {
-        if self.0.cache.needs_generation() {
-            self.replace_generation(epoch).await?;
-        }
-        self.applied_by_all(self.applied().redis_generation_version, POLL_TIMEOUT)
-            .await
     }
 
     async fn settle(&self, id: InvalidationId) -> Result<bool, Unavailable> {
@@ -295,8 +247,7 @@ impl CacheInvalidation {
 /// Lets these objects into the cache again.
 async fn end_removals(removals: HashMap<InvalidationId, Vec<(GcObject, CacheRemoval)>>) {
     let removals = removals.into_values().flatten();
-    // An entry that Redis could not clear is distrusted from then on.
-    let _cleared: Vec<bool> = join_all(removals.map(|(_, removal)| removal.end())).await;
+    join_all(removals.map(|(_, removal)| removal.end())).await;
 }
 
 /// The cache entry of a link. Blob data has none: the cache knows content by repository.
@@ -306,10 +257,6 @@ pub(crate) fn cache_key(object: &GcObject) -> Option<CacheKey> {
         GcObject::Layer { repository, digest } => Some(CacheKey::blob(repository, digest)),
         GcObject::Data { .. } => None,
     }
-}
-
-fn random_generation() -> u64 {
-    u64::from_le_bytes(upload_token::random())
 }
 
 #[cfg(test)]

@@ -214,8 +214,8 @@ impl CollectionTracker {
             self.0.cache.clear();
         } else {
             for key in objects.into_iter().filter_map(cache_key) {
-                // Removes concurrent fills, too. An entry that Redis could not clear is distrusted from then on.
-                let _cleared = self.0.cache.begin_removal(&key).await.end().await;
+                // Removes concurrent fills, too.
+                self.0.cache.begin_removal(&key).await.end().await;
             }
         }
         self.0.stamps.send_replace(stamp);
@@ -316,7 +316,6 @@ impl CollectionTracker {
         let vetoed = vetoes.len();
         let last = vetoes.split_off(vetoes.len().saturating_sub(MAX_GC_OBJECTS));
         self.rescue(version, &vetoes).await?;
-        self.0.invalidation.distrust_uncleared(epoch).await?;
         self.propose(CollectCommand::Acknowledge {
             epoch,
             version,

@@ -133,7 +133,7 @@ impl Manifests {
     ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
         let key = CacheKey::manifest(name, requested);
         let link = layout::revision_link(name, requested);
-        let known = self.backend.known_to_exist(generation, &key, link).await?;
+        let known = self.backend.known_to_exist(&key, link).await?;
         if known.is_some() {
             if let Ok(content) = self.sound_content(requested).await? {
                 return Ok(Ok(StoredManifest::of(requested.clone(), content)));

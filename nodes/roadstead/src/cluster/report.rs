@@ -1,22 +1,21 @@
 //! The output of `roadstead cluster status`, as text and as JSON.
 
+use std::collections::BTreeSet;
+
 use roadstead_metadata_client::{AdminError, Certificate, StatusResponse, wrong_clocks};
+use roadstead_server::cluster_state::{LOST_GROUP, NodeStatus, member_remarks};
 use serde_json::{Value, json};
 
 use super::changes;
 use super::secret_change;
+use super::tables::{self, number};
 use super::view::{ClusterReport, GroupState};
 use crate::mirror::output::mirror_tables;
 use crate::table::{columns, period};
 
 pub(super) fn report_text(view: &ClusterReport) -> String {
     let mut parts = vec![head(view)];
-    if !view.members().is_empty() {
-        parts.push(members(view));
-    }
-    if !view.nodes.is_empty() {
-        parts.push(nodes(view));
-    }
+    parts.extend(tables::processes(view));
     if !view.certificates().is_empty() {
         parts.push(certificates(view));
     }
@@ -34,6 +33,10 @@ pub(super) fn report_text(view: &ClusterReport) -> String {
 /// The state of the group, and its consequences.
 fn head(view: &ClusterReport) -> String {
     let summary = match view.group_state() {
+        _ if view.state.is_group_lost => format!("GROUP LOST: {LOST_GROUP}."),
+        GroupState::NoLeader(..) if view.has_slow_disk() => {
+            "NO LEADER: the members answer, but their disks are too slow for a quorum.".to_owned()
+        }
         GroupState::Led(leader) => format!("member {leader} leads"),
         GroupState::NoQuorum(answering, all) => format!(
             "NO QUORUM: {answering} of {all} voting members answer, {} are needed.\n\
@@ -71,43 +74,6 @@ fn head(view: &ClusterReport) -> String {
     lines.join("\n")
 }
 
-fn members(view: &ClusterReport) -> String {
-    let names = [
-        "MEMBER", "ADDRESS", "ROLE", "BEHIND", "APPLIED", "UP", "VERSION",
-    ];
-    let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(view.members().iter().map(|member| {
-        let status = view.status_of(member.id);
-        let cell = |text: fn(&StatusResponse) -> String| status.map_or_else(dash, text);
-        [
-            member.id.to_string(),
-            member.addr.clone(),
-            view.role(member).to_owned(),
-            number(view.behind(member)),
-            cell(|status| number(status.applied)),
-            cell(|status| period(status.up_seconds)),
-            status.map_or_else(|| "no answer".to_owned(), |status| status.version.clone()),
-        ]
-    }));
-    columns(&rows, [true, false, false, true, true, true, false])
-}
-
-fn nodes(view: &ClusterReport) -> String {
-    let names = ["NODE", "STATE", "LEASE", "SINCE", "VERSION"];
-    let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(view.nodes.values().map(|node| {
-        [
-            node.address.clone(),
-            view.state(node).to_owned(),
-            node.epoch.to_string(),
-            period(view.joined_for(node)),
-            node.version.clone(),
-        ]
-    }));
-    rows[1..].sort();
-    columns(&rows, [false, false, true, true, false])
-}
-
 fn certificates(view: &ClusterReport) -> String {
     let names = ["CERTIFICATE", "GOOD FOR"];
     let mut rows = vec![names.map(str::to_owned)];
@@ -127,8 +93,8 @@ fn certificates(view: &ClusterReport) -> String {
 }
 
 fn degraded_nodes(view: &ClusterReport) -> Option<String> {
-    let (nodes, all) = (view.nodes.values(), view.nodes.len());
-    let degraded = nodes.filter(|node| view.is_degraded(node)).count();
+    let (nodes, all) = (view.state.nodes.iter(), view.state.nodes.len());
+    let degraded = nodes.filter(|node| node.is_degraded).count();
     (degraded > 0).then(|| {
         format!(
             "DEGRADED: the storage fails at {degraded} of {all} nodes. They serve what they last knew, and refuse pushes.\n  \
@@ -137,9 +103,26 @@ fn degraded_nodes(view: &ClusterReport) -> Option<String> {
     })
 }
 
+/// The sentences of the web UI's Status. The head explains why nodes have no lease without a quorum.
+fn node_problems(view: &ClusterReport) -> Vec<String> {
+    let nodes = &view.state.nodes;
+    let is_led = view.has_quorum && !view.state.is_group_lost;
+    let unexplained = nodes.iter().filter(|it| match it.state() {
+        "no lease" => is_led,
+        state => state != "degraded",
+    });
+    let mut problems = Vec::from_iter(degraded_nodes(view));
+    problems.extend(unexplained.filter_map(NodeStatus::problem));
+    let low = nodes.iter().find_map(|it| it.announced.low_space.as_ref());
+    problems.extend(low.map(|space| format!("The storage has little free space: {space}")));
+    let reported = nodes.iter().flat_map(|it| &it.announced.report.problems);
+    problems.extend(reported.cloned().collect::<BTreeSet<_>>());
+    problems
+}
+
 /// Problems that an operator should look into.
 fn problems(view: &ClusterReport) -> Vec<String> {
-    let mut problems = Vec::from_iter(degraded_nodes(view));
+    let mut problems = node_problems(view);
     let versions = view.versions();
     if versions.len() > 1 {
         problems.push("versions differ:".to_owned());
@@ -166,6 +149,15 @@ fn problems(view: &ClusterReport) -> Vec<String> {
     if let Err(error) = &view.mirrors {
         problems.push(format!("the space of the mirrors is unknown: {error}"));
     }
+    if let Some(error) = &view.unread {
+        problems.push(format!("nodes that reach no member are unknown: {error}"));
+    }
+    problems.extend(member_problems(view));
+    problems
+}
+
+fn member_problems(view: &ClusterReport) -> Vec<String> {
+    let mut problems = member_remarks(&view.answers);
     for member in view.members() {
         if let Some(failure) = view.one_way(member) {
             problems.push(format!(
@@ -178,7 +170,7 @@ fn problems(view: &ClusterReport) -> Vec<String> {
     for (addr, answer) in &view.answers {
         match answer {
             Err(error) => problems.push(format!("{addr}: {error}")),
-            Ok(status) if status.blank => {
+            Ok(status) if status.blank && status.waiting.is_empty() => {
                 let id = status.id;
                 problems.push(format!(
                     "{addr}: member {id} has no state and belongs to no group yet"
@@ -192,14 +184,6 @@ fn problems(view: &ClusterReport) -> Vec<String> {
         }
     }
     problems
-}
-
-fn dash() -> String {
-    "-".to_owned()
-}
-
-fn number(number: Option<u64>) -> String {
-    number.map_or_else(dash, |number| number.to_string())
 }
 
 pub(super) fn json(view: &ClusterReport) -> String {
@@ -226,17 +210,9 @@ pub(super) fn json(view: &ClusterReport) -> String {
             "members": members.collect::<Vec<_>>(),
         })
     });
-    let nodes = view.nodes.iter().map(|(id, node)| {
-        json!({
-            "id": id.to_string(),
-            "addr": node.address,
-            "lease": node.epoch,
-            "state": view.state(node),
-            "degraded": view.is_degraded(node),
-            "clock_offset_seconds": view.clock_offset(node),
-            "joined_seconds": view.joined_for(node),
-            "version": node.version,
-        })
+    let nodes = view.state.nodes.iter().map(|node| node_json(view, node));
+    let gateways = view.state.gateways.iter().map(|it| {
+        json!({"name": it.name, "state": it.state(), "version": it.version, "nodes_down": it.down})
     });
     let certificates = view.certificates().iter().map(|certificate| {
         json!({
@@ -253,6 +229,9 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "cluster": view.cluster(),
         "quorum": view.has_quorum,
         "group": group,
+        "group_lost": view.state.is_group_lost,
+        "gateways": gateways.collect::<Vec<_>>(),
+        "problems": problems(view),
         "nodes": nodes.collect::<Vec<_>>(),
         "certificates": certificates.collect::<Vec<_>>(),
         "changes": view.changes().map(changes::json),
@@ -263,6 +242,19 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "asked": answers.collect::<Vec<_>>(),
     })
     .to_string()
+}
+
+fn node_json(view: &ClusterReport, node: &NodeStatus) -> Value {
+    json!({
+        "id": node.lease.as_ref().map(|(id, _)| id.to_string()),
+        "addr": node.address,
+        "lease": node.lease.as_ref().map(|(_, lease)| lease.epoch),
+        "state": node.state(),
+        "degraded": node.is_degraded,
+        "clock_offset_seconds": view.clock_offset(node),
+        "joined_seconds": view.joined_for(node),
+        "version": node.version,
+    })
 }
 
 fn answer(addr: &str, status: &Result<StatusResponse, AdminError>) -> Value {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use roadstead_metadata_client::{
-    AdminError, CLOCKS_APART, Certificate, Member, Node, Nodes, SettingChanges, StatusResponse,
-    decode_nodes,
+    AdminError, CLOCKS_APART, Certificate, Member, Nodes, SettingChanges, StatusResponse,
+    Timestamp, decode_nodes,
 };
 use roadstead_mirror::MirrorSpaceStatus;
+use roadstead_server::cluster_state::{ClusterState, NodeStatus, StoredReports};
 
 /// The answers of the members, by address.
 pub(super) type MemberAnswers = Vec<(String, Result<StatusResponse, AdminError>)>;
@@ -21,6 +22,12 @@ pub(super) struct ClusterReport {
     pub(super) mirrors: Result<Vec<MirrorSpaceStatus>, String>,
     /// Sentences about nodes with different settings for retention.
     pub(super) retention: Vec<String>,
+    /// The nodes, also those without a lease, and the gateways.
+    pub(super) state: ClusterState,
+    /// Why the reports in the storage are missing from the state.
+    pub(super) unread: Option<String>,
+    /// `cluster.machines`.
+    pub(super) machines: Vec<String>,
 }
 
 /// The state of the metadata service.
@@ -44,11 +51,44 @@ impl ClusterReport {
             has_quorum,
             mirrors: Ok(Vec::new()),
             retention: Vec::new(),
+            state: ClusterState::default(),
+            unread: None,
+            machines: Vec::new(),
         };
         if !has_quorum && let Some(best) = view.best() {
             view.nodes = decode_nodes(&best.nodes).unwrap_or_default();
         }
-        view
+        view.with_stored(Ok(StoredReports::default()))
+    }
+
+    pub(super) fn with_stored(mut self, stored: Result<StoredReports, String>) -> Self {
+        self.unread = stored.as_ref().err().cloned();
+        let leases = (&self.nodes, self.has_quorum);
+        self.state = ClusterState::new(&self.answers, leases, stored.unwrap_or_default());
+        self
+    }
+
+    /// Whether there is a quorum, each listed node serves or drains, and no member that answers has failed.
+    pub(super) fn is_well(&self) -> bool {
+        let works = |node: &NodeStatus| node.is_draining() || node.problem().is_none();
+        self.has_quorum
+            && self.state.nodes.iter().all(works)
+            && self.statuses().all(|status| status.failure.is_empty())
+    }
+
+    /// Whether this is an entry of `cluster.machines`, in the command's configuration or in that of a node.
+    pub(super) fn is_machine(&self, address: &str) -> bool {
+        self.machines().any(|it| it == address)
+    }
+
+    pub(super) fn machines(&self) -> impl Iterator<Item = &String> {
+        let announced = self.state.nodes.iter().flat_map(|it| &it.announced.machine);
+        announced.chain(&self.machines)
+    }
+
+    /// A slow disk delays calls, which then look like a fault of the network.
+    pub(super) fn has_slow_disk(&self) -> bool {
+        self.statuses().any(|status| !status.slow_disk.is_empty())
     }
 
     pub(super) fn with_mirrors(self, mirrors: Result<Vec<MirrorSpaceStatus>, String>) -> Self {
@@ -125,7 +165,8 @@ impl ClusterReport {
     pub(super) fn one_way<'a>(&self, member: &'a Member) -> Option<&'a str> {
         let status = self.status_of(member.id);
         let answers = status.is_some_and(|status| !status.blank && status.failure.is_empty());
-        let failure = member.unreachable.as_deref();
+        let is_explained = self.has_slow_disk() || status.is_some_and(|it| !it.waiting.is_empty());
+        let failure = member.unreachable.as_deref().filter(|_| !is_explained);
         // A blank member refuses the leader's calls until it is readmitted.
         failure.filter(|_| answers || (member.calls && status.is_none()))
     }
@@ -147,21 +188,32 @@ impl ClusterReport {
     }
 
     /// Seconds since the node joined, by the group's clock.
-    pub(super) fn joined_for(&self, node: &Node) -> u64 {
+    pub(super) fn joined_for(&self, node: &NodeStatus) -> Option<u64> {
         let present = self.best().map_or(0, |best| best.present);
-        present.saturating_sub(node.joined.0) / 1000
+        Some(node.joined_for(Timestamp(present))?.as_secs())
     }
 
-    /// Members and nodes by version.
+    /// Members, nodes and gateways by version. A machine counts as its member, or else as its node.
     pub(super) fn versions(&self) -> BTreeMap<&str, Vec<String>> {
         let mut versions = BTreeMap::<&str, Vec<String>>::new();
         for status in self.statuses() {
             let name = format!("member {}", status.id);
             versions.entry(&status.version).or_default().push(name);
         }
-        for node in self.nodes.values() {
+        let is_member = |address: &str| self.members().iter().any(|it| it.addr == address);
+        for node in self
+            .state
+            .nodes
+            .iter()
+            .filter(|it| !it.announced.machine.as_deref().is_some_and(is_member))
+        {
             let name = format!("node {}", node.address);
             versions.entry(&node.version).or_default().push(name);
+        }
+        let gateways = self.state.gateways.iter();
+        for gateway in gateways.filter(|it| it.silent.is_none() && !self.is_machine(&it.name)) {
+            let name = format!("gateway {}", gateway.name);
+            versions.entry(&gateway.version).or_default().push(name);
         }
         versions
     }
@@ -179,7 +231,7 @@ impl ClusterReport {
     }
 
     /// Seconds by which the node's clock is ahead of the cluster's time, if it has told a member.
-    pub(super) fn clock_offset(&self, node: &Node) -> Option<i64> {
+    pub(super) fn clock_offset(&self, node: &NodeStatus) -> Option<i64> {
         let mut clocks = self.statuses().flat_map(|status| &status.node_clocks);
         Some(clocks.find(|it| it.address == node.address)?.offset)
     }
@@ -187,19 +239,5 @@ impl ClusterReport {
     pub(super) fn cluster(&self) -> Option<&str> {
         let named = self.best().map(|best| best.cluster.as_str());
         named.filter(|name| !name.is_empty())
-    }
-
-    /// Whether the node has told a member that its storage fails.
-    pub(super) fn is_degraded(&self, node: &Node) -> bool {
-        let mut statuses = self.statuses();
-        statuses.any(|status| status.degraded_nodes.contains(&node.address))
-    }
-
-    pub(super) fn state(&self, node: &Node) -> &'static str {
-        match (node.draining, self.is_degraded(node)) {
-            (true, _) => "draining",
-            (false, true) => "degraded",
-            (false, false) => "serving",
-        }
     }
 }

@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{RETRY_INTERVAL, node_id};
 
-const ASKS: &str = "asks";
-const SEEN: &str = "seen";
+pub(super) const ASKS: &str = "asks";
+pub(super) const SEEN: &str = "seen";
 const ANSWERS: &str = "answers";
 const LISTENS: &str = "listens";
 
@@ -75,9 +75,9 @@ impl StorageProof {
     }
 
     /// Of nodes that joined an empty cluster at the same time, the later ones prove that they share the first one's
-    /// storage.
-    pub(super) async fn after_joining(&self) -> Result<()> {
-        self.prove().await.map(drop)
+    /// storage. Returns whether there are earlier nodes.
+    pub(super) async fn after_joining(&self) -> Result<bool> {
+        Ok(!self.prove().await?.is_empty())
     }
 
     /// Returns the earlier nodes that share the storage.

@@ -1,9 +1,7 @@
 //! The sections `storage.cache` and `redis`.
 
 use anyhow::Result;
-use roadstead_cache::{
-    Cache, CacheOptions, Descriptors, GenerationSource, LeaseOptions, TrustedWhile,
-};
+use roadstead_cache::{Cache, CacheOptions, Descriptors, LeaseOptions, TrustedWhile};
 use roadstead_config::{CacheKind, Config, DriverKind};
 use roadstead_metadata_client::{TAG_LEASE, boot_clock};
 use roadstead_storage_driver::claim::ClaimLease;
@@ -22,11 +20,6 @@ pub(crate) async fn build(
     role: ServerRole,
 ) -> Result<Cache> {
     let mut options = options(config)?;
-    // The source of the epoch under which entries in Redis prove that content exists.
-    options.generation = match role {
-        ServerRole::Alone => GenerationSource::Random,
-        ServerRole::Node => GenerationSource::Caller,
-    };
     if let DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) = config.storage.driver {
         options.leases = Some(LeaseOptions {
             clock: boot_clock(),

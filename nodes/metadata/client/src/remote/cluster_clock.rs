@@ -16,6 +16,7 @@ use roadstead_util::{Clock, FailureStreak, millis, system_clock};
 use tokio::time::{sleep, timeout};
 
 use super::RemoteMetadata;
+use super::entry_formats::EntryFormats;
 use super::last_known::{ANSWER_WITHIN, prompt_answers};
 use crate::MemberAnswer;
 use crate::boot_clock::BootClock;
@@ -37,6 +38,8 @@ pub(super) struct ClusterClock {
     elapsed: BootClock,
     /// Zero until a member has answered.
     origin: AtomicU64,
+    /// From the same answers as the clocks.
+    pub(super) formats: EntryFormats,
 }
 
 impl ClusterClock {
@@ -45,6 +48,7 @@ impl ClusterClock {
             system: system_clock(),
             elapsed,
             origin: AtomicU64::new(0),
+            formats: EntryFormats::default(),
         }
     }
 
@@ -80,12 +84,19 @@ impl RemoteMetadata {
                 offset: self.clock_offset(),
             });
             let (mut member, asked) = (ClusterClient::new(connection), (clock.elapsed)());
-            let status = member.status(StatusRequest { node }).await?.into_inner();
+            let with_reports = false;
+            let status = member
+                .status(StatusRequest { node, with_reports })
+                .await?
+                .into_inner();
             Ok((status, asked, (clock.elapsed)().saturating_sub(asked)))
         };
         let asked = self.group.each_connection().into_iter().map(ask).collect();
         let (mut members, mut nodes, mut group_size) = (BTreeMap::new(), BTreeMap::new(), 1);
-        for (status, asked, took) in prompt_answers(asked).await {
+        let answers = prompt_answers(asked).await;
+        let statuses: Vec<_> = answers.iter().map(|answer| &answer.0).collect();
+        clock.formats.update(&statuses);
+        for (status, asked, took) in answers {
             // A longer call means that this process was paused, so the answer's age is unknown.
             if took <= ANSWER_WITHIN {
                 let origin = |time: u64| time.saturating_sub(millis(asked + took / 2));

@@ -172,7 +172,13 @@ impl GroupClient {
             .connection(addr)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let mut cluster = ClusterClient::new(connection);
-        match timeout(within, cluster.status(wire::StatusRequest::default())).await {
+        let (node, with_reports) = (None, true);
+        match timeout(
+            within,
+            cluster.status(wire::StatusRequest { node, with_reports }),
+        )
+        .await
+        {
             Ok(answer) => answer.map(tonic::Response::into_inner),
             Err(_elapsed) => Err(Status::deadline_exceeded("no answer")),
         }
@@ -284,7 +290,7 @@ impl GroupClient {
         }
     }
 
-    fn connection(&self, addr: &str) -> Result<MemberConnection, InvalidAddress> {
+    pub(super) fn connection(&self, addr: &str) -> Result<MemberConnection, InvalidAddress> {
         let mut state = self.state.lock();
         if let Some(connection) = state.connections.get(addr) {
             return Ok(connection.clone());

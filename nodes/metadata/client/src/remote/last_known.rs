@@ -77,17 +77,14 @@ impl RemoteMetadata {
         prompt_answers(self.group.each_member().into_iter().map(ask).collect()).await
     }
 
-    /// Tells each member that answers that a node of this cluster serves pulls at `address`.
-    pub async fn announce(&self, address: &str, cluster: &str, is_degraded: bool) {
+    /// Tells each member of a node or gateway. Returns whether one has answered.
+    pub async fn announce(&self, request: wire::AnnounceRequest) -> bool {
         let tell = |mut member: MemberClient| {
-            let request = wire::AnnounceRequest {
-                address: address.to_owned(),
-                cluster: cluster.to_owned(),
-                is_degraded,
-            };
+            let request = request.clone();
             timeout(ANSWER_WITHIN, async move { member.announce(request).await })
         };
-        join_all(self.group.each_member().into_iter().map(tell)).await;
+        let answers = join_all(self.group.each_member().into_iter().map(tell)).await;
+        answers.iter().any(|answer| matches!(answer, Ok(Ok(_))))
     }
 
     /// The ACME records, as confirmed by a quorum. If their version is still `known`, waits for a change for up to

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigFingerprint, NodeId, Nodes};
-use crate::time::Timestamp;
+use crate::time::{TimeJump, Timestamp};
 
 /// The kind of `auth` of a node that has none.
 pub const NO_AUTH: &str = "none";
@@ -137,6 +137,13 @@ impl Changes {
 
     pub(crate) fn secret_since(&self) -> Option<Timestamp> {
         self.secret_since
+    }
+
+    pub(super) fn jump(&mut self, jump: TimeJump) {
+        self.secret_since = self.secret_since.map(|since| jump.start(since));
+        if let Some((_kind, until)) = &mut self.allowed_auth {
+            *until = jump.expiry(*until);
+        }
     }
 
     pub(super) fn of_node(&self, node: NodeId, shared: &ConfigFingerprint) -> NodeChange {

@@ -225,11 +225,10 @@ impl Machine {
     }
 
     pub(super) fn purge(&mut self, idle_since: Timestamp) -> Outcome {
-        let idle = |session: &Session| {
-            session
-                .touched()
-                .is_some_and(|touched| touched < idle_since)
-        };
+        // Its proposer has not learnt yet that the time was set back.
+        let is_outdated = self.jump.is_some() && idle_since > self.now;
+        let idle =
+            |session: &Session| !is_outdated && session.touched().is_some_and(|at| at < idle_since);
         let ids: Vec<SessionId> = self
             .sessions
             .iter()

@@ -1,12 +1,16 @@
 //! Status of a member, and changes of the group.
 
+use std::sync::Arc;
+
 use roadstead_metadata_client::transport::SecretUse;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::Cluster;
 use roadstead_util::Clock;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use crate::bootstrap::Admission;
 use crate::contacts::Contacts;
 use crate::membership::{MembershipAdmin, incarnation};
 use crate::services::LastKnownState;
@@ -20,6 +24,8 @@ pub(crate) struct ClusterService {
     pub(crate) store: MemberStore,
     pub(crate) contacts: Contacts,
     pub(crate) group: MembershipAdmin,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) retired: CancellationToken,
     pub(crate) last_known: LastKnownState,
     pub(crate) started: Instant,
     pub(crate) clock: Clock,
@@ -34,7 +40,9 @@ impl Cluster for ClusterService {
         let clock = (self.clock)().into();
         Ok(Response::new(wire::StatusResponse {
             secret: SecretUse::status(&request),
+            waiting: self.admission.waiting.lock().clone(),
             degraded_nodes: self.last_known.degraded_nodes(),
+            reports: self.last_known.reports(request.get_ref()),
             node_clocks: self.last_known.exchange_clocks(request.into_inner().node),
             ..status(&self.raft, &self.store, &self.contacts, self.started, clock)
         }))
@@ -74,6 +82,24 @@ impl Cluster for ClusterService {
         let group = self.group.clone();
         finish(async move { group.rejoin(rejoin.id, member).await }).await?;
         Ok(Response::new(wire::RejoinResponse {}))
+    }
+
+    async fn retire(
+        &self,
+        request: Request<wire::RetireRequest>,
+    ) -> Result<Response<wire::RetireResponse>, Status> {
+        if request.into_inner().incarnation == self.store.incarnation() {
+            if self
+                .contacts
+                .leader(&self.raft.metrics().borrow())
+                .is_some()
+            {
+                return Err(Status::already_exists("its group has a leader again"));
+            }
+            self.retired.cancel();
+            return Err(Status::unavailable("this member starts again"));
+        }
+        Ok(Response::new(wire::RetireResponse {}))
     }
 }
 

@@ -23,6 +23,9 @@ const ANNOUNCED_FOR: Duration = Duration::from_secs(10);
 /// Enough for the longest host name with its port.
 const TEXT_BYTES: usize = 300;
 
+/// Enough for a gateway that reaches none of a thousand nodes. A usual report has some hundred bytes.
+const REPORT_BYTES: usize = 64 << 10;
+
 /// The parts of a replayed state that are reported.
 struct Replayed {
     at: Instant,
@@ -35,7 +38,7 @@ struct Replayed {
 pub(crate) struct LastKnownState {
     store: MemberStore,
     replayed: Arc<tokio::sync::Mutex<Option<Arc<Replayed>>>>,
-    /// By address: the node's last call, and its time.
+    /// By address: the last call of a node or gateway, and its time.
     announced: Arc<Mutex<BTreeMap<String, (wire::AnnounceRequest, Instant)>>>,
     /// By address: the node's last reported clock, and when it arrived.
     clocks: Arc<Mutex<BTreeMap<String, (wire::NodeClock, Instant)>>>,
@@ -51,13 +54,16 @@ impl LastKnownState {
         }
     }
 
-    pub(super) fn announce(&self, node: wire::AnnounceRequest) -> Result<(), Status> {
+    pub(super) fn announce(&self, mut node: wire::AnnounceRequest) -> Result<(), Status> {
         if node.address.len().max(node.cluster.len()) > TEXT_BYTES {
             return Err(Status::invalid_argument("the address is too long"));
         }
+        if node.report.len() > REPORT_BYTES {
+            node.report = Vec::new();
+        }
         let mut announced = self.announced.lock();
         announced.retain(|_, (_, at)| at.elapsed() < ANNOUNCED_FOR);
-        if announced.len() >= MAX_NODES && !announced.contains_key(&node.address) {
+        if announced.len() >= 2 * MAX_NODES && !announced.contains_key(&node.address) {
             return Err(Status::out_of_range("too many nodes"));
         }
         announced.insert(node.address.clone(), (node, Instant::now()));
@@ -83,12 +89,19 @@ impl LastKnownState {
 
     /// The addresses of the nodes whose storage fails.
     pub(super) fn degraded_nodes(&self) -> Vec<String> {
+        self.recent(|node| node.is_degraded.then(|| node.address.clone()))
+    }
+
+    pub(super) fn reports(&self, request: &wire::StatusRequest) -> Vec<Vec<u8>> {
+        self.recent(|process| request.with_reports.then(|| process.report.clone()))
+    }
+
+    fn recent<T>(&self, part: impl Fn(&wire::AnnounceRequest) -> Option<T>) -> Vec<T> {
         let announced = self.announced.lock();
         let recent = announced
             .values()
             .filter(|(_, at)| at.elapsed() < ANNOUNCED_FOR);
-        let degraded = recent.filter(|(node, _)| node.is_degraded);
-        degraded.map(|(node, _)| node.address.clone()).collect()
+        recent.filter_map(|(process, _)| part(process)).collect()
     }
 
     pub(super) async fn answer(

@@ -48,7 +48,7 @@ impl StoredState {
             }
             EntryPayload::Normal(LogPayload::Commands(commands)) => {
                 let apply = |command: crate::types::BatchedCommand| {
-                    let in_time = self.machine.present(command.entry.at) <= command.until;
+                    let in_time = self.machine.is_in_time(command.entry.at, command.until);
                     #[cfg(test)]
                     let in_time = in_time || is(Mutant::IgnoresDeadlines);
                     in_time.then(|| self.machine.apply(command.entry))

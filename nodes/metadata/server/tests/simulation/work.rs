@@ -81,6 +81,9 @@ fn exclusion(command: &Command) -> Option<&'static str> {
             | InvalidationCommand::Acknowledge { .. } => None,
             InvalidationCommand::Distrust { .. } => Some("the simulated nodes have no Redis"),
         },
+        Command::SetTimeBack { .. } => {
+            Some("concerns no lease, and the machine's tests move the clocks")
+        }
         Command::Collect(_) => Some("explored by the models"),
         Command::AccessTokens(_) => Some("concerns no lease and no other command"),
         Command::Certificates(command) => match command {

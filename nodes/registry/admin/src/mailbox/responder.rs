@@ -129,7 +129,7 @@ async fn take(
     let pages = store.list_or_empty(&file.pages(Codec::Json)?).await?;
     let numbers = pages.iter().map(|it| it.name.replace(PAGE_PREFIX, ""));
     let last = numbers.filter_map(|it| it.parse::<u32>().ok()).max();
-    let now = handler.backend().metadata.now().await?;
+    let now = handler.backend().metadata.now_for_ages().await?;
     let written = store.stat(&file.path).await?.modified;
     let (id, at) = (file.id, written.map_or(now, latest_time));
     if last.is_none() && at.plus(COMMAND_LIFETIME) < now {

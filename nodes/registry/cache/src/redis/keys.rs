@@ -3,7 +3,7 @@
 //! ```text
 //! blobs::<digest>                         hash: digest, size, mediatype
 //! repository::<name>::blobs               set of digests
-//! repository::<name>::blobs::<digest>     hash: mediatype; roadstead (only ours): the generation in hexadecimal
+//! repository::<name>::blobs::<digest>     hash: mediatype
 //! roadstead::mark                         only ours: identifies the Redis server
 //! ```
 //! Redis may evict any of them: an incomplete entry counts as missing. There is no transaction, since the keys may lie
@@ -14,9 +14,6 @@ use std::borrow::Cow;
 use redis::{Cmd, FromRedisValue as _, ToRedisArgs, Value, cmd};
 
 use crate::content::{CacheKey, CachedDescriptor};
-
-/// Our field. The CNCF registry reads fields by name, and ignores it.
-const GENERATION: &str = "roadstead";
 
 /// No key of the CNCF registry begins like this.
 const MARK: &str = "roadstead::mark";
@@ -53,56 +50,32 @@ fn member(key: &CacheKey) -> String {
 }
 
 pub(crate) fn lookup(key: &CacheKey) -> Vec<Cmd> {
-    vec![
-        command("SISMEMBER", members(key), key.digest.as_str()),
-        command("HMGET", blob(key), DESCRIPTION),
-        command("HMGET", member(key), ("mediatype", GENERATION)),
-    ]
+    vec![command("HMGET", blob(key), DESCRIPTION)]
 }
 
-/// Parses the response to [`lookup`]: the descriptor, and the generation in which the entry proves that the blob
-/// exists.
-pub(crate) fn parse(key: &CacheKey, values: &[Value]) -> Option<(CachedDescriptor, Option<u64>)> {
-    let [is_member, describes, proves] = values else {
-        return None;
-    };
-    let texts = |value: &Value| Vec::<Option<String>>::from_redis_value_ref(value).ok();
-    let [digest, size, media_type] = <[_; 3]>::try_from(texts(describes)?).ok()?;
+/// Parses the response to [`lookup`].
+pub(crate) fn parse(key: &CacheKey, values: &[Value]) -> Option<CachedDescriptor> {
+    let texts = Vec::<Option<String>>::from_redis_value_ref(values.first()?).ok()?;
+    let [digest, size, media_type] = <[_; 3]>::try_from(texts).ok()?;
     if digest? != key.digest.to_string() {
         return None;
     }
-    let size: u64 = size?.parse().ok()?;
-    let [own_type, generation] = <[_; 2]>::try_from(texts(proves)?).ok()?;
-    let is_member = bool::from_redis_value_ref(is_member).ok()?;
-    // Complete only with the repository's own media type, as for the CNCF registry.
-    let generation = generation.filter(|_| is_member && own_type.is_some());
-    let generation = generation.and_then(|generation| u64::from_str_radix(&generation, 16).ok());
-    let media_type = own_type
-        .or(media_type)
-        .filter(|media_type| !media_type.is_empty())
-        .unwrap_or_else(|| "application/octet-stream".to_owned());
-    let descriptor = CachedDescriptor {
-        size,
-        media_type: Cow::Owned(media_type),
-    };
-    Some((descriptor, generation))
+    let mut descriptor = CachedDescriptor::of_blob(size?.parse().ok()?);
+    if let Some(media_type) = media_type.filter(|it| !it.is_empty()) {
+        descriptor.media_type = Cow::Owned(media_type);
+    }
+    Some(descriptor)
 }
 
-/// In the order of the CNCF registry. Without a generation, the entry is the same as one of that registry.
-pub(crate) fn insert(
-    key: &CacheKey,
-    descriptor: &CachedDescriptor,
-    generation: Option<u64>,
-) -> Vec<Cmd> {
+/// In the order of the CNCF registry.
+pub(crate) fn insert(key: &CacheKey, descriptor: &CachedDescriptor) -> Vec<Cmd> {
     let media_type = ("mediatype", &*descriptor.media_type);
     let (digest, size) = (key.digest.as_str(), descriptor.size);
-    // An empty one replaces an earlier generation.
-    let generation = generation.map_or_else(String::new, |it| format!("{it:016x}"));
     vec![
         command("HMSET", blob(key), ("digest", digest, "size", size)),
         command("HSETNX", blob(key), media_type),
         command("SADD", members(key), digest),
-        command("HMSET", member(key), (media_type, GENERATION, generation)),
+        command("HMSET", member(key), media_type),
     ]
 }
 
@@ -143,21 +116,14 @@ mod tests {
         Value::Array(texts.iter().copied().map(value).collect())
     }
 
-    fn read(
-        member: i64,
-        describes: &[Option<&str>],
-        proves: &[Option<&str>],
-    ) -> Option<(CachedDescriptor, Option<u64>)> {
-        parse(
-            &key(),
-            &[Value::Int(member), texts(describes), texts(proves)],
-        )
+    fn read(describes: &[Option<&str>]) -> Option<CachedDescriptor> {
+        parse(&key(), &[texts(describes)])
     }
 
     #[test]
     fn the_keys_are_those_of_the_cncf_registry() {
         let digest = key().digest.to_string();
-        let commands = insert(&key(), &CachedDescriptor::of_blob(6), Some(10));
+        let commands = insert(&key(), &CachedDescriptor::of_blob(6));
         let blob = format!("blobs::{digest}");
         let own = format!("repository::team/app::blobs::{digest}");
         let octets = "application/octet-stream";
@@ -165,14 +131,7 @@ mod tests {
             &["HMSET", &blob, "digest", &digest, "size", "6"],
             &["HSETNX", &blob, "mediatype", octets],
             &["SADD", "repository::team/app::blobs", &digest],
-            &[
-                "HMSET",
-                &own,
-                "mediatype",
-                octets,
-                "roadstead",
-                "000000000000000a",
-            ],
+            &["HMSET", &own, "mediatype", octets],
         ];
         for (command, expected) in commands.iter().zip(expected) {
             assert_eq!(words(command), expected);
@@ -184,19 +143,7 @@ mod tests {
         let digest = key().digest.to_string();
         let (of, octets) = (Some(digest.as_str()), Some("application/octet-stream"));
         let six = CachedDescriptor::of_blob(6);
-        let whole = read(1, &[of, Some("6"), octets], &[octets, Some("a")]);
-        assert_eq!(whole, Some((six.clone(), Some(10))));
-        // An entry of the CNCF registry, or an incomplete one: size and type without a proof.
-        for (member, proves) in [
-            (1, [octets, None]),
-            (1, [None, Some("a")]),
-            (1, [octets, Some("")]),
-            (1, [octets, Some("not hexadecimal")]),
-            (0, [octets, Some("a")]),
-        ] {
-            let described = read(member, &[of, Some("6"), octets], &proves);
-            assert_eq!(described, Some((six.clone(), None)), "{member} {proves:?}");
-        }
+        assert_eq!(read(&[of, Some("6"), octets]), Some(six));
         for describes in [
             [None, Some("6"), octets],
             [of, None, octets],
@@ -204,11 +151,7 @@ mod tests {
             [of, Some(""), octets],
             [Some("sha256:other"), Some("6"), octets],
         ] {
-            assert_eq!(
-                read(1, &describes, &[octets, Some("a")]),
-                None,
-                "{describes:?}"
-            );
+            assert_eq!(read(&describes), None, "{describes:?}");
         }
     }
 
@@ -219,6 +162,6 @@ mod tests {
             parse(&key(), &[Value::Okay, Value::Nil, Value::Int(3)]),
             None
         );
-        assert_eq!(read(1, &[], &[]), None);
+        assert_eq!(read(&[]), None);
     }
 }

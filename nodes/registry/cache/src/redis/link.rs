@@ -6,7 +6,7 @@
 //! While it is down, no request is sent and none waits.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,10 +25,8 @@ const TIMEOUTS: u32 = 3;
 pub(crate) enum RedisFault {
     /// There is no connection: the request was not sent.
     Down,
-    /// Redis responded with an error.
-    Refused,
-    /// Redis may have carried out the commands, or may do it later.
-    Unknown,
+    /// Redis responded with an error, or not at all.
+    Failed,
 }
 
 #[derive(derive_more::Debug)]
@@ -36,9 +34,6 @@ pub(crate) enum RedisFault {
 pub(crate) struct RedisLink {
     live: Mutex<Option<LiveConnection>>,
     timeouts_in_a_row: AtomicU32,
-    /// False for a Redis Cluster. Its client reconnects by itself, perhaps to a replica that has missed a removal: so
-    /// no entry proves that content exists.
-    proves_existence: AtomicBool,
     pub(super) lost: Notify,
     pub(super) metrics: Option<Metrics>,
 }
@@ -53,11 +48,10 @@ struct LiveConnection {
 }
 
 impl RedisLink {
-    pub(crate) fn new(metrics: Option<Metrics>, is_cluster: bool) -> Self {
+    pub(crate) fn new(metrics: Option<Metrics>) -> Self {
         Self {
             live: Mutex::new(None),
             timeouts_in_a_row: AtomicU32::new(0),
-            proves_existence: AtomicBool::new(!is_cluster),
             lost: Notify::new(),
             metrics,
         }
@@ -65,15 +59,6 @@ impl RedisLink {
 
     pub(crate) fn is_up(&self) -> bool {
         self.live.lock().is_some()
-    }
-
-    pub(crate) fn proves_existence(&self) -> bool {
-        self.proves_existence.load(Ordering::Acquire)
-    }
-
-    /// Call it before the first connection to a cluster is set.
-    pub(super) fn set_cluster(&self) {
-        self.proves_existence.store(false, Ordering::Release);
     }
 
     /// Sets a connection that has answered a `PING`.
@@ -103,17 +88,17 @@ impl RedisLink {
             }
             Ok(Err(error)) if is_refusal(&error) => {
                 self.log_refusal(live.number, &error);
-                Err(RedisFault::Refused)
+                Err(RedisFault::Failed)
             }
             Ok(Err(error)) => {
                 self.disconnect(live.number, &error);
-                Err(RedisFault::Unknown)
+                Err(RedisFault::Failed)
             }
             Err(_late) => {
                 if self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed) + 1 >= TIMEOUTS {
                     self.disconnect(live.number, &format_args!("no response within {within:?}"));
                 }
-                Err(RedisFault::Unknown)
+                Err(RedisFault::Failed)
             }
         }
     }

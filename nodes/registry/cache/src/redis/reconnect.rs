@@ -12,7 +12,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::connect::{self, RedisConnection};
 use super::kind::{self, RedisUnusable, ServerKind};
 use super::link::RedisLink;
-use crate::generation::RedisGeneration;
 use crate::options::RedisOptions;
 
 /// How long the start of the process waits for the first connection.
@@ -25,15 +24,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 const STABLE: Duration = Duration::from_secs(30);
 
 /// Returns after the first attempt, or after a moment.
-pub(super) async fn start(
-    options: RedisOptions,
-    link: Arc<RedisLink>,
-    generation: Arc<RedisGeneration>,
-) -> AbortOnDropHandle<()> {
+pub(super) async fn start(options: RedisOptions, link: Arc<RedisLink>) -> AbortOnDropHandle<()> {
     let (done, first_attempt) = oneshot::channel();
-    let reconnecting = AbortOnDropHandle::new(tokio::spawn(stay_connected(
-        options, link, generation, done,
-    )));
+    let reconnecting = AbortOnDropHandle::new(tokio::spawn(stay_connected(options, link, done)));
     if timeout(START_TIMEOUT, first_attempt).await.is_err() {
         tracing::warn!("redis has not responded yet; starting without it");
     }
@@ -43,17 +36,14 @@ pub(super) async fn start(
 async fn stay_connected(
     mut options: RedisOptions,
     link: Arc<RedisLink>,
-    generation: Arc<RedisGeneration>,
     first_attempt: oneshot::Sender<()>,
 ) {
     let mut first_attempt = Some(first_attempt);
     let mut backoff = BACKOFF;
     let failures = FailureStreak::default();
     for number in 0.. {
-        match connect_checked(&mut options, &link).await {
+        match connect_checked(&mut options).await {
             Ok(connection) => {
-                // The server may be another one, or have an older state: it may have missed a removal.
-                generation.void();
                 link.connected(connection, number);
                 tracing::info!(
                     "redis is used: {}",
@@ -84,7 +74,6 @@ async fn stay_connected(
 /// Connects, and checks the kind of the server. The address of a cluster's node leads to the whole cluster.
 pub(super) async fn connect_checked(
     options: &mut RedisOptions,
-    link: &RedisLink,
 ) -> Result<RedisConnection, RedisUnusable> {
     let mut connection = connect_or_explain(options).await?;
     let (RedisConnection::One(server), RedisServers::Single(addr)) =
@@ -102,7 +91,6 @@ pub(super) async fn connect_checked(
         ServerKind::ClusterNode => {}
     }
     tracing::info!("redis: {addr} is a node of a cluster; using its other nodes, too");
-    link.set_cluster();
     options.settings.servers = RedisServers::Cluster(vec![addr]);
     connect_or_explain(options).await
 }

@@ -4,26 +4,24 @@ use redis::cmd;
 use roadstead_config::RedisServers;
 
 use super::connect::{self, RedisConnection};
-use super::link::RedisLink;
 use super::reconnect;
 use crate::options::RedisOptions;
 
 /// Each command of [`keys`](super::keys), with the arguments after its key. The first shows that the key can be removed.
-const COMMANDS: [(&str, &[&str]); 11] = [
+const COMMANDS: [(&str, &[&str]); 10] = [
     ("DEL", &[]),
     ("HMSET", &["a", "1"]),
     ("HSETNX", &["a", "1"]),
     ("HMGET", &["a"]),
     ("HDEL", &["a"]),
     ("SADD", &["a"]),
-    ("SISMEMBER", &["a"]),
     ("SREM", &["a"]),
     ("SETNX", &["1"]),
     ("GET", &[]),
     ("DEL", &[]),
 ];
 
-const READS: [&str; 3] = ["HMGET", "SISMEMBER", "GET"];
+const READS: [&str; 2] = ["HMGET", "GET"];
 
 /// A connection that changes no entry of the cache.
 #[derive(derive_more::Debug)]
@@ -38,8 +36,7 @@ impl RedisTrial {
 
     /// Connects, logs in, and checks the kind of the server.
     pub async fn connect(mut options: RedisOptions) -> Result<Self, String> {
-        let link = RedisLink::new(None, false);
-        let connected = Box::pin(reconnect::connect_checked(&mut options, &link)).await;
+        let connected = Box::pin(reconnect::connect_checked(&mut options)).await;
         connected.map(Self).map_err(|error| error.to_string())
     }
 

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use roadstead_cache::GenerationSource;
 use roadstead_config::{RedisCredentials, RedisServers};
 
 use super::security::{allow_documented_user, documented_user};
@@ -30,7 +29,7 @@ async fn sentinels_lead_to_the_new_master() {
         credentials: RedisCredentials::default(),
     });
     options.settings.credentials = documented_user();
-    let cache = cache(options, GenerationSource::Random).await;
+    let cache = cache(options).await;
     up(&cache).await;
     let blob = key("a blob");
     insert(&cache, &blob).await;
@@ -44,19 +43,14 @@ async fn sentinels_lead_to_the_new_master() {
     )
     .await;
     master.kill();
-    assert_eq!(cache.find(cache.read_generation(), &blob).await, None);
+    assert_eq!(cache.describe(&blob).await, None);
     down(&cache).await;
     wait_for("the replica is the master", || async {
         replica.says(&["ROLE"]).starts_with("master").then_some(())
     })
     .await;
     up(&cache).await;
-    assert_eq!(
-        cache.find(cache.read_generation(), &blob).await,
-        None,
-        "from before the failover"
-    );
-    insert(&cache, &blob).await;
+    insert(&cache, &key("after the failover")).await;
 }
 
 /// A cluster of three nodes.
@@ -104,9 +98,8 @@ async fn check_sizes(nodes: &[Server], servers: RedisServers) {
     }
     let mut options = redis(servers);
     options.settings.credentials = documented_user();
-    let cache = cache(options, GenerationSource::Random).await;
+    let cache = cache(options).await;
     up(&cache).await;
-    assert!(!cache.redis_proves_existence());
     let blobs: Vec<_> = (0..8)
         .map(|number| key(&format!("blob {number}")))
         .collect();
@@ -114,16 +107,12 @@ async fn check_sizes(nodes: &[Server], servers: RedisServers) {
         cache.insert(cache.read_generation(), blob, &seven());
         let described = wait_for("the size is known", || cache.describe(blob)).await;
         assert_eq!(described, seven());
-        assert_eq!(
-            cache.find(cache.read_generation(), blob).await,
-            None,
-            "no proof"
-        );
+        assert_eq!(cache.find(blob), None, "no proof");
     }
     let held = nodes.iter().filter(|node| node.says(&["DBSIZE"]) != "0");
     assert!(held.count() > 1, "the keys lie on several nodes");
     for blob in &blobs {
-        assert!(cache.begin_removal(blob).await.end().await);
+        cache.begin_removal(blob).await.end().await;
         assert_eq!(cache.describe(blob).await, None);
     }
 }
@@ -149,7 +138,7 @@ async fn warned(servers: RedisServers) -> String {
     let kept = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || kept.clone());
     let _guard = tracing::subscriber::set_default(subscriber.with_ansi(false).finish());
-    let cache = cache(redis(servers), GenerationSource::Random).await;
+    let cache = cache(redis(servers)).await;
     let said = || String::from_utf8_lossy(&log.0.lock().expect("the log")).into_owned();
     wait_for("the reason is logged", || async {
         Some(said()).filter(|log| log.contains("cannot be used"))

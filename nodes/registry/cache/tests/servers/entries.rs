@@ -1,14 +1,12 @@
-//! The entries in Redis, and the ones that prove existence.
-
-use roadstead_cache::GenerationSource;
+//! The entries in Redis. None proves existence.
 
 use super::server::Server;
-use super::{at, cache, insert, key, node, redis, seven};
+use super::{at, insert, key, node, redis, seven};
 
 #[tokio::test]
-async fn an_entry_has_the_keys_of_the_cncf_registry_and_one_more_field() {
+async fn an_entry_has_the_keys_of_the_cncf_registry() {
     let server = Server::start(&[]).await;
-    let (cache, key) = (node(redis(at(server.port)), 0x1f).await, key("a blob"));
+    let (cache, key) = (node(redis(at(server.port))).await, key("a blob"));
     insert(&cache, &key).await;
     let digest = &key.digest;
     let blob = format!("blobs::{digest}");
@@ -35,120 +33,52 @@ async fn an_entry_has_the_keys_of_the_cncf_registry_and_one_more_field() {
     );
     assert_eq!(
         server.says(&["HGETALL", &own]),
-        format!("mediatype\n{octets}\nroadstead\n000000000000001f")
+        format!("mediatype\n{octets}")
     );
-    assert!(cache.begin_removal(&key).await.end().await);
+    cache.begin_removal(&key).await.end().await;
     assert_eq!(server.says(&["KEYS", "*"]), "");
 }
 
 #[tokio::test]
-async fn an_entry_proves_existence_only_with_the_current_generation() {
+async fn an_entry_gives_a_size_and_no_proof() {
     let server = Server::start(&[]).await;
-    let (one, key) = (node(redis(at(server.port)), 7).await, key("a blob"));
-    insert(&one, &key).await;
-    let other = node(redis(at(server.port)), 7).await;
-    assert_eq!(
-        other.find(other.read_generation(), &key).await,
-        Some(seven()),
-        "another node"
-    );
-    other.replace_generation(8);
-    assert_eq!(other.find(other.read_generation(), &key).await, None);
-    assert_eq!(
-        other.describe(&key).await,
-        Some(seven()),
-        "its size holds for ever"
-    );
-    let restarted = cache(redis(at(server.port)), GenerationSource::Random).await;
-    assert_eq!(
-        restarted.find(restarted.read_generation(), &key).await,
-        None,
-        "from an earlier run"
-    );
-    insert(&restarted, &key).await;
-    assert_eq!(
-        restarted.find(restarted.read_generation(), &key).await,
-        Some(seven())
-    );
-    restarted.clear();
-    assert_eq!(
-        restarted.find(restarted.read_generation(), &key).await,
-        None
-    );
-}
-
-#[tokio::test]
-async fn a_partly_evicted_entry_is_a_miss() {
-    let server = Server::start(&[]).await;
-    let (cache, key) = (node(redis(at(server.port)), 7).await, key("a blob"));
-    let digest = &key.digest;
-    for lost in [
-        format!("blobs::{digest}"),
-        "repository::team/app::blobs".to_owned(),
-        format!("repository::team/app::blobs::{digest}"),
-    ] {
-        insert(&cache, &key).await;
-        assert_eq!(server.says(&["DEL", &lost]), "1");
-        assert_eq!(
-            cache.find(cache.read_generation(), &key).await,
-            None,
-            "without {lost}"
-        );
-    }
+    let (cache, key) = (node(redis(at(server.port))).await, key("a blob"));
     insert(&cache, &key).await;
-    assert_eq!(server.says(&["FLUSHALL"]), "OK");
-    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
+    let other = node(redis(at(server.port))).await;
+    assert_eq!(other.describe(&key).await, Some(seven()));
+    assert_eq!([cache.find(&key), other.find(&key)], [None, None]);
     // Another type of value under the same key.
-    server.says(&["SET", "repository::team/app::blobs", "nonsense"]);
-    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
+    server.says(&["SET", &format!("blobs::{}", key.digest), "nonsense"]);
+    assert_eq!(cache.describe(&key).await, None);
     assert_eq!(cache.redis_is_up(), Some(true), "a refusal is no failure");
-}
-
-#[tokio::test]
-async fn without_trust_redis_proves_nothing() {
-    let server = Server::start(&[]).await;
-    let (cache, key) = (node(redis(at(server.port)), 7).await, key("a blob"));
-    insert(&cache, &key).await;
-    assert_eq!(
-        cache.find(cache.read_generation(), &key).await,
-        Some(seven())
-    );
-    cache.trust_while(roadstead_cache::TrustedWhile::new(|| false));
-    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
 }
 
 #[tokio::test]
 async fn a_full_redis_is_still_used() {
     let server = Server::start(&["--maxmemory-policy", "noeviction"]).await;
-    let (cache, kept) = (node(redis(at(server.port)), 7).await, key("kept"));
+    let (cache, kept) = (node(redis(at(server.port))).await, key("kept"));
     insert(&cache, &kept).await;
     assert_eq!(server.says(&["CONFIG", "SET", "maxmemory", "1"]), "OK");
     let refused = key("refused");
     cache.insert(cache.read_generation(), &refused, &seven());
     // The removal waits for the insertion.
-    assert!(
-        cache.begin_removal(&refused).await.end().await,
-        "removing is possible"
-    );
-    assert_eq!(
-        cache.find(cache.read_generation(), &kept).await,
-        Some(seven())
-    );
-    assert!(cache.begin_removal(&kept).await.end().await);
-    assert_eq!(cache.find(cache.read_generation(), &kept).await, None);
+    cache.begin_removal(&refused).await.end().await;
+    assert_eq!(cache.describe(&kept).await, Some(seven()));
+    cache.begin_removal(&kept).await.end().await;
+    assert_eq!(cache.describe(&kept).await, None);
     assert_eq!(cache.redis_is_up(), Some(true));
 }
 
 #[tokio::test]
 async fn an_evicted_entry_is_a_miss() {
     let server = Server::start(&["--maxmemory", "3mb", "--maxmemory-policy", "allkeys-lru"]).await;
-    let cache = node(redis(at(server.port)), 7).await;
+    let cache = node(redis(at(server.port))).await;
     let first = key("first");
     insert(&cache, &first).await;
     for number in 0..8 {
         // Half a mebibyte.
         server.says(&["SETRANGE", &format!("filler-{number}"), "524287", "x"]);
-        let found = cache.find(cache.read_generation(), &first).await;
+        let found = cache.describe(&first).await;
         assert!(found.is_none_or(|found| found == seven()));
     }
     let last = key("last");

@@ -1,10 +1,10 @@
-//! A Redis that is down, hangs, or restarts with an older state: no errors, and no deleted content.
+//! A Redis that is down or hangs: no errors.
 
-use roadstead_cache::{Cache, GenerationSource, RedisOptions};
+use roadstead_cache::{Cache, RedisOptions};
 use rustix::process::Signal;
 
 use super::server::{Server, free_port, wait_for};
-use super::{SHORT_TIMEOUTS, at, cache, down, insert, key, redis, seven, up};
+use super::{SHORT_TIMEOUTS, at, cache, insert, key, redis, seven, up};
 
 fn impatient(port: u16) -> RedisOptions {
     RedisOptions {
@@ -14,86 +14,30 @@ fn impatient(port: u16) -> RedisOptions {
 }
 
 async fn expect_miss(cache: &Cache, blob: &str) {
-    assert_eq!(
-        cache.find(cache.read_generation(), &key(blob)).await,
-        None,
-        "{blob}"
-    );
+    assert_eq!(cache.describe(&key(blob)).await, None, "{blob}");
 }
 
 #[tokio::test]
 async fn redis_may_start_after_the_registry() {
     let port = free_port();
-    let cache = cache(redis(at(port)), GenerationSource::Random).await;
+    let cache = cache(redis(at(port))).await;
     assert_eq!(cache.redis_is_up(), Some(false));
     expect_miss(&cache, "a blob").await;
     cache.insert(cache.read_generation(), &key("a blob"), &seven());
-    assert!(!cache.begin_removal(&key("a blob")).await.end().await);
+    cache.begin_removal(&key("a blob")).await.end().await;
     let _server = Server::start_on(port, &[]).await;
     up(&cache).await;
     insert(&cache, &key("a blob")).await;
 }
 
 #[tokio::test]
-async fn content_deleted_while_redis_is_down_stays_deleted() {
-    let mut server = Server::start(&["--appendonly", "yes", "--appendfsync", "always"]).await;
-    let (cache, blob) = (
-        cache(redis(at(server.port)), GenerationSource::Random).await,
-        key("a blob"),
-    );
-    insert(&cache, &blob).await;
-    server.kill();
-    expect_miss(&cache, "a blob").await;
-    down(&cache).await;
-    assert!(
-        !cache.begin_removal(&blob).await.end().await,
-        "redis is down"
-    );
-    server.restart().await;
-    let set = server.says(&["SMEMBERS", "repository::team/app::blobs"]);
-    assert_eq!(set, blob.digest.to_string(), "redis has the entry");
-    up(&cache).await;
-    expect_miss(&cache, "a blob").await;
-    insert(&cache, &blob).await;
-    assert_eq!(
-        cache.find(cache.read_generation(), &blob).await,
-        Some(seven()),
-        "pushed again"
-    );
-}
-
-#[tokio::test]
-async fn a_removal_that_redis_lost_in_a_restart_stays_in_effect() {
-    let mut server = Server::start(&[]).await;
-    let (cache, blob) = (
-        cache(redis(at(server.port)), GenerationSource::Random).await,
-        key("a blob"),
-    );
-    insert(&cache, &blob).await;
-    assert_eq!(server.says(&["SAVE"]), "OK");
-    assert!(cache.begin_removal(&blob).await.end().await);
-    server.kill();
-    server.restart().await;
-    let set = server.says(&["SMEMBERS", "repository::team/app::blobs"]);
-    assert_eq!(set, blob.digest.to_string(), "redis has the entry");
-    // The next request may be the first to notice the lost connection.
-    expect_miss(&cache, "a blob").await;
-    up(&cache).await;
-    expect_miss(&cache, "a blob").await;
-}
-
-/// Redis carries out the insertion after the pause, and after the removal.
-#[tokio::test]
-async fn a_late_insertion_of_a_paused_redis_proves_nothing() {
+async fn a_paused_redis_is_dropped_and_used_again() {
     let server = Server::start(&[]).await;
-    let (cache, blob) = (
-        cache(impatient(server.port), GenerationSource::Random).await,
-        key("a blob"),
-    );
+    let (cache, blob) = (cache(impatient(server.port)).await, key("a blob"));
     up(&cache).await;
     server.signal(Signal::STOP);
     cache.insert(cache.read_generation(), &blob, &seven());
-    assert!(!cache.begin_removal(&blob).await.end().await);
+    cache.begin_removal(&blob).await.end().await;
     wait_for("redis is dropped", || async {
         expect_miss(&cache, "another").await;
         cache.redis_is_up().filter(|up| !up)
@@ -101,10 +45,9 @@ async fn a_late_insertion_of_a_paused_redis_proves_nothing() {
     .await;
     server.signal(Signal::CONT);
     up(&cache).await;
-    expect_miss(&cache, "a blob").await;
     wait_for("redis is used again", || async {
         cache.insert(cache.read_generation(), &blob, &seven());
-        cache.find(cache.read_generation(), &blob).await
+        cache.describe(&blob).await
     })
     .await;
 }
@@ -113,7 +56,7 @@ async fn a_late_insertion_of_a_paused_redis_proves_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn insertions_from_before_a_removal_are_ignored() {
     let server = Server::start(&[]).await;
-    let cache = cache(redis(at(server.port)), GenerationSource::Random).await;
+    let cache = cache(redis(at(server.port))).await;
     up(&cache).await;
     let blob = key("a blob");
     for _round in 0..50 {
@@ -123,11 +66,11 @@ async fn insertions_from_before_a_removal_are_ignored() {
             tokio::spawn(async move {
                 for _again in 0..10 {
                     cache.insert(generation, &blob, &seven());
-                    cache.find(cache.read_generation(), &blob).await;
+                    cache.describe(&blob).await;
                 }
             })
         });
-        assert!(cache.begin_removal(&blob).await.end().await);
+        cache.begin_removal(&blob).await.end().await;
         expect_miss(&cache, "a blob").await;
         for reader in readers {
             reader.await.expect("a reader");

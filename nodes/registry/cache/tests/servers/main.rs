@@ -11,8 +11,7 @@ mod server;
 use std::time::Duration;
 
 use roadstead_cache::{
-    Cache, CacheKey, CacheOptions, CachedDescriptor, Descriptors, GenerationSource, RedisOptions,
-    RedisTimeLimits,
+    Cache, CacheKey, CacheOptions, CachedDescriptor, Descriptors, RedisOptions, RedisTimeLimits,
 };
 use roadstead_config::{HostPort, RedisServers, RedisSettings};
 use roadstead_oci::{Algorithm, Digest};
@@ -53,7 +52,7 @@ fn addr(port: u16) -> HostPort {
 }
 
 /// A cache without memory: all its entries are in Redis.
-async fn cache(redis: RedisOptions, generation: GenerationSource) -> Cache {
+async fn cache(redis: RedisOptions) -> Cache {
     let options = CacheOptions {
         descriptors: Some(Descriptors {
             bytes: 0,
@@ -61,17 +60,15 @@ async fn cache(redis: RedisOptions, generation: GenerationSource) -> Cache {
         }),
         manifest_bytes: 0,
         redis: Some(redis),
-        generation,
         ..CacheOptions::default()
     };
     Cache::build(options, None).await
 }
 
-/// One of several processes that share a generation.
-async fn node(redis: RedisOptions, generation: u64) -> Cache {
-    let cache = cache(redis, GenerationSource::Caller).await;
+/// A cache that has connected.
+async fn node(redis: RedisOptions) -> Cache {
+    let cache = cache(redis).await;
     up(&cache).await;
-    cache.set_generation(generation, cache.voided_generations());
     cache
 }
 
@@ -101,8 +98,5 @@ fn seven() -> CachedDescriptor {
 /// Inserts an entry, and waits until Redis has it.
 async fn insert(cache: &Cache, key: &CacheKey) {
     cache.insert(cache.read_generation(), key, &seven());
-    wait_for("redis has the entry", || {
-        cache.find(cache.read_generation(), key)
-    })
-    .await;
+    wait_for("redis has the entry", || cache.describe(key)).await;
 }

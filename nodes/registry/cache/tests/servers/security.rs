@@ -3,7 +3,7 @@
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
 };
-use roadstead_cache::{Cache, GenerationSource, RedisOptions, TlsPem};
+use roadstead_cache::{Cache, RedisOptions, TlsPem};
 use roadstead_config::{RedisCredentials, RedisServers, Secret};
 use tempfile::TempDir;
 
@@ -20,7 +20,7 @@ fn credentials(username: Option<&str>, password: &str) -> RedisCredentials {
 async fn with(server: &Server, credentials: RedisCredentials) -> Cache {
     let mut options = redis(at(server.port));
     options.settings.credentials = credentials;
-    cache(options, GenerationSource::Random).await
+    cache(options).await
 }
 
 #[tokio::test]
@@ -28,11 +28,8 @@ async fn the_password_is_sent() {
     let server = Server::start(&["--requirepass", "of-the-tests"]).await;
     let wrong = with(&server, credentials(None, "wrong")).await;
     assert_eq!(wrong.redis_is_up(), Some(false));
-    assert_eq!(
-        wrong.find(wrong.read_generation(), &key("a blob")).await,
-        None
-    );
-    assert!(!wrong.begin_removal(&key("a blob")).await.end().await);
+    assert_eq!(wrong.describe(&key("a blob")).await, None);
+    wrong.begin_removal(&key("a blob")).await.end().await;
     let right = with(&server, credentials(None, "of-the-tests")).await;
     insert(&right, &key("a blob")).await;
 }
@@ -68,9 +65,9 @@ async fn the_documented_user_has_all_necessary_rights() {
     options.settings.client_name = Some("roadstead-tests".to_owned());
     options.settings.db = 3;
     options.settings.protocol = 2;
-    let cache = cache(options, GenerationSource::Random).await;
+    let cache = cache(options).await;
     insert(&cache, &key("a blob")).await;
-    assert!(cache.begin_removal(&key("a blob")).await.end().await);
+    cache.begin_removal(&key("a blob")).await.end().await;
     insert(&cache, &key("a blob")).await;
     assert_eq!(server.says(&["-n", "3", "DBSIZE"]), "3");
     assert_eq!(cache.redis_mark("ours").await.as_deref(), Some("ours"));
@@ -157,7 +154,7 @@ async fn both_sides_check_certificates() {
             tls: Some(tls),
             ..redis(RedisServers::Single(servers))
         };
-        cache(options, GenerationSource::Random)
+        cache(options)
     };
     for (clients, identity, root, works) in [
         ("no", None, &authority.root, true),

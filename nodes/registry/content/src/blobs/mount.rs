@@ -39,13 +39,7 @@ impl Blobs {
         guard: &GcGuard,
     ) -> Result<bool, RegistryError> {
         let generation = guard.read_generation();
-        let known = match from {
-            Some(from) => {
-                let key = CacheKey::blob(from, digest);
-                self.backend.cache.find(generation, &key).await
-            }
-            None => None,
-        };
+        let known = from.and_then(|from| self.backend.cache.find(&CacheKey::blob(from, digest)));
         let found = match from {
             Some(from) if known.is_none() => self.backend.linked_blob(from, digest).await?,
             _ => Some(digest.clone()),

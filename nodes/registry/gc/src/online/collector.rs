@@ -119,7 +119,7 @@ impl Collector {
         }
         let (id, at) = match posted {
             Some(posted) => (Some(posted.id), posted.at),
-            None => (None, self.metadata.now().await?),
+            None => (None, self.metadata.now_for_ages().await?),
         };
         let term = self.take_lead().await?;
         let mut requests = self.requests(term).await?;

@@ -179,7 +179,8 @@ impl Coordinator {
             None => Ok(NextStep::Wait(POLL_INTERVAL)),
             Some(ripe) if now < ripe => {
                 let left = Duration::from_millis(ripe.0.saturating_sub(now.0));
-                self.wait(left, collection.stamp()).await?;
+                // The log's time may have been set back since the run was read.
+                self.wait(left.min(run.wait()), collection.stamp()).await?;
                 Ok(NextStep::Continue)
             }
             Some(_ripe) => {
@@ -343,7 +344,7 @@ impl Coordinator {
             } else {
                 self.settings.grace
             },
-            now: SystemTime::from(self.collector.metadata.now().await?),
+            now: SystemTime::from(self.collector.metadata.now_for_ages().await?),
             only,
             limit: CONDEMNED,
             mirrors: evictor.repositories(),

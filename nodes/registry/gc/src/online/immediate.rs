@@ -22,6 +22,8 @@ const WAIT: Duration = Duration::from_secs(10);
 struct InterruptedRun {
     objects: Vec<GcObject>,
     end: Timestamp,
+    /// No more is left, also if the log's time is set back meanwhile.
+    wait: Duration,
     /// As the record of requests had them.
     keys: Option<BTreeSet<u64>>,
 }
@@ -119,6 +121,7 @@ impl Coordinator {
         Ok((!objects.is_empty()).then(|| InterruptedRun {
             objects,
             end: run.reap_after().unwrap_or_else(|| now.plus(run.wait())),
+            wait: run.wait(),
             keys,
         }))
     }
@@ -127,7 +130,8 @@ impl Coordinator {
     async fn resume(&mut self, term: u64, run: InterruptedRun) -> Result<(), StopReason> {
         self.report.copy_to(Vec::new());
         let now = self.collector.metadata.now().await?;
-        let wait = Duration::from_millis(run.end.0.saturating_sub(now.0)).max(scaled(WAIT));
+        let left = Duration::from_millis(run.end.0.saturating_sub(now.0));
+        let wait = left.min(run.wait).max(scaled(WAIT));
         let collection = self.collection(term).await?;
         let version = self
             .propose_condemned(&collection, &run.objects, wait)

@@ -23,7 +23,7 @@ pub async fn carry_out(
     let mut preview = Box::new(Coordinator::new(collector.clone()));
     preview.settings.untagged |= untagged;
     preview.report.copy_to(vec![output.downgrade()]);
-    let until = collector.metadata.now().await?;
+    let until = collector.metadata.now_for_ages().await?;
     let mut marked = preview
         .mark(None, MarkExtent::Survey { until }, timing.now)
         .await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::coordinator::Coordinator;
 use super::requests::CollectRequest;
 use roadstead_admin::{AdminReply, StopReason};
-use roadstead_metadata_client::{CollectionRun, GcObject, Timestamp};
+use roadstead_metadata_client::{CollectionRun, GcObject, SET_BACK_FROM, Timestamp, wrong_clocks};
 use roadstead_util::{Age, format_size};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
@@ -75,6 +75,11 @@ impl Coordinator {
         (version, run): (u64, &CollectionRun),
         until: Timestamp,
     ) -> Result<(), StopReason> {
+        let metadata = &self.collector.metadata;
+        let are_clocks_right = wrong_clocks(&metadata.members().await).is_empty();
+        let now = metadata.now_for_ages().await?;
+        // Then an entry from the future was written before a clock was corrected.
+        let is_misdated = |at| are_clocks_right && at > now.plus(SET_BACK_FROM);
         let (mut lost, mut spared) = (HashMap::new(), Vec::new());
         for object in run.condemned() {
             let GcObject::Revision { repository, digest } = object else {
@@ -87,7 +92,8 @@ impl Coordinator {
                     .journal
                     .read(repository, None)
                     .await?;
-                let later = history.entries.into_iter().filter(|it| it.at > until);
+                let entries = history.entries.into_iter();
+                let later = entries.filter(|it| it.at > until && !is_misdated(it.at));
                 lost.insert(
                     repository,
                     later.filter_map(|it| it.old).collect::<BTreeSet<_>>(),

@@ -71,7 +71,7 @@ impl Coordinator {
         let policy = MarkPolicy {
             untagged: false,
             grace: Duration::ZERO,
-            now: SystemTime::from(self.collector.metadata.now().await?),
+            now: SystemTime::from(self.collector.metadata.now_for_ages().await?),
             only: Some(only),
             limit: CONDEMNED,
             mirrors: evictor.repositories(),

@@ -80,7 +80,7 @@ impl Evictor {
         inventory: &Inventory,
         pass: &mut EvictionPass,
     ) -> Result<(), RegistryError> {
-        pass.planned_at = self.content.backend.metadata.now().await?;
+        pass.planned_at = self.content.backend.metadata.now_for_ages().await?;
         let _removal = self.caches.removals.lock().await;
         let mut pins = PinnedImages::read(store).await?;
         // Without its former image, a waiting tag would count as new, and get the upstream's at once.

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use roadstead_api::node_reports::{self, NodeReport, NodeReports};
+use roadstead_api::cluster_state::{
+    ClusterState, LOST_GROUP, NodeStatus, StoredReports, member_remarks,
+};
+use roadstead_api::node_reports::{self, NodeReport};
 use roadstead_api::{Api, Viewer};
 use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
     wrong_clocks,
 };
-use roadstead_repository::NodeFiles;
 use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use crate::frame::Frame;
-use crate::views::status::{CollectionStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView};
+use crate::views::status::{CollectionStatus, MemberStatus, MirrorStatus, StatusView};
 use crate::views::usage::quota_warnings;
 
 /// Without a quorum, the metadata service takes longer to answer than a visitor waits.
@@ -23,7 +25,11 @@ const WITHIN: Duration = Duration::from_secs(3);
 /// The report of each node, by its address. A single registry has no address here.
 type Reports = Vec<(String, NodeReport)>;
 
-pub(super) async fn status<'a>(api: &Api, viewer: &Viewer, frame: &'a Frame) -> StatusView<'a> {
+pub(super) async fn status<'a>(
+    api: &Api,
+    viewer: Option<&Viewer>,
+    frame: &'a Frame,
+) -> StatusView<'a> {
     let backend = &api.registry.content.backend;
     let metadata = &*backend.metadata;
     let (disk, quotas, uploads, collection, view, now, members, stored, replication) = tokio::join!(
@@ -37,32 +43,28 @@ pub(super) async fn status<'a>(api: &Api, viewer: &Viewer, frame: &'a Frame) -> 
         answer(Box::pin(stored_state(api))),
         Box::pin(super::replication::report(api, viewer)),
     );
-    let (now, view) = (now.unwrap_or(Timestamp(0)), view.unwrap_or_default());
+    let (has_quorum, now) = (view.is_some(), now.unwrap_or_default());
+    let (view, members) = (view.unwrap_or_default(), members.unwrap_or_default());
     let interval = api.registry.config().gc.interval;
-    let members = members.unwrap_or_default();
     let is_degraded = api.options.health.is_degraded();
     let is_store_read = stored.is_some();
     let (published, mut problems) = stored.unwrap_or_else(|| {
         let unread = "The storage does not answer, so further problems may be missing here";
-        (
-            NodeReports::new(),
-            Vec::from_iter((!is_degraded).then(|| unread.to_owned())),
-        )
+        let problems = Vec::from_iter((!is_degraded).then(|| unread.to_owned()));
+        (StoredReports::default(), problems)
     });
-    let clocks = wrong_clocks(&members);
-    problems.extend(clocks.iter().map(|it| format!("The {it}")));
+    let mut cluster = ClusterState::new(&members, (&view.nodes, has_quorum), published);
+    problems.extend(group_problems(&cluster, &members));
     problems.extend(quota_warnings(&quotas));
-    let mut reports = reports(api, &view, published);
+    let mut reports = reports(api, &mut cluster.nodes);
+    if cluster.gateways.is_empty() {
+        // A single registry announces nothing.
+        cluster.gateways = api.gateways.states();
+    }
     if is_store_read && !backend.lease.is_unlimited() {
         Box::pin(add_shared_problems(api, &view, &mut reports)).await;
     }
-    let shared: BTreeSet<&String> = reports.iter().flat_map(|(_, it)| &it.problems).collect();
-    problems.retain(|it| !shared.contains(it));
-    problems.extend(shared.into_iter().cloned());
-    if let Some((_, own)) = reports.iter().find(|(address, _)| address.is_empty()) {
-        let checks = own.failing_checks.iter();
-        problems.extend(checks.map(|check| format!("The health check {check} fails")));
-    }
+    add_reported(&mut problems, &reports);
     StatusView {
         frame,
         problems,
@@ -74,9 +76,28 @@ pub(super) async fn status<'a>(api: &Api, viewer: &Viewer, frame: &'a Frame) -> 
         uploads,
         collection: collection.map(|state| collection_status(state.as_ref(), interval, now)),
         mirrors: mirrors(api, &reports),
-        gateways: api.gateways.states(),
-        nodes: nodes(&view, &members, &reports, now),
+        gateways: cluster.gateways,
+        nodes: cluster.nodes,
+        now,
         members: members.iter().map(member).collect(),
+    }
+}
+
+fn group_problems(cluster: &ClusterState, members: &[MemberAnswer]) -> Vec<String> {
+    let mut problems = Vec::from_iter(cluster.is_group_lost.then(|| LOST_GROUP.to_owned()));
+    problems.extend(member_remarks(members));
+    problems.extend(wrong_clocks(members).iter().map(|it| format!("The {it}")));
+    problems
+}
+
+/// Adds each sentence of the reports once.
+fn add_reported(problems: &mut Vec<String>, reports: &Reports) {
+    let shared: BTreeSet<&String> = reports.iter().flat_map(|(_, it)| &it.problems).collect();
+    problems.retain(|it| !shared.contains(it));
+    problems.extend(shared.into_iter().cloned());
+    if let Some((_, own)) = reports.iter().find(|(address, _)| address.is_empty()) {
+        let checks = own.failing_checks.iter();
+        problems.extend(checks.map(|check| format!("The health check {check} fails")));
     }
 }
 
@@ -105,9 +126,9 @@ async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
 }
 
 /// The reports of nodes, and sentences about problems that are recorded in the storage.
-async fn stored_state(api: &Api) -> Result<(NodeReports, Vec<String>), StoreError> {
+async fn stored_state(api: &Api) -> Result<(StoredReports, Vec<String>), StoreError> {
     let backend = &api.registry.content.backend;
-    let reports = node_reports::read(&*backend.store).await?;
+    let reports = StoredReports::read(&*backend.store).await?;
     backend.damage.catch_up().await;
     let is_damaged = backend.damage.count() + backend.damage.broken_references() > 0;
     let damage = "The storage has damaged or missing content, which `roadstead verify` names";
@@ -117,16 +138,18 @@ async fn stored_state(api: &Api) -> Result<(NodeReports, Vec<String>), StoreErro
 }
 
 /// This node's own report is the present one.
-fn reports(api: &Api, view: &ClusterView, mut published: NodeReports) -> Reports {
-    let (epoch, mut own) = (
-        api.registry.content.backend.lease.epoch(),
-        Some(NodeReport::of(api)),
-    );
-    let mut reports = Reports::new();
-    for node in view.nodes.values() {
-        let report = own.take_if(|_| Some(node.epoch) == epoch);
-        let report = report.or_else(|| published.remove(&NodeFiles::lease_name(node)));
-        reports.push((node.address.clone(), report.unwrap_or_default()));
+fn reports(api: &Api, nodes: &mut [NodeStatus]) -> Reports {
+    let epoch = api.registry.content.backend.lease.epoch();
+    let (mut reports, mut own) = (Reports::new(), Some(NodeReport::of(api)));
+    for node in nodes {
+        let is_own = node
+            .lease
+            .as_ref()
+            .is_some_and(|it| Some(it.1.epoch) == epoch);
+        if let Some(own) = own.take_if(|_| is_own) {
+            node.announced.report = own;
+        }
+        reports.push((node.address.clone(), node.announced.report.clone()));
     }
     reports.extend(own.map(|own| (String::new(), own)));
     reports.sort_by(|one, other| one.0.cmp(&other.0));
@@ -153,37 +176,6 @@ fn since(earlier: Timestamp, later: Timestamp) -> Duration {
     Duration::from_millis(later.0.saturating_sub(earlier.0))
 }
 
-fn nodes(
-    view: &ClusterView,
-    members: &[MemberAnswer],
-    reports: &Reports,
-    now: Timestamp,
-) -> Vec<NodeStatus> {
-    let statuses = || {
-        members
-            .iter()
-            .filter_map(|(_, answer)| answer.as_ref().ok())
-    };
-    let report = |address: &str| reports.iter().find(|it| it.0 == address).map(|it| &it.1);
-    let mut nodes: Vec<NodeStatus> = view
-        .nodes
-        .values()
-        .map(|node| NodeStatus {
-            address: node.address.clone(),
-            version: node.version.clone(),
-            is_draining: node.draining,
-            is_degraded: statuses().any(|status| status.degraded_nodes.contains(&node.address)),
-            refuses_pushes: report(&node.address).is_some_and(|it| it.refuses_pushes),
-            failing_checks: report(&node.address)
-                .map(|it| it.failing_checks.clone())
-                .unwrap_or_default(),
-            joined: since(node.joined, now),
-        })
-        .collect();
-    nodes.sort_unstable_by(|one, other| one.address.cmp(&other.address));
-    nodes
-}
-
 fn member((address, answer): &MemberAnswer) -> MemberStatus {
     let (role, has_failed) = match answer {
         Ok(status) => role(status),
@@ -202,7 +194,7 @@ fn member((address, answer): &MemberAnswer) -> MemberStatus {
 
 fn role(status: &StatusResponse) -> (String, bool) {
     if !status.failure.is_empty() {
-        return (format!("stopped: {}", status.failure), true);
+        return (format!("failed: {}", status.failure), true);
     }
     if status.leader == Some(status.id) {
         return ("leader".to_owned(), false);

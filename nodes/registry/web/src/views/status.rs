@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use askama::Template;
 use roadstead_api::GatewayStatus;
+use roadstead_api::cluster_state::NodeStatus;
+use roadstead_metadata_client::Timestamp;
 use roadstead_replication::{PeerReport, SiteReport};
 use roadstead_storage_driver::DiskSpace;
 use serde_json::{Value, json};
@@ -34,20 +36,6 @@ pub(crate) struct MirrorStatus {
     pub has_answered: bool,
     /// The nodes whose last request failed; for a single registry, an empty name.
     pub failing_at: Vec<String>,
-}
-
-/// A registry process of a cluster.
-#[derive(Debug)]
-pub(crate) struct NodeStatus {
-    pub address: String,
-    pub version: String,
-    pub is_draining: bool,
-    /// Its storage fails.
-    pub is_degraded: bool,
-    pub refuses_pushes: bool,
-    pub failing_checks: Vec<String>,
-    /// Since it joined.
-    pub joined: Duration,
 }
 
 /// A member of the metadata service.
@@ -83,6 +71,8 @@ pub(crate) struct StatusView<'a> {
     pub gateways: Vec<GatewayStatus>,
     pub nodes: Vec<NodeStatus>,
     pub members: Vec<MemberStatus>,
+    /// The time of the metadata log.
+    pub now: Timestamp,
 }
 
 impl StatusView<'_> {
@@ -90,14 +80,8 @@ impl StatusView<'_> {
     pub(crate) fn document(&self) -> Value {
         let part = |kind: &str, name: &str, state: &str, version: Option<&str>| json!({"kind": kind, "name": name, "state": state, "version": version});
         let mut parts = Vec::new();
-        parts.extend(self.gateways.iter().map(|it| {
-            let state = match (it.silent, it.is_draining) {
-                (Some(_), _) => "silent".to_owned(),
-                (None, true) => "draining".to_owned(),
-                (None, false) => format!("{} of {} nodes up", it.healthy_nodes, it.nodes),
-            };
-            part("gateway", &it.name, &state, Some(&it.version))
-        }));
+        let gateways = self.gateways.iter();
+        parts.extend(gateways.map(|it| part("gateway", &it.name, &it.state(), Some(&it.version))));
         let nodes = self.nodes.iter();
         parts.extend(nodes.map(|it| part("node", &it.address, it.state(), Some(&it.version))));
         let members = self.members.iter();
@@ -109,7 +93,8 @@ impl StatusView<'_> {
                 (true, true) => "works",
                 (true, false) => "not asked yet",
             };
-            part("mirror", &it.url, state, None)
+            let name = format!("{} {}", it.prefix, it.url);
+            part("mirror", name.trim_start(), state, None)
         }));
         let peers = self.peers().iter();
         parts.extend(peers.map(|it| part("peer", &it.status.name, it.state.label(), None)));
@@ -129,6 +114,11 @@ impl StatusView<'_> {
             Some(Ok(report)) => &report.peers,
             Some(Err(_)) | None => &[],
         }
+    }
+
+    fn joined(&self, node: &NodeStatus) -> String {
+        let joined = node.joined_for(self.now);
+        joined.map(format::duration).unwrap_or_default()
     }
 
     fn lag(peer: &PeerReport) -> String {
@@ -188,36 +178,6 @@ impl MirrorStatus {
         match self.failing_at.join(", ").as_str() {
             "" => "fails".to_owned(),
             nodes => format!("fails at {nodes}"),
-        }
-    }
-}
-
-impl NodeStatus {
-    fn state(&self) -> &'static str {
-        match self {
-            _ if self.is_draining => "draining",
-            _ if self.is_degraded => "degraded",
-            _ if !self.failing_checks.is_empty() => "out of service",
-            _ if self.refuses_pushes => "refuses pushes",
-            _ => "serving",
-        }
-    }
-
-    fn problem(&self) -> Option<String> {
-        let address = &self.address;
-        if self.is_degraded {
-            Some(format!(
-                "The storage fails at node {address}: it serves last-known content, and refuses pushes"
-            ))
-        } else if self.refuses_pushes {
-            Some(format!(
-                "The storage refuses node {address} an operation that pushes need"
-            ))
-        } else {
-            let checks = self.failing_checks.join(", ");
-            (!checks.is_empty()).then(|| {
-                format!("Node {address} is out of service; failing health checks: {checks}")
-            })
         }
     }
 }

@@ -146,7 +146,8 @@ fn nested_enum(command: &Command) -> Option<&'static str> {
         | Command::Open { .. }
         | Command::Abandon { .. }
         | Command::Renounce { .. }
-        | Command::CancelOnce { .. } => None,
+        | Command::CancelOnce { .. }
+        | Command::SetTimeBack { .. } => None,
     }
 }
 

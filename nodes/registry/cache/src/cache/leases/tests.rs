@@ -182,7 +182,7 @@ async fn a_leased_link_ends_with_its_time_or_a_removal_and_proves_nothing() {
     cache.lease_link(cache.read_generation(), &key, Some(5));
     cache.lease_link(cache.read_generation(), &key, None);
     assert_eq!(cache.leased_size(&key), Some(5));
-    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
+    assert_eq!(cache.find(&key), None);
     sleep(LINK_LEASE / 2).await;
     assert_eq!(cache.leased_size(&key), None);
     let before = cache.read_generation();

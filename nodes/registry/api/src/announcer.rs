@@ -1,0 +1,153 @@
+//! A node announces its state to the members: for Status, and so that gateways find it while it has no lease.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_metadata_client::{AnnounceRequest, RemoteMetadata, Timestamp};
+use roadstead_repository::{Departed, NodeFiles};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{DiskSpace, Driver, StoreError, StorePath};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster_state::{Announcement, CUT_OFF};
+use crate::node_reports::NodeReport;
+use crate::service::ApiService;
+
+/// Gateways ask the members as often.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A busy disk answers sooner.
+const STORAGE_WITHIN: Duration = Duration::from_secs(3);
+
+/// As often as the claim on a directory is renewed.
+const WRITE_EVERY_MS: u64 = 10_000;
+
+/// More than the id of a cluster has.
+const ID_BYTES: usize = 64;
+
+#[derive(derive_more::Debug)]
+#[debug("Announcer")]
+pub struct Announcer {
+    pub service: ApiService,
+    /// Its calls name no cluster, so that the members of a new group take them, too.
+    pub remote: Arc<RemoteMetadata>,
+    /// Takes writes also before the node has claimed it.
+    pub store: Arc<dyn Driver>,
+    pub address: String,
+}
+
+impl Announcer {
+    /// Runs for ever. Neither the storage nor the members can keep it from using the other.
+    pub async fn run(self) {
+        let state = Mutex::new(Announcement {
+            address: self.address.clone(),
+            machine: self
+                .service
+                .0
+                .registry
+                .config()
+                .machine()
+                .map(str::to_owned),
+            version: roadstead_telemetry::program_version().to_owned(),
+            ..Announcement::default()
+        });
+        tokio::join!(
+            self.tell_members(&state),
+            self.watch_storage(&state),
+            self.tell_storage(&state)
+        );
+    }
+
+    async fn tell_members(&self, state: &Mutex<Announcement>) {
+        let (api, backend) = (&self.service.0, self.service.0.backend());
+        loop {
+            let request = {
+                let mut state = state.lock();
+                state.at = backend.metadata.clock()().into();
+                state.lacks_lease = !backend.lease.is_held();
+                (state.report, state.gateways) = (NodeReport::of(api), api.gateways.states());
+                AnnounceRequest {
+                    address: self.address.clone(),
+                    cluster: state.cluster.clone(),
+                    is_degraded: backend.store.health().is_degraded(),
+                    report: serde_json::to_vec(&*state).unwrap_or_default(),
+                }
+            };
+            let is_heard = self.remote.announce(request).await;
+            state.lock().is_cut_off = !is_heard;
+            if !backend.lease.is_held() {
+                let revoked = self.remote.revoked_tokens().await;
+                api.registry.logins.access_tokens.refuse(revoked);
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Looks as `/readyz` does, but with one call at a time: each call that hangs takes a thread.
+    async fn watch_storage(&self, state: &Mutex<Announcement>) {
+        let (backend, mut cluster) = (self.service.0.backend(), None);
+        loop {
+            let is_held = backend.lease.is_held();
+            if !is_held && cluster.is_none() {
+                let read =
+                    timeout(STORAGE_WITHIN, self.store.get(&own::CLUSTER_ID, ID_BYTES)).await;
+                cluster = read.ok().and_then(Result::ok);
+            }
+            let id = cluster.as_deref().filter(|_| !is_held).unwrap_or_default();
+            state.lock().cluster = String::from_utf8_lossy(id).into_owned();
+            let mut looking = Box::pin(async {
+                let is_there = self.store.are_still_there(&[StorePath::root()]).await;
+                (matches!(is_there, Ok(true)), self.store.disk_space().await)
+            });
+            let (is_there, space) = loop {
+                match timeout(STORAGE_WITHIN, &mut looking).await {
+                    Ok(found) => break found,
+                    Err(_elapsed) => state.lock().lacks_storage = true,
+                }
+            };
+            state.lock().lacks_storage = !is_there;
+            state.lock().low_space = space.filter(DiskSpace::is_low).map(|it| it.to_string());
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// In a directory, the node writes with each renewal of the claim: so it writes nothing unless a node has joined.
+    async fn tell_storage(&self, state: &Mutex<Announcement>) {
+        let backend = self.service.0.backend();
+        let (mut last_beat, mut file) = (None, None);
+        while !backend.config.storage.read_only {
+            sleep(INTERVAL).await;
+            let announcement = state.lock().clone();
+            let is_needed = announcement.is_cut_off && announcement.lacks_lease;
+            let beat = if !is_needed {
+                None
+            } else if backend.is_on_bucket() {
+                Some(announcement.at.0 / WRITE_EVERY_MS)
+            } else {
+                let renewed = self.store.modified(&own::SERVER).await.ok().flatten();
+                renewed.map(|it| Timestamp::from(it).0)
+            };
+            let is_due = std::mem::replace(&mut last_beat, beat).is_some_and(|it| Some(it) != beat);
+            let next = match (is_needed, is_due) {
+                (true, true) => self.write(&announcement).await.ok(),
+                (true, false) => continue,
+                (false, _) => None,
+            };
+            if let Some(earlier) = std::mem::replace(&mut file, next) {
+                let _or_it_expires = self.store.remove_if_exists(&earlier).await;
+            }
+        }
+    }
+
+    /// Also removes the files of nodes that were killed.
+    async fn write(&self, announcement: &Announcement) -> Result<StorePath, StoreError> {
+        let (store, name) = (&*self.store, NodeFiles::timed_name(announcement.at));
+        let earlier = store.list_paths(&CUT_OFF.directory).await?;
+        let content = serde_json::to_vec(announcement).unwrap_or_default();
+        let file = CUT_OFF.publish(store, &name, content).await?;
+        let departed = Departed::MergedInto(&file, announcement.at);
+        let _or_next_time = departed.remove(store, &earlier).await;
+        Ok(file)
+    }
+}
