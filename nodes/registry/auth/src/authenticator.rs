@@ -148,14 +148,9 @@ impl AuthScheme {
 
 /// The CNCF registry's test double for a token server: it accepts any non-empty header.
 fn silly(realm: &str, service: &str, request: AuthRequest<'_>) -> Result<Granted, Denied> {
-    if request
-        .authorization
-        .is_some_and(|header| !header.is_empty())
-    {
-        return Ok(Granted::new(
-            Some("silly".to_owned()),
-            Permissions::Everything,
-        ));
+    if !request.authorization.unwrap_or_default().is_empty() {
+        let user = Some("silly".to_owned());
+        return Ok(Granted::new(user, Permissions::Everything));
     }
     let scope = challenge::silly_scope(request.wanted);
     let www_authenticate = challenge::bearer(realm, service, &scope, ChallengeReason::Missing);

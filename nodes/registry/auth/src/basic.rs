@@ -21,6 +21,13 @@ pub(crate) struct BasicCredentials {
     pub(crate) password: Zeroizing<String>,
 }
 
+impl BasicCredentials {
+    pub(crate) fn new(user: &str, password: &str) -> Self {
+        let (user, password) = (user.to_owned(), Zeroizing::new(password.to_owned()));
+        Self { user, password }
+    }
+}
+
 /// The content of an `Authorization` header.
 #[derive(Debug)]
 pub(crate) enum BasicHeader {
@@ -57,10 +64,7 @@ fn decode(encoded: &[u8]) -> Option<BasicCredentials> {
     let text = str::from_utf8(&bytes).ok()?;
     // The first colon separates them: passwords may contain more.
     let (user, password) = text.split_once(':')?;
-    Some(BasicCredentials {
-        user: user.to_owned(),
-        password: Zeroizing::new(password.to_owned()),
-    })
+    Some(BasicCredentials::new(user, password))
 }
 
 #[cfg(test)]

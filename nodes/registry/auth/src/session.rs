@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use sha2::{Digest as _, Sha256};
-use zeroize::Zeroizing;
 
 use crate::basic::BasicCredentials;
 use crate::credentials::Principal;
@@ -49,10 +48,7 @@ impl Sessions<'_> {
         password: &str,
         client: IpAddr,
     ) -> Result<IssuedToken, Denied> {
-        let credentials = BasicCredentials {
-            user: user.to_owned(),
-            password: Zeroizing::new(password.to_owned()),
-        };
+        let credentials = BasicCredentials::new(user, password);
         let checked = self.htpasswd.verifier.check(credentials, client).await;
         let wrong = |reason| self.htpasswd.ask_for_password(reason);
         let principal = checked.map_err(|refused| login::denied(refused, wrong))?;
@@ -66,18 +62,12 @@ impl Sessions<'_> {
 
     /// The user of a session with their permissions, unless it has ended.
     pub async fn resume(&self, session: &str, client: IpAddr) -> Option<Granted> {
-        if let Some(granted) = self
-            .htpasswd
-            .oidc_login()
-            .and_then(|oidc| oidc.resume(session))
-        {
+        let (login, issuer) = (self.htpasswd, &self.htpasswd.sessions);
+        if let Some(granted) = login.oidc_login().and_then(|oidc| oidc.resume(session)) {
             return Some(granted);
         }
-        let issuer = &self.htpasswd.sessions;
-        let verified = self
-            .htpasswd
-            .verify(issuer, session.as_bytes(), client, issuer.now())
-            .await;
+        let (token, now) = (session.as_bytes(), issuer.now());
+        let verified = login.verify(issuer, token, client, now).await;
         let principal = verified.ok().flatten()?;
         // The user may have come back with the same password hash.
         if let Principal::User(user) = &principal {

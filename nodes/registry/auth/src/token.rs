@@ -4,8 +4,6 @@ mod algorithm;
 mod certificates;
 mod claim_values;
 mod claims;
-#[cfg(test)]
-mod forge;
 mod header;
 mod id_token;
 mod identity_rules;
@@ -13,6 +11,8 @@ mod issuer;
 mod jwks;
 mod key;
 mod remote_key_set;
+#[cfg(test)]
+mod test_keys;
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -112,12 +112,8 @@ impl TokenRefusal {
 impl TokenVerifier {
     pub(crate) fn build(settings: TokenSettings, clock: Clock) -> Result<Self, AuthBuildError> {
         check(&settings)?;
-        let bundle = match settings.root_cert_bundle {
-            Some(path) => Some(WatchedFile::open(path, |content| {
-                Ok(Bundle::parse(content)?)
-            })?),
-            None => None,
-        };
+        let open = |path| WatchedFile::open(path, |content| Ok(Bundle::parse(content)?));
+        let bundle = settings.root_cert_bundle.map(open).transpose()?;
         let jwks = match settings.jwks {
             Some(Jwks::File(path)) => Some(KeySetSource::file(path)?),
             Some(Jwks::Url(url)) => Some(KeySetSource::Url(RemoteKeySet::new(url.as_str())?)),

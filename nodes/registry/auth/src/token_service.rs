@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use roadstead_config::AccessAction;
 use roadstead_oci::Name;
-use zeroize::Zeroizing;
 
 use crate::access::Resource;
 use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
@@ -53,10 +52,7 @@ impl TokenService<'_> {
                 password: "",
             } => BasicHeader::Nothing,
             TokenCredentials::Form { user, password } => {
-                BasicHeader::Credentials(BasicCredentials {
-                    user: user.to_owned(),
-                    password: Zeroizing::new(password.to_owned()),
-                })
+                BasicHeader::Credentials(BasicCredentials::new(user, password))
             }
         };
         match shown {

@@ -18,20 +18,14 @@ pub(crate) type CredentialFingerprint = [u8; 32];
 
 /// The client behind an address. An IPv6 client has 2^64 addresses, so its /64 network counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum ClientNetwork {
-    V4([u8; 4]),
-    V6([u8; 8]),
-}
+pub(crate) struct ClientNetwork(IpAddr);
 
 impl From<IpAddr> for ClientNetwork {
     fn from(address: IpAddr) -> Self {
-        match address.to_canonical() {
-            IpAddr::V4(address) => Self::V4(address.octets()),
-            IpAddr::V6(address) => {
-                let network = address.octets().first_chunk().copied();
-                Self::V6(network.unwrap_or_default())
-            }
-        }
+        Self(match address.to_canonical() {
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() & (u128::MAX << 64)).into()),
+            address @ IpAddr::V4(_) => address,
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
 
 /// `none` is not supported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, derive_more::Display)]
 pub(crate) enum SignatureAlgorithm {
     EdDSA,
     HS256,
@@ -24,27 +24,9 @@ pub(crate) enum SignatureAlgorithm {
 }
 
 impl SignatureAlgorithm {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::EdDSA => "EdDSA",
-            Self::HS256 => "HS256",
-            Self::HS384 => "HS384",
-            Self::HS512 => "HS512",
-            Self::RS256 => "RS256",
-            Self::RS384 => "RS384",
-            Self::RS512 => "RS512",
-            Self::ES256 => "ES256",
-            Self::ES384 => "ES384",
-            Self::ES512 => "ES512",
-            Self::PS256 => "PS256",
-            Self::PS384 => "PS384",
-            Self::PS512 => "PS512",
-        }
-    }
-
     /// The algorithm in the JWT library. It has no ES512, which is verified with the crypto library directly.
     pub(crate) fn of_library(self) -> Option<jsonwebtoken::Algorithm> {
-        self.name().parse().ok()
+        self.to_string().parse().ok()
     }
 }
 

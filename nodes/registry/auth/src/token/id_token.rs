@@ -76,8 +76,8 @@ mod tests {
     use serde_json::json;
 
     use super::super::algorithm::SignatureAlgorithm;
-    use super::super::forge::{NOW, Signer, now};
     use super::super::identity_rules::tests::provider;
+    use super::super::test_keys::{NOW, Signer, now};
     use super::*;
     use crate::OidcError;
     use crate::token::discovery_url;

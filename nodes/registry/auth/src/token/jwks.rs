@@ -92,7 +92,7 @@ mod tests {
     use serde_json::json;
 
     use super::super::algorithm::SignatureAlgorithm;
-    use super::super::forge::ALGORITHMS;
+    use super::super::test_keys::ALGORITHMS;
     use super::*;
 
     fn bytes(count: usize) -> String {

@@ -12,7 +12,7 @@ use jsonwebtoken::EncodingKey;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::forge::{
+use super::test_keys::{
     ALGORITHMS, CertificateProperties, NOW, Signer, TestCertificate, claims, now, part, x5c,
 };
 use super::*;

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::super::algorithm::SignatureAlgorithm;
-use super::super::forge::{CertificateProperties, TestCertificate, now};
+use super::super::test_keys::{CertificateProperties, TestCertificate, now};
 use super::*;
 
 fn bundle(certificates: &[&TestCertificate]) -> Bundle {

@@ -8,7 +8,7 @@ use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 use roadstead_mock_http::{MockServer, Response};
 use serde_json::json;
 
-use super::super::forge::{NOW, Signer, now};
+use super::super::test_keys::{NOW, Signer, now};
 use super::*;
 use crate::{
     AuthOptions, AuthRequest, Authenticator, Denied, Granted, HtpasswdFile, RequiredAccess,

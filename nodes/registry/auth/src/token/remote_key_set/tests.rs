@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::super::KeySetSource;
 use super::super::algorithm::SignatureAlgorithm;
-use super::super::forge::Signer;
 use super::super::header::Compact;
+use super::super::test_keys::Signer;
 use super::*;
 
 /// A token server that counts requests.

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::super::algorithm::SignatureAlgorithm;
-use super::super::forge::{
+use super::super::test_keys::{
     ALGORITHMS, CertificateProperties, Signer, TestCertificate, claims, part, x5c,
 };
 use super::{Fixture, kid, one, push};
@@ -63,7 +63,7 @@ async fn a_public_key_is_not_accepted_as_a_secret() {
                 json!({"jwk": {"kty": "oct", "k": URL_SAFE_NO_PAD.encode(&secret), "kid": "k"}}),
             );
             for mut header in headers {
-                header["alg"] = json!(algorithm.name());
+                header["alg"] = json!(algorithm.to_string());
                 let signed = format!("{}.{}", part(&header), part(&claims()));
                 let key = EncodingKey::from_secret(&secret);
                 let signature = jsonwebtoken::crypto::sign(
@@ -84,7 +84,7 @@ async fn a_key_verifies_only_its_algorithms() {
     let named = |signer: &Signer| format!("{:?}", signer.algorithm);
     let keys = signers.each_ref().map(|signer| {
         let mut jwk = signer.jwk(&named(signer));
-        jwk["alg"] = json!(signer.algorithm.name());
+        jwk["alg"] = json!(signer.algorithm.to_string());
         jwk
     });
     let it = Fixture::new(&keys, &[]);
@@ -123,12 +123,12 @@ async fn curves_are_not_confused() {
             assert_eq!(it.refusal(&leaf.signer.token(&extra)).await, None);
             for other in CURVES.into_iter().filter(|other| *other != algorithm) {
                 let mut lie = leaf.signer.header(&extra);
-                lie["alg"] = json!(other.name());
+                lie["alg"] = json!(other.to_string());
                 assert!(it.refuses(&leaf.signer.sign(&lie, &claims())).await);
                 let untrusted = Signer::new(other);
                 assert!(it.refuses(&untrusted.token(&extra)).await);
                 let mut lie = untrusted.header(&extra);
-                lie["alg"] = json!(algorithm.name());
+                lie["alg"] = json!(algorithm.to_string());
                 assert!(it.refuses(&untrusted.sign(&lie, &claims())).await);
             }
         }

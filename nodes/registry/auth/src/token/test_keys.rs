@@ -133,7 +133,7 @@ impl Signer {
     }
 
     pub(super) fn header(&self, extra: &Value) -> Value {
-        let mut header = json!({"typ": "JWT", "alg": self.algorithm.name()});
+        let mut header = json!({"typ": "JWT", "alg": self.algorithm.to_string()});
         let fields = extra.as_object().unwrap().clone();
         header.as_object_mut().unwrap().extend(fields);
         header
