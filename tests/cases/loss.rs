@@ -10,9 +10,11 @@ mod deployment;
 mod files;
 mod model;
 mod rules;
+mod sites;
 mod steps;
 mod world;
 
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -52,10 +54,14 @@ fn live(deployment: Box<dyn Deployment>, seed: u64) -> Result<(), String> {
     })
 }
 
-fn live_all(start: impl Fn(u64) -> Box<dyn Deployment>) {
+fn seeds() -> Range<u64> {
     let count = flag("ROADSTEAD_HISTORIES");
     let first = flag("ROADSTEAD_SEED").unwrap_or_else(|| count.map_or(SHORT, |_| SHORT + 1));
-    for seed in first..first + count.unwrap_or(1) {
+    first..first + count.unwrap_or(1)
+}
+
+fn live_all(start: impl Fn(u64) -> Box<dyn Deployment>) {
+    for seed in seeds() {
         let failure = live(start(seed), seed).err();
         assert!(failure.is_none(), "{}", failure.unwrap_or_default());
     }
@@ -69,5 +75,5 @@ fn no_history_of_a_registry_in_a_directory_loses_an_image() {
 #[test]
 fn no_history_of_a_cluster_in_a_bucket_loses_an_image() {
     roadstead_tests::shorten_protocol_times();
-    live_all(|seed| Box::new(BucketCluster::new(seed)));
+    live_all(|seed| Box::new(BucketCluster::new("history", seed)));
 }

@@ -125,6 +125,7 @@ fn output_and_exit_status_are_those_of_the_local_command() {
         ("verify", 0),
         ("mirror status", 1),
         ("replication status", 2),
+        ("replication fetch team/app", 2),
     ] {
         let local = command().args(words.split(' ')).arg("--config");
         let local = local.arg(guarded.registry.config()).output();

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use roadstead_tests::{Client, FaultProxy, Options, ProxyFault, Registry, Seaweed, seaweed};
@@ -22,6 +23,8 @@ pub(super) trait Deployment {
     fn write_settings(&mut self, keys: &str);
     /// Each call may lead to another node.
     fn client(&self) -> Client;
+    /// That of a running server. It may change with a restart.
+    fn addr(&self) -> SocketAddr;
     fn stop(&mut self);
     fn kill(&mut self);
     /// Stops first, if it runs.
@@ -70,6 +73,10 @@ impl Deployment for SingleRegistry {
         self.registry.client()
     }
 
+    fn addr(&self) -> SocketAddr {
+        self.registry.addr()
+    }
+
     fn stop(&mut self) {
         self.registry.stop();
     }
@@ -112,9 +119,9 @@ pub(super) struct BucketCluster {
 }
 
 impl BucketCluster {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(name: &str, seed: u64) -> Self {
         let (store, mut cluster) = (Seaweed::start(), Cluster::start(0));
-        let (proxy, root) = (FaultProxy::to(store.addr()), format!("history-{seed}"));
+        let (proxy, root) = (FaultProxy::to(store.addr()), format!("{name}-{seed}"));
         cluster.store_in(seaweed::storage(&proxy.addr().to_string(), &root));
         Self {
             cluster,
@@ -158,6 +165,10 @@ impl Deployment for BucketCluster {
     fn client(&self) -> Client {
         let number = self.clients.replace(self.clients.get() + 1);
         self.cluster.node(number % NODES).client()
+    }
+
+    fn addr(&self) -> SocketAddr {
+        self.cluster.node(NODES - 1).addr()
     }
 
     fn stop(&mut self) {

@@ -25,7 +25,7 @@ pub(super) fn push_untagged(site: &Site, content: &Content) {
         .push(content.root().digest.as_str(), content);
 }
 
-fn signature_tag(image: &Content) -> String {
+pub(crate) fn signature_tag(image: &Content) -> String {
     format!("sha256-{}.sig", image.root().digest.hex())
 }
 

@@ -1,23 +1,26 @@
 //! `/v2/<name>/referrers/<digest>`.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use http::HeaderName;
-use roadstead_content::ReferrersQuery;
-use roadstead_oci::{Descriptor, MediaType};
+use roadstead_content::{Page, ReferrersQuery};
+use roadstead_last_known::Stale;
+use roadstead_oci::{Descriptor, MediaType, Name};
 use serde::Serialize;
 
-use crate::error::{HandlerResult, valid_digest, valid_name};
-use crate::list_response::ListKey;
-use crate::listings::{link, number};
-use crate::read_through;
+use crate::error::{ErrorResponse, HandlerResult, valid_digest};
+use crate::list_response::{ListBody, ListKey, ListResponses};
+use crate::listings::{number, page};
 use crate::request::ApiRequest;
 use crate::responses::set;
-use crate::route::RawName;
 use crate::state::Api;
+use crate::{read_through, stale};
 
 /// Referrers in one page, unless the client asks for fewer.
 const PAGE: usize = 1000;
+
+const FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters-applied");
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -27,34 +30,61 @@ struct Index<'a> {
     manifests: &'a [Descriptor],
 }
 
-impl<'a> Index<'a> {
-    fn of(manifests: &'a [Descriptor]) -> Self {
-        Self {
-            schema_version: 2,
-            media_type: MediaType::OciIndex.as_str(),
-            manifests,
-        }
-    }
+fn encode(lists: &ListResponses, page: &Page<Descriptor>) -> Result<ListBody, ErrorResponse> {
+    let index = Index {
+        schema_version: 2,
+        media_type: MediaType::OciIndex.as_str(),
+        manifests: &page.items,
+    };
+    lists.json(&index, page, |last| last.digest.to_string())
 }
 
 pub(crate) async fn list(
     api: &Api,
     request: &ApiRequest,
-    name: &RawName,
+    name: &Name,
     digest: &str,
 ) -> HandlerResult {
-    let (name, subject) = (valid_name(name)?, valid_digest(digest)?);
-    let artifact_type = request
-        .query
-        .get("artifactType")
-        .filter(|wanted| !wanted.is_empty());
+    let subject = valid_digest(digest)?;
     let requested = number(request)?;
-    let limit = requested.unwrap_or(PAGE).min(PAGE);
-    let [last, wanted] = [request.query.get("last"), artifact_type].map(|it| it.map(str::to_owned));
+    let query = ReferrersQuery {
+        subject: &subject,
+        artifact_type: request
+            .query
+            .get("artifactType")
+            .filter(|wanted| !wanted.is_empty()),
+        last: request.query.get("last"),
+        limit: requested.unwrap_or(PAGE).min(PAGE),
+    };
+    let respond = |body| {
+        let media_type = MediaType::OciIndex.as_str();
+        let n = requested.and(Some(query.limit));
+        let mut response = page(request, body, media_type, n, query.artifact_type);
+        if query.artifact_type.is_some() {
+            set(&mut response, FILTERS_APPLIED, "artifactType");
+        }
+        response
+    };
+    let fresh = pin!(async { read(api, request, name, query).await.map(respond) });
+    let fallback = || async {
+        let Stale { found, age } = api.registry.last_known.referrers(name, query).await?;
+        let found = encode(&api.lists, &found).map(respond);
+        Some(Stale { found, age })
+    };
+    stale::answer(api, request, true, fresh, fallback).await
+}
+
+async fn read(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    query: ReferrersQuery<'_>,
+) -> Result<ListBody, ErrorResponse> {
+    let [last, wanted] = [query.last, query.artifact_type].map(|it| it.map(str::to_owned));
     let (registry, lists) = (Arc::clone(&api.registry), Arc::clone(&api.lists));
     let mirrored = request.mirrored.as_ref().map(|it| it.repository.clone());
     let peers = read_through::of(api, request).cloned();
-    let (name, media_type) = (name.clone(), MediaType::OciIndex.as_str());
+    let (name, subject, limit) = (name.clone(), query.subject.clone(), query.limit);
     let make = Box::pin(async move {
         let query = ReferrersQuery {
             subject: &subject,
@@ -65,32 +95,11 @@ pub(crate) async fn list(
         let page = match (mirrored, peers) {
             (Some(repository), _) => repository.referrers(query).await?,
             (None, Some(peers)) => Box::pin(peers.referrers(&name, query)).await?,
-            (None, None) => match &registry.replication {
-                Some(site) => Box::pin(site.read_through.stored_referrers(&name, query)).await?,
-                None => registry.content.referrers.list(&name, query).await?,
-            },
+            (None, None) => registry.content.referrers.list(&name, query).await?,
         };
-        let index = Index::of(&page.items);
-        lists.json(&index, &page, |last| last.digest.to_string())
+        encode(&lists, &page)
     });
-    let body = api
-        .lists
+    api.lists
         .shared(|| ListKey::of_repository(request), make)
-        .await?;
-    let mut response = body.response(media_type);
-    if artifact_type.is_some() {
-        set(
-            &mut response,
-            HeaderName::from_static("oci-filters-applied"),
-            "artifactType",
-        );
-    }
-    if let Some(end) = body.last {
-        let n = limit.to_string();
-        let mut pairs = vec![("last", end.as_str())];
-        pairs.extend(requested.map(|_| ("n", n.as_str())));
-        pairs.extend(artifact_type.map(|wanted| ("artifactType", wanted)));
-        link(&mut response, request, &pairs);
-    }
-    Ok(response)
+        .await
 }

@@ -34,7 +34,7 @@ const MANIFESTS_A_SECOND: usize = 2000;
 /// The web UI shows the pulls of other nodes this much later.
 const RELOAD_AFTER: Duration = Duration::from_secs(10);
 
-/// A node of a cluster saves the first pull of a manifest after this time early.
+/// A node of a cluster or of a replicating site saves the first pull of a manifest after this time early.
 const NEWS_AFTER: Duration = Duration::from_hours(1);
 
 /// A store that hangs must not delay the end of the process. A mirror waits longer, since it saves no pull early.
@@ -51,7 +51,10 @@ pub struct PullRecorder {
     /// `in_use`, unless the settings are doubtful: a save moves the ends of earlier pulls to it.
     period: Option<Duration>,
     ignored: Vec<String>,
-    is_in_cluster: bool,
+    /// Other nodes or sites read the pulls.
+    is_shared: bool,
+    /// The uses at other sites that are not saved yet.
+    at_peers: Mutex<HashMap<ManifestKey, ManifestUse>>,
     unsaved: Mutex<HashMap<ManifestKey, RecentPull>>,
     /// A copy of `unsaved` while the store refuses it.
     local: OnceLock<Arc<Mutex<UnsavedPulls>>>,
@@ -78,7 +81,8 @@ impl PullRecorder {
             in_use: Duration::ZERO,
             period: None,
             ignored: Vec::new(),
-            is_in_cluster: false,
+            is_shared: false,
+            at_peers: Mutex::default(),
             unsaved: Mutex::default(),
             local: OnceLock::new(),
             saved: Mutex::new((Arc::new(PullTimes::new(format)), None)),
@@ -87,16 +91,14 @@ impl PullRecorder {
     }
 
     pub(crate) fn for_retention(store: Arc<dyn Driver>, config: &Config) -> Self {
-        let settings = config.retention.as_ref();
+        let (settings, cluster) = (config.retention.as_ref(), config.cluster.as_ref());
         Self {
             rules: settings.map(|it| RetentionRules::new(&it.rules)),
             in_use: settings.map_or(Duration::ZERO, |it| it.in_use),
             period: settings.map_or(Some(Duration::ZERO), |_| hold_periods(config).in_use),
             ignored: settings.map_or_else(Vec::new, |it| it.ignore_pulls.clone()),
-            is_in_cluster: config
-                .cluster
-                .as_ref()
-                .is_some_and(|it| !it.metadata.is_empty()),
+            is_shared: config.replication.is_some()
+                || cluster.is_some_and(|it| !it.metadata.is_empty()),
             ..Self::new(store, PullFormat::Manifests, system_clock())
         }
     }
@@ -153,6 +155,21 @@ impl PullRecorder {
         self.record_key(ManifestKey::mirrored(name, digest), false);
     }
 
+    /// Counts a use at another site like one here. Does no I/O.
+    pub fn record_at_peer(&self, key: ManifestKey, mut used: ManifestUse) {
+        // The peer may have a shorter `inuse`, or none.
+        if used.pinned_until >= used.pulled {
+            used.pinned_until = used
+                .pinned_until
+                .max(used.pulled.map(|it| it.plus(self.in_use)));
+        }
+        let (known, mut unsaved) = (self.saved().find(key), self.at_peers.lock());
+        if known.merged(used) != known && unsaved.len() < PullTimes::LIMIT {
+            let earlier = unsaved.entry(key).or_default();
+            *earlier = earlier.merged(used);
+        }
+    }
+
     fn record_key(&self, key: ManifestKey, pins: bool) {
         let at = Instant::now();
         let mut unsaved = self.unsaved.lock();
@@ -167,6 +184,7 @@ impl PullRecorder {
     pub async fn save(&self, marked: &[ManifestKey]) -> Result<(), CollectError> {
         let _saving = self.saving.lock().await;
         let recent = self.unsaved.lock().clone();
+        let at_peers = self.at_peers.lock().clone();
         // Before the time is read, so that a pause makes no pull older.
         let taken = Instant::now();
         let store = &*self.store;
@@ -191,7 +209,8 @@ impl PullRecorder {
             marked_until: Some(now.plus(self.in_use)),
             ..ManifestUse::default()
         };
-        times.add(pulls.chain(marked.iter().map(|key| (*key, mark))));
+        let marks = marked.iter().map(|key| (*key, mark));
+        times.add(pulls.chain(marks).chain(at_peers.clone()));
         match times.save(store, now).await {
             // Eviction goes by the times in memory, and the next save has them all.
             Err(error) if error.is_full() && matches!(self.format, PullFormat::Mirror) => {}
@@ -201,6 +220,9 @@ impl PullRecorder {
         self.unsaved
             .lock()
             .retain(|key, pull| recent.get(key) != Some(pull));
+        self.at_peers
+            .lock()
+            .retain(|key, it| at_peers.get(key) != Some(it));
         self.update_local(true).await;
         Ok(())
     }
@@ -291,7 +313,8 @@ impl PullRecorder {
         !self.unsaved.lock().is_empty()
     }
 
-    fn saved(&self) -> Arc<PullTimes> {
+    /// The times in the store, as this process has last read or written them.
+    pub fn saved(&self) -> Arc<PullTimes> {
         Arc::clone(&self.saved.lock().0)
     }
 
@@ -304,13 +327,14 @@ impl PullRecorder {
     fn is_due(&self, since_last: Duration) -> bool {
         let saved = self.saved();
         let unsaved = self.unsaved.lock();
-        if !unsaved.is_empty() && since_last >= SAVE_INTERVAL {
+        if !self.at_peers.lock().is_empty() || (!unsaved.is_empty() && since_last >= SAVE_INTERVAL)
+        {
             return true;
         }
         let now = Timestamp::from((self.clock)());
         // The web UI of the other nodes would show no pull, or an old pull.
         let is_news = |key: &ManifestKey| saved.find(*key).pulled < Some(now.minus(NEWS_AFTER));
-        if self.is_in_cluster && since_last >= RELOAD_AFTER && unsaved.keys().any(is_news) {
+        if self.is_shared && since_last >= RELOAD_AFTER && unsaved.keys().any(is_news) {
             return true;
         }
         let Some(rules) = &self.rules else {

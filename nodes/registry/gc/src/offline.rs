@@ -12,7 +12,7 @@ use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::extent::MarkExtent;
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
-use crate::remove::{ManifestsByRepository, TagIndexEntries};
+use crate::remove::{ManifestsByRepository, TagIndexEntries, note_collected};
 
 /// Directories that are printed, and then removed, together.
 const REMOVED_TOGETHER: usize = 256;
@@ -145,6 +145,14 @@ impl OfflineCollection<'_> {
                 .collect();
             self.remove(&blobs).await?;
         }
+        let removed = plan.revisions.iter().filter(|_| !self.options.dry_run);
+        let named = |it: &Candidate| {
+            plan.repositories[it.repository]
+                .name
+                .clone()
+                .zip(Some(it.digest.clone()))
+        };
+        note_collected(self.store, removed.filter_map(named).collect()).await;
         Ok(summary)
     }
 

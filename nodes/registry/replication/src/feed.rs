@@ -1,16 +1,20 @@
 //! The feed: the records in the order of their changes, which peers long-poll at any node.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::{ManifestKey, ManifestUse};
 use roadstead_storage_driver::StoreError;
+use roadstead_upstream::PullError;
 use roadstead_util::millis;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use crate::peer::Peer;
-use crate::record::{Key, Listed, now};
+use crate::record::{Key, Listed, Record, StoredUse, is_unused, now};
 use crate::records::Table;
 use crate::site::Replication;
 use crate::version::State;
@@ -19,7 +23,7 @@ use crate::version::State;
 pub const PATH: &str = "_roadstead/replication/changes";
 
 /// A page has a thousand changes of some hundred bytes each.
-pub(crate) const PAGE_LIMIT: usize = 16 << 20;
+const PAGE_LIMIT: usize = 16 << 20;
 
 /// An idle feed answers this often, so that the peer's lag stays small.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
@@ -30,6 +34,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Changes in a page, and records that are looked at for it.
 pub(crate) const CHANGES: usize = 1000;
 const EXAMINED: usize = 10_000;
+
+/// A command waits this long for a peer that still compares its links, or records pushes.
+const RECORDED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
+const STAY: Duration = Duration::from_hours(720);
+
+/// The time for which retention keeps a restored tag, at all sites.
+pub fn restoration_stay(config: &Config) -> Duration {
+    let stay = config.retention.as_ref().map(|it| it.in_use);
+    stay.filter(|it| !it.is_zero()).unwrap_or(STAY)
+}
 
 /// Its JSON is frozen: sites may be of different releases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +77,37 @@ pub(crate) struct FeedChange {
     pub(crate) listed: Option<Listed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pushed: Option<Timestamp>,
+    #[serde(default, with = "StoredUse", skip_serializing_if = "is_unused")]
+    pub(crate) used: ManifestUse,
+    /// Until then a pull, a mark or a restoration keeps the tag at this site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kept: Option<Timestamp>,
+}
+
+/// What a listing does not show of a peer's repository.
+#[derive(Debug, Default)]
+pub(crate) struct KeptImages {
+    /// Those without a tag, and some others.
+    pub(crate) manifests: HashSet<Digest>,
+    pub(crate) in_use: HashSet<Digest>,
+    /// The tags that a use keeps.
+    pub(crate) tags: HashSet<Tag>,
+    /// The digests whose copy is queued at this site.
+    pub(crate) wanted: HashSet<Digest>,
+}
+
+impl KeptImages {
+    fn add(&mut self, change: FeedChange) {
+        let digest = change
+            .state
+            .digest()
+            .filter(|_| change.used.is_in_use(now()));
+        self.in_use.extend(digest.cloned());
+        match change.reference {
+            Key::Manifest(digest) => self.manifests.extend([digest]),
+            Key::Tag(tag) => self.tags.extend(change.kept.map(|_| tag)),
+        }
+    }
 }
 
 impl FeedChange {
@@ -75,8 +122,33 @@ impl FeedChange {
             .iter()
             .flat_map(|it| it.place.iter().chain([&it.peer]));
         let mut names = writers.keys().chain([&state.change.site]).chain(listed);
-        state.time < YEAR_9999 && writers.len() <= WRITERS && names.all(|it| it.len() <= NAME_BYTES)
+        let used = self.used;
+        let times = [self.kept, used.pulled, used.pinned_until, used.marked_until];
+        let mut times = times
+            .into_iter()
+            .flatten()
+            .map(|it| it.0)
+            .chain([state.time]);
+        times.all(|it| it < YEAR_9999)
+            && writers.len() <= WRITERS
+            && names.all(|it| it.len() <= NAME_BYTES)
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FeedError {
+    #[error(transparent)]
+    Peer(#[from] PullError),
+    #[error("the response is no list of changes: {0}")]
+    Malformed(#[from] serde_json::Error),
+    #[error(
+        "its remoteurl leads to this site itself; write the other site's own address, not a name that both share"
+    )]
+    ThisSite,
+    #[error(
+        "it is named {0} like this site, or is this site; give each site its own replication.site"
+    )]
+    SameName(String),
 }
 
 fn cursor(table: &Table, serial: u64) -> String {
@@ -93,11 +165,53 @@ fn serial_in(cursor: &str, table: &Table) -> u64 {
 }
 
 impl Peer {
+    pub(crate) async fn feed_page(&self, cursor: &str) -> Result<FeedPage, FeedError> {
+        let cursor = cursor.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "");
+        let path = format!("{PATH}?after={cursor}");
+        let body = self.ask(Box::pin(self.registry.document(&path, PAGE_LIMIT)));
+        let page: FeedPage = serde_json::from_slice(&body.await?)?;
+        if !page.changes.iter().all(FeedChange::is_plausible) {
+            let why = "a change has an impossible time or version";
+            return Err(FeedError::Malformed(serde::de::Error::custom(why)));
+        }
+        Ok(page)
+    }
+
     /// The site that the peer's feed names; `None` if it shows no feed.
     pub(crate) async fn reporting_site(&self) -> Option<String> {
-        let page = self.ask(Box::pin(self.registry.document(PATH, PAGE_LIMIT)));
-        let page: FeedPage = serde_json::from_slice(&page.await.ok()?).ok()?;
-        Some(page.site)
+        Some(self.feed_page("").await.ok()?.site)
+    }
+
+    /// Reads the whole feed for a command, by the peer's names of the selected repositories. Empty without a feed.
+    pub(crate) async fn kept_images(&self) -> Result<HashMap<Name, KeptImages>, String> {
+        let (mut kept, mut cursor) = (HashMap::<Name, KeptImages>::new(), String::new());
+        let (mut room, began) = (
+            self.max_records.saturating_mul(2) + EXAMINED,
+            Instant::now(),
+        );
+        while room > 0 {
+            let page = match self.feed_page(&cursor).await {
+                Err(_) if cursor.is_empty() && self.reporting_site().await.is_none() => {
+                    return Ok(kept);
+                }
+                page => page.map_err(|it| format!("could not read the peer's changes: {it}"))?,
+            };
+            room = room.saturating_sub(page.changes.len().max(CHANGES / 2));
+            for change in page.changes {
+                let name = &change.repository;
+                if self.rules.of_remote(name).is_some() && change.state.digest().is_some() {
+                    kept.entry(name.clone()).or_default().add(change);
+                }
+            }
+            // All that was pushed before the command must be recorded.
+            if !page.more && page.behind.is_some_and(|it| it <= millis(began.elapsed())) {
+                return Ok(kept);
+            } else if !page.more && began.elapsed() > RECORDED_WITHIN {
+                break;
+            }
+            cursor = page.cursor;
+        }
+        Err("the peer has not reported all its changes, so untagged images were not compared; repeat the command, or raise replication.maxrecords".to_owned())
     }
 
     /// A comparison of a site with itself finds no difference, and proves nothing.
@@ -113,6 +227,22 @@ impl Peer {
 }
 
 impl Replication {
+    /// The peers' own reasons do not count, or two sites would keep each other's tags for ever.
+    fn kept_until(&self, name: &Name, tag: &Tag, record: &Record) -> Option<Timestamp> {
+        let (state, used) = (&record.state, record.used);
+        let period = self
+            .retention
+            .as_ref()
+            .and_then(|it| it.pull_period(name, tag));
+        let pulled = used.pulled.zip(period).map(|(at, period)| at.plus(period));
+        let is_restored =
+            record.pushed.is_some() && record.peer.is_none() && !state.change.is_found;
+        let stay = restoration_stay(&self.content.backend.config);
+        let restored = is_restored.then(|| Timestamp(state.time).plus(stay));
+        let until = pulled.max(used.marked_until).max(restored);
+        until.filter(|it| state.digest().is_some() && now() < *it)
+    }
+
     /// The changes after a cursor, in the repositories that the caller may pull. Waits a few seconds for one.
     pub async fn feed(
         &self,
@@ -135,7 +265,7 @@ impl Replication {
         let oldest = self.journal.oldest_batch().await?;
         self.records.refresh().await?;
         let behind = oldest.map_or(0, |it| now().0.saturating_sub(it.0));
-        let table = self.records.table();
+        let (pulls, table) = (self.content.pulls.saved(), self.records.table());
         let (mut last, mut changes) = (serial_in(after, &table), Vec::new());
         for line in table.after(last).take(EXAMINED) {
             if changes.len() == CHANGES {
@@ -143,10 +273,20 @@ impl Replication {
             }
             last = line.serial;
             if may_pull(&line.image.0) {
-                let record = line.record();
+                let (mut record, (repository, reference)) = (line.record(), line.image);
+                // `verify` at a peer knows of a mark at once, before it is in the record.
+                if let Some(digest) = record.digest() {
+                    record.used = pulls
+                        .find(ManifestKey::of(&repository, digest))
+                        .merged(record.used);
+                }
                 changes.push(FeedChange {
-                    repository: line.image.0,
-                    reference: line.image.1,
+                    kept: reference
+                        .tag()
+                        .and_then(|tag| self.kept_until(&repository, tag, &record)),
+                    used: record.used,
+                    repository,
+                    reference,
                     state: record.state,
                     subject: record.subject,
                     listed: record.listed,

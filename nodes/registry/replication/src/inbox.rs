@@ -3,16 +3,19 @@
 mod offer;
 mod queue;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use roadstead_metadata_client::Timestamp;
+use roadstead_repository::ManifestKey;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::deletion_limit::fingerprint;
+use crate::feed::FeedChange;
 use crate::peer::{Peer, PeerRepository};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::rules::TagChoice;
@@ -47,6 +50,8 @@ pub(crate) struct Inbox {
     pub(crate) refusal: Mutex<Option<String>>,
     /// Immutable or reverted tags that an operator lets the peer replace.
     pub(crate) accepted: Mutex<HashSet<ImageKey>>,
+    /// The values of [`FeedChange::kept`] that the records lack.
+    pub(crate) kept: Mutex<HashMap<ImageKey, Option<Timestamp>>>,
 }
 
 impl Inbox {
@@ -63,6 +68,7 @@ impl Inbox {
             confirmed: AtomicU64::new(0),
             refusal: Mutex::default(),
             accepted: Mutex::default(),
+            kept: Mutex::default(),
         }
     }
 
@@ -82,6 +88,29 @@ impl Inbox {
             peer: Arc::clone(&self.peer),
             remote: work.offer.remote.clone(),
             local: work.image.0.clone(),
+        }
+    }
+
+    /// Adds the peer's pulls and marks to those of this site, whatever becomes of the change itself. Costs no request.
+    pub(crate) fn offer_use(&self, change: &FeedChange) {
+        let Some(selection) = self.peer.rules.of_remote(&change.repository) else {
+            return;
+        };
+        let (site, image) = (&self.site, (selection.local, change.reference.clone()));
+        if let Some(digest) = change.state.digest() {
+            let key = ManifestKey::of(&image.0, digest);
+            site.content.pulls.record_at_peer(key, change.used);
+        }
+        let recorded = site
+            .records
+            .get(&image.0, &image.1)
+            .kept
+            .remove(&self.peer.name);
+        let mut kept = self.kept.lock();
+        if recorded == change.kept {
+            kept.remove(&image);
+        } else if kept.len() < site.settings.max_records {
+            kept.insert(image, change.kept);
         }
     }
 
@@ -115,10 +144,6 @@ impl Inbox {
             self.queue.lock().remove(&image);
             self.settled(&image);
         } else {
-            let is_lost_referrer = record.state.target == Target::Lost
-                && record.subject.is_some()
-                && offer.subject().is_some();
-            let needs_subject = needs_subject || is_lost_referrer;
             self.add(image, offer, needs_subject, record != Record::blank());
         }
     }
@@ -230,6 +255,13 @@ impl Inbox {
             }
             status.error = Some(error);
         });
+    }
+
+    /// Has everything offered again, and retries the failed copies.
+    pub(crate) fn compare_now(&self) {
+        self.queue.lock().retry(None);
+        self.has_work.notify_one();
+        self.compare_again.notify_one();
     }
 
     pub(crate) fn pause(&self, is_paused: bool) {

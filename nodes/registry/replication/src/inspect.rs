@@ -1,27 +1,31 @@
-//! Compares this site with a peer by the peer's listing and the links in the storage. The records of replication only tell
+//! Compares this site with a peer, by the peer's listing and feed and the links in the storage. This site's records only tell
 //! which images were removed here, so it also finds that they are wrong.
 
 mod arrival;
 mod completeness;
+mod fetch;
 mod report;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryFutureExt as _, stream};
+use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::read_tags;
-use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::Driver;
+use roadstead_tag_rules::subject_of;
 
+use crate::feed::KeptImages;
 use crate::listing::{ListedImage, Listing};
 use crate::peer::Peer;
-use crate::record::Key;
 use crate::records::Records;
 use crate::rules::{Selection, TagChoice};
+use crate::version::Target;
 use crate::wanted;
 pub use arrival::{Arrival, WantedImage, arrival};
 use completeness::StoredImages;
+pub use fetch::fetch;
 pub use report::{Difference, DifferenceKind, Report, RepositoryReport};
 
 /// Images that are looked up in the storage at a time.
@@ -35,7 +39,7 @@ pub async fn preview(peer: &Arc<Peer>, store: &Arc<dyn Driver>) -> Report {
 /// The same, and the images that are not whole at this site.
 pub async fn verify(peer: &Arc<Peer>, store: &Arc<dyn Driver>) -> Report {
     let mut report = Box::pin(compare(peer, store, true)).await;
-    if report.is_complete() && report.repositories.iter().all(|it| it.tags == 0) {
+    if report.is_complete() && report.is_empty() {
         let failure = "the rules select no image that the login sees, so nothing was compared; check remoteurl, the \
                        rules and the login's rights";
         report.failures.push(failure.to_owned());
@@ -48,6 +52,7 @@ async fn compare(peer: &Peer, store: &Arc<dyn Driver>, checks_parts: bool) -> Re
         peer: peer.name.clone(),
         repositories: Vec::new(),
         failures: Vec::new(),
+        lists_all: !checks_parts,
     };
     let comparing = Box::pin(fill(&mut report, peer, store, checks_parts));
     let ended = peer.unless_frozen(comparing).await;
@@ -59,18 +64,26 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
     let listing = Listing::new(peer, store);
     let (mut names, failure) = listing.repositories().await;
     report.failures.extend(failure);
+    let mut kept = HashMap::new();
+    if !listing.is_interrupted() {
+        match peer.kept_images().await {
+            Ok(images) => kept = images,
+            Err(failure) => report.failures.push(failure),
+        }
+    }
     let reading =
         async { wanted::read(&**store, wanted::paths(&**store, &peer.name).await?).await };
-    let mut wanted = reading.await.unwrap_or_else(|error| {
+    let wanted = reading.await.inspect_err(|error| {
         let failure = format!("could not read the digests that were read through: {error}");
         report.failures.push(failure);
-        BTreeMap::new()
     });
-    names.extend(
-        wanted
-            .keys()
-            .filter_map(|it| Some(peer.rules.of_local(it)?.remote)),
-    );
+    for (name, digests) in wanted.unwrap_or_default() {
+        if let Some(selection) = peer.rules.of_local(&name) {
+            let images = kept.entry(selection.remote).or_default();
+            images.wanted.extend(digests.into_iter().map(|it| it.1));
+        }
+    }
+    names.extend(kept.keys().cloned());
     names.sort_unstable();
     names.dedup();
     let records = Records::new(Arc::clone(store));
@@ -80,14 +93,15 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
             continue;
         };
         let stored = StoredImages::new(&listing, &selection, store, checks_parts);
-        match repository(
+        let (kept, failures) = (kept.remove(name).unwrap_or_default(), &mut report.failures);
+        match Box::pin(repository(
             &listing,
             &selection,
             &stored,
-            &records,
-            wanted.remove(&selection.local).unwrap_or_default(),
-            &mut report.failures,
-        )
+            Some(&records),
+            kept,
+            failures,
+        ))
         .await
         {
             Ok(compared) => report.repositories.push(compared),
@@ -104,83 +118,133 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
     }
 }
 
+/// With `records`, it leaves out what was removed here and is not in use.
 async fn repository(
     listing: &Listing<'_>,
     selection: &Selection<'_>,
     stored: &StoredImages<'_>,
-    records: &Records,
-    wanted: Vec<(StorePath, Digest)>,
+    records: Option<&Records>,
+    kept: KeptImages,
     failures: &mut Vec<String>,
 ) -> Result<RepositoryReport, String> {
     let (listed, images) = (listing.repository(selection).await?, Mutex::new(Vec::new()));
     failures.extend(listed.visit(&|image| images.lock().push(image)).await);
     let mut images: Vec<ListedImage> = images.into_inner();
     let local = &selection.local;
-    let here = local_tags(stored.store, local).await;
-    let here = here.map_err(|error| format!("could not read the tags of {local} here: {error}"))?;
+    let here = local_tags(stored.store, local).await?;
     let is_only_here = |tag: &&Tag| {
         selection.tag(tag) == TagChoice::Take && listed.tags.binary_search(tag).is_err()
     };
     let tags = images.iter().filter(|image| image.tag.is_some()).count();
+    let untagged = &untagged(&kept, selection, &images) | &kept.wanted;
     let mut report = RepositoryReport {
         remote: selection.remote.clone(),
         local: local.clone(),
         tags,
         referrers: images.len() - tags,
+        untagged: untagged.len(),
         only_here: here.keys().filter(is_only_here).count(),
         removed_here: 0,
         differences: Vec::new(),
     };
-    report.removed_here = leave_out_removed(&mut images, |tag, digest| {
-        let removed = || records.get(local, &Key::Tag(tag.clone())).removed;
-        !here.contains_key(tag) && removed().as_ref() == Some(digest)
-    });
-    for (_, digest) in wanted {
-        images.push(ListedImage::untagged(&digest));
-        images.extend(listed.attachments(&digest).await?);
+    let is_in_use = |it: &Digest| kept.in_use.contains(it) || kept.wanted.contains(it);
+    // A feed has the referrers of the others as manifests.
+    for digest in untagged.iter().filter(|it| is_in_use(it)) {
+        images.extend(listed.attachments(digest).await?);
     }
-    images.retain(|it| it.tag.is_some() || !records.is_deleted(local, &it.key()));
-    let mut checks = stream::iter(images)
-        .map(|image| {
-            let tagged = image.tag.as_ref().and_then(|tag| here.get(tag));
-            let deleted_here = records.is_deleted(local, &image.key());
-            let explain = move |it| Difference { deleted_here, ..it };
-            stored
-                .difference(image, tagged)
-                .map_ok(move |it| it.map(explain))
-        })
-        .buffer_unordered(AT_ONCE);
-    while let Some(checked) = checks.next().await {
-        match checked {
-            Ok(difference) => report.differences.extend(difference),
-            Err(failure) => failures.push(failure),
-        }
+    images.extend(untagged.iter().map(|it| ListedImage::new(None, it)));
+    if let Some(records) = records {
+        report.removed_here = leave_out_removed(&mut images, |image| {
+            let record = records.get(local, &image.key());
+            let may_go = match &image.tag {
+                Some(tag) => {
+                    !kept.tags.contains(tag)
+                        && !here.contains_key(tag)
+                        && record.removed.as_ref() == Some(&image.digest)
+                }
+                None => !is_in_use(&image.digest),
+            };
+            may_go && record.state.target == Target::Removed
+        });
+        images.retain(|it| it.tag.is_some() || !records.is_deleted(local, &it.key()));
     }
-    report.differences.sort_by(|a, b| a.image.cmp(&b.image));
-    report.differences.dedup();
+    report.differences = differences(stored, images, &here, failures).await;
+    for it in &mut report.differences {
+        it.deleted_here = records.is_some_and(|records| records.is_deleted(local, &it.key));
+    }
     Ok(report)
 }
 
-/// Leaves out the removed tags, and the attachments of images that have no other tag. Returns the number of these tags.
-fn leave_out_removed(
-    images: &mut Vec<ListedImage>,
-    is_removed: impl Fn(&Tag, &Digest) -> bool,
-) -> usize {
-    let before = images.len();
-    images.retain(|it| {
-        !it.tag
-            .as_ref()
-            .is_some_and(|tag| is_removed(tag, &it.digest))
+async fn differences(
+    stored: &StoredImages<'_>,
+    images: Vec<ListedImage>,
+    here: &HashMap<Tag, Digest>,
+    failures: &mut Vec<String>,
+) -> Vec<Difference> {
+    let checks = stream::iter(images).map(|image| {
+        let tagged = image.tag.as_ref().and_then(|tag| here.get(tag));
+        stored.difference(image, tagged)
     });
-    let removed = before - images.len();
-    let tagged = images.iter().filter(|it| it.digest == it.image);
-    let tagged: HashSet<Digest> = tagged.map(|it| it.digest.clone()).collect();
-    images.retain(|it| tagged.contains(&it.image));
-    removed
+    let (mut checks, mut found) = (checks.buffer_unordered(AT_ONCE), Vec::new());
+    while let Some(checked) = checks.next().await {
+        match checked {
+            // A feed may still have a manifest that the peer has lost.
+            Ok(Some(it)) if it.key.tag().is_none() && stored.peer_lacks(&it.digest).await => {}
+            Ok(difference) => found.extend(difference),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    found.sort_by(|a, b| a.image.cmp(&b.image));
+    found.dedup();
+    found
 }
 
-async fn local_tags(store: &dyn Driver, name: &Name) -> Result<HashMap<Tag, Digest>, StoreError> {
-    let tags = read_tags(store, name).await?.into_iter();
-    let tags = tags.filter_map(|entry| entry.tag().zip(entry.target));
+/// Leaves out the removed images, and the attachments of no other image. Returns the number of the images' tags.
+fn leave_out_removed(
+    images: &mut Vec<ListedImage>,
+    is_removed: impl Fn(&ListedImage) -> bool,
+) -> usize {
+    let expected = images
+        .iter()
+        .filter(|it| it.digest == it.image && !is_removed(it));
+    let (expected, mut tags): (HashSet<Digest>, _) =
+        (expected.map(|it| it.digest.clone()).collect(), 0);
+    images.retain(|it| {
+        if it.digest != it.image || !is_removed(it) {
+            return expected.contains(&it.image);
+        }
+        let subject = it.tag.as_ref().and_then(subject_of);
+        let is_attached =
+            subject.is_some_and(|subject| subject != it.digest && expected.contains(&subject));
+        tags += usize::from(it.tag.is_some() && !is_attached);
+        is_attached
+    });
+    tags
+}
+
+/// The manifests that the rules select by their digest. An image in use counts also without its tags.
+fn untagged(
+    kept: &KeptImages,
+    selection: &Selection<'_>,
+    listed: &[ListedImage],
+) -> HashSet<Digest> {
+    let mut untagged = kept.manifests.clone();
+    untagged.retain(|_| selection.has_all_tags());
+    for image in listed {
+        if kept.in_use.contains(&image.digest) {
+            untagged.insert(image.digest.clone());
+        } else {
+            untagged.remove(&image.digest);
+        }
+    }
+    untagged
+}
+
+async fn local_tags(store: &dyn Driver, name: &Name) -> Result<HashMap<Tag, Digest>, String> {
+    let tags = read_tags(store, name).await;
+    let tags = tags.map_err(|error| format!("could not read the tags of {name} here: {error}"))?;
+    let tags = tags
+        .into_iter()
+        .filter_map(|entry| entry.tag().zip(entry.target));
     Ok(tags.collect())
 }

@@ -8,12 +8,12 @@ use roadstead_content::RegistryError;
 use roadstead_metadata_client::Unavailable;
 use roadstead_util::{Backoff, FailureStreak};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::pull::pull;
 use crate::record::now;
 use crate::site::Replication;
-use crate::writer::ReplicationWriter;
+use crate::writer::{ReplicationWriter, Reviewed};
 
 /// The leader looks for the pending changes of other nodes this often. A single registry has only commands to look for.
 const CLUSTER_POLL: Duration = Duration::from_millis(400);
@@ -23,6 +23,11 @@ const SINGLE_POLL: Duration = Duration::from_secs(2);
 const LEAD_CHECK: Duration = Duration::from_secs(1);
 const LOG_CHECK: Duration = Duration::from_secs(5);
 const COMPARISON_INTERVAL: Duration = Duration::from_hours(24);
+
+/// The pause after a review, in which the leader of a cluster lists the pull times. It grows with the review's duration.
+const SINGLE_REVIEW_PAUSE: Duration = Duration::from_millis(200);
+const CLUSTER_REVIEW_PAUSE: Duration = Duration::from_secs(1);
+const REVIEW_SHARE: u32 = 5;
 
 const COMPARISON_RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(10));
 
@@ -39,6 +44,7 @@ impl Replication {
         let mut tasks = JoinSet::new();
         tasks.spawn(follow_pending(Arc::clone(&writer)));
         tasks.spawn(keep_comparing(Arc::clone(&writer)));
+        tasks.spawn(keep_reviewing(Arc::clone(&writer)));
         tasks.spawn(maintain(Arc::clone(&writer)));
         tasks.spawn(save_status(Arc::clone(self)));
         for inbox in &writer.inboxes {
@@ -95,6 +101,22 @@ async fn keep_comparing(writer: Arc<ReplicationWriter>) {
         );
         let pause = retries.after(&result, interval.unwrap_or(COMPARISON_INTERVAL));
         let _due = timeout(pause, writer.compare_again.notified()).await;
+    }
+}
+
+async fn keep_reviewing(writer: Arc<ReplicationWriter>) {
+    let is_single = writer.backend().lease.is_unlimited();
+    let pause = if is_single {
+        SINGLE_REVIEW_PAUSE
+    } else {
+        CLUSTER_REVIEW_PAUSE
+    };
+    let (mut reviewed, failures) = (Reviewed::default(), FailureStreak::default());
+    loop {
+        let began = Instant::now();
+        let result = Box::pin(writer.review(&mut reviewed)).await;
+        log_first(&failures, "record which images are in use", &result);
+        sleep(pause.max(began.elapsed() * REVIEW_SHARE)).await;
     }
 }
 

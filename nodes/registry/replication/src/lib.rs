@@ -24,11 +24,10 @@ mod wanted;
 mod writer;
 
 pub use copy::{CopiedImage, Copier, CopyError, PeerRepairs, offer_repairs};
-pub use deleted::followed_deletions;
-pub use feed::{FeedPage, PATH as FEED_PATH};
+pub use feed::{FeedPage, PATH as FEED_PATH, restoration_stay};
 pub use inspect::{
-    Arrival, Difference, DifferenceKind, Report, RepositoryReport, WantedImage, arrival, preview,
-    verify,
+    Arrival, Difference, DifferenceKind, Report, RepositoryReport, WantedImage, arrival, fetch,
+    preview, verify,
 };
 pub use listing::PRODUCT;
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};

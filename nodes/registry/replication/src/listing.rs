@@ -10,11 +10,12 @@ use std::sync::{Arc, OnceLock};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_content::ManifestReader;
-use roadstead_oci::{Descriptor, Digest, Manifest, MediaType, Name, Reference, Shape, Tag};
+use roadstead_oci::{Descriptor, Digest, Manifest, MediaType, Name, Reference, Tag};
 use roadstead_storage_driver::{Driver, layout};
 use roadstead_tag_rules::subject_of;
 use roadstead_upstream::{PullError, PullIdentity, ResolvedManifest};
 
+use crate::copy::may_be_manifest;
 use crate::peer::Peer;
 use crate::record::Key;
 use crate::rules::{Selection, TagChoice};
@@ -57,9 +58,10 @@ pub(crate) struct ListedImage {
 }
 
 impl ListedImage {
-    pub(crate) fn untagged(digest: &Digest) -> Self {
+    /// An image of its own.
+    pub(crate) fn new(tag: Option<Tag>, digest: &Digest) -> Self {
         Self {
-            tag: None,
+            tag,
             digest: digest.clone(),
             image: digest.clone(),
         }
@@ -241,10 +243,9 @@ impl<'a> Listing<'a> {
             }
         };
         let parsed = Manifest::parse(&bytes, Some(&Manifest::content_type(&bytes)));
-        Ok(match parsed.map(|manifest| manifest.shape) {
-            Ok(Shape::Index { manifests }) => manifests,
-            Ok(Shape::Image { .. }) | Err(_) => Vec::new(),
-        })
+        let children = parsed.iter().flat_map(Manifest::children);
+        let manifests = children.filter(|it| may_be_manifest(*it));
+        Ok(manifests.map(|it| it.descriptor().clone()).collect())
     }
 }
 
@@ -308,11 +309,7 @@ impl ListedRepository<'_> {
         let related = self
             .visit_related(Subject::resolved(&resolved), found)
             .await;
-        found(ListedImage {
-            tag: Some(tag),
-            image: resolved.digest.clone(),
-            digest: resolved.digest,
-        });
+        found(ListedImage::new(Some(tag), &resolved.digest));
         related
             .map_err(|error| format!("could not list the referrers of {name}:{reference}: {error}"))
     }

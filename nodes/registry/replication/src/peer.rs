@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lru::LruCache;
 use parking_lot::Mutex;
-use roadstead_config::{Config, MirrorSettings, PeerSettings};
+use roadstead_config::{Config, MirrorSettings, PeerSettings, ReplicationSettings};
 use roadstead_oci::{Digest, Name};
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry, within};
 use tokio::sync::Semaphore;
@@ -63,6 +63,8 @@ pub struct Peer {
     pub rules: PullRules,
     /// The name of the site that pulls.
     pub(crate) own_site: String,
+    /// Its `maxrecords`.
+    pub(crate) max_records: usize,
     /// Not limited by `bandwidth`.
     pub registry: UpstreamRegistry,
     /// For the blobs of background copies, if there is a `bandwidth`.
@@ -92,13 +94,13 @@ impl Peer {
         let Some(section) = &config.replication else {
             return Ok(Vec::new());
         };
-        let new = |settings| Self::new(settings, &section.site, &config.mirrors).map(Arc::new);
+        let new = |settings| Self::new(settings, section, &config.mirrors).map(Arc::new);
         section.peers.iter().map(new).collect()
     }
 
     fn new(
         settings: &PeerSettings,
-        own_site: &str,
+        section: &ReplicationSettings,
         mirrors: &[MirrorSettings],
     ) -> Result<Self, InvalidPeer> {
         let client = |bandwidth| {
@@ -116,7 +118,8 @@ impl Peer {
             name: settings.name.clone(),
             settings: settings.clone(),
             rules: PullRules::new(settings, mirrors),
-            own_site: own_site.to_owned(),
+            own_site: section.site.clone(),
+            max_records: section.max_records,
             registry: client(None)?,
             throttled: bandwidth.map(|rate| client(Some(rate))).transpose()?,
             background_pause: RatePause::default(),

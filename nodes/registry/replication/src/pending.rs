@@ -41,6 +41,11 @@ pub enum Request {
         tag: Tag,
         digest: Option<Digest>,
     },
+    /// Copies these tags and digests again, although they were removed or deleted at this site.
+    Fetch {
+        repository: Name,
+        references: Vec<String>,
+    },
 }
 
 /// Why a command was not carried out.

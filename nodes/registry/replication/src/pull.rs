@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::copy::CopyError;
-use crate::feed::{CHANGES, FeedChange, FeedPage, PAGE_LIMIT, PATH};
+use crate::feed::{CHANGES, FeedError, FeedPage};
 use crate::inbox::{Inbox, Offer, Offered, Stage, Work};
 use crate::record::{Key, Record, now};
 use crate::status::SourceKind;
@@ -145,22 +145,6 @@ async fn list(inbox: &Inbox) -> bool {
     is_complete
 }
 
-#[derive(Debug, thiserror::Error)]
-enum FeedError {
-    #[error(transparent)]
-    Peer(#[from] PullError),
-    #[error("the response is no list of changes: {0}")]
-    Malformed(#[from] serde_json::Error),
-    #[error(
-        "its remoteurl leads to this site itself; write the other site's own address, not a name that both share"
-    )]
-    ThisSite,
-    #[error(
-        "it is named {0} like this site, or is this site; give each site its own replication.site"
-    )]
-    SameName(String),
-}
-
 impl FeedError {
     /// Other registries answer an unknown path in many ways. A peer that had a feed has lost it only if it says so.
     fn means_no_feed(&self, inbox: &Inbox, failures: u32) -> bool {
@@ -205,24 +189,19 @@ impl FeedPosition {
     /// Offers the next page.
     async fn read(&mut self, inbox: &Inbox) -> Result<(), FeedError> {
         let (peer, site, asked) = (&inbox.peer, &inbox.site, now());
-        let path = format!("{PATH}?after={}", self.cursor);
-        let body = peer.ask(Box::pin(peer.registry.document(&path, PAGE_LIMIT)));
-        let mut page: FeedPage = serde_json::from_slice(&body.await?)?;
+        let mut page = peer.feed_page(&self.cursor).await?;
         if page.id == site.records.table().head.id {
             return Err(FeedError::ThisSite);
         }
         if page.site == site.settings.site {
             return Err(FeedError::SameName(page.site));
         }
-        if !page.changes.iter().all(FeedChange::is_plausible) {
-            let why = "a change has an impossible time or version";
-            return Err(FeedError::Malformed(serde::de::Error::custom(why)));
-        }
         inbox.pause(true);
         for change in std::mem::take(&mut page.changes) {
             if self.repositories.len() < COUNTED {
                 self.repositories.insert(change.repository.clone());
             }
+            inbox.offer_use(&change);
             let record = Record {
                 subject: change.subject,
                 listed: change.listed,
@@ -254,9 +233,7 @@ impl FeedPosition {
                 )
             });
         }
-        self.cursor = page
-            .cursor
-            .replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "");
+        self.cursor.clone_from(&page.cursor);
         let knows_all = !page.more && page.behind.is_some() && self.repositories.len() < COUNTED;
         let shown = knows_all.then_some(&self.repositories);
         let advice = inbox.peer.rules.advice(shown);
@@ -353,6 +330,8 @@ async fn tend(writer: &ReplicationWriter, inbox: &Inbox) {
     let mut held = None;
     loop {
         sleep(TICK).await;
+        // A failure ends the leadership.
+        let _failed = Box::pin(writer.record_kept_tags(inbox)).await;
         let (counts, has_offers) = {
             let mut queue = inbox.queue.lock();
             queue.retry(Some(Instant::now()));

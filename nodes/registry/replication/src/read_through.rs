@@ -21,7 +21,7 @@ use roadstead_storage_driver::{StoreError, StorePath};
 use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
 use tokio::sync::Semaphore;
 
-use crate::copy::{Copier, CopyError, ImageWalk, Urgency};
+use crate::copy::{Copier, CopyError, ImageWalk, Urgency, may_be_manifest};
 use crate::deleted::Deletions;
 use crate::peer::{InvalidPeer, Peer, PeerRepository};
 use crate::rules::TagChoice;
@@ -194,34 +194,6 @@ impl ReadThrough {
         None
     }
 
-    /// A page of the stored referrers, without those whose deletion was followed. In doubt, a referrer is listed.
-    pub async fn stored_referrers(
-        &self,
-        name: &Name,
-        query: ReferrersQuery<'_>,
-    ) -> Result<Page<Descriptor>, RegistryError> {
-        let mut last = query.last.map(str::to_owned);
-        loop {
-            let rest = ReferrersQuery {
-                last: last.as_deref(),
-                ..query
-            };
-            let mut page = self.copier.content.referrers.list(name, rest).await?;
-            let Some(end) = page.items.last().map(|it| it.digest.to_string()) else {
-                return Ok(page);
-            };
-            let stored = page.items.iter().map(|it| it.digest.clone()).collect();
-            let released = self.deletions.released(name, stored).await;
-            let released = released.unwrap_or_default();
-            page.items.retain(|it| !released.contains(&it.digest));
-            // An empty page could not name the next one.
-            if !page.items.is_empty() || !page.more {
-                return Ok(page);
-            }
-            last = Some(end);
-        }
-    }
-
     /// A page of the stored referrers, and of those that have not arrived.
     pub async fn referrers(
         &self,
@@ -243,7 +215,7 @@ impl ReadThrough {
         });
         let listed = join_all(asked.collect::<Vec<_>>()).await;
         let mut lacking: Vec<Descriptor> = listed.into_iter().flatten().flatten().collect();
-        let stored = self.stored_referrers(name, query).await?;
+        let stored = self.copier.content.referrers.list(name, query).await?;
         let mut known: HashSet<Digest> = stored.items.iter().map(|it| it.digest.clone()).collect();
         lacking.retain(|referrer| known.insert(referrer.digest.clone()));
         let by_digest = |referrer: &Descriptor| Reference::Digest(referrer.digest.clone());
@@ -362,7 +334,7 @@ async fn has_child(from: &PeerRepository, child: Option<Child<'_>>) -> bool {
         return false;
     };
     let digest = &child.descriptor().digest;
-    if let Child::Manifest(_) = child {
+    if may_be_manifest(child) {
         let (at, wanted) = (from.clone(), Reference::Digest(digest.clone()));
         let resolving = async move { at.peer.registry.resolve(LOGIN, &at.remote, &wanted).await };
         if ask(from, resolving).await.is_some() {

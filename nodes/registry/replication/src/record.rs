@@ -1,10 +1,12 @@
 //! What this site knows about one tag or untagged manifest.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, ReferenceError, Tag};
+use roadstead_repository::ManifestUse;
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -117,6 +119,27 @@ pub(crate) struct Record {
     /// The image that the tag had when this site's retention removed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) removed: Option<Digest>,
+    /// The manifests in an index whose tag retention has removed. The use of one keeps the index.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) parts: Vec<Digest>,
+    /// The pulls and marks of the image, at any site.
+    #[serde(default, with = "StoredUse", skip_serializing_if = "is_unused")]
+    pub(crate) used: ManifestUse,
+    /// The peers that keep this tag because of a use, and until when.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) kept: BTreeMap<String, Timestamp>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "ManifestUse")]
+pub(crate) struct StoredUse {
+    pulled: Option<Timestamp>,
+    pinned_until: Option<Timestamp>,
+    marked_until: Option<Timestamp>,
+}
+
+pub(crate) fn is_unused(used: &ManifestUse) -> bool {
+    *used == ManifestUse::default()
 }
 
 /// The origin of a tag in a registry without versions.
@@ -152,6 +175,9 @@ impl Record {
             intention: None,
             losers: Vec::new(),
             removed: None,
+            parts: Vec::new(),
+            used: ManifestUse::default(),
+            kept: BTreeMap::new(),
         }
     }
 
@@ -176,7 +202,10 @@ impl Record {
 
     /// The record after a change at this site.
     pub(crate) fn successor(&self, state: State) -> Self {
+        let used = (state.digest() == self.digest()).then_some(self.used);
         Self {
+            used: used.unwrap_or_default(),
+            kept: self.kept.clone(),
             subject: self.subject.clone(),
             losers: self.losers.clone(),
             ..Self::new(state)
@@ -191,6 +220,16 @@ impl Record {
             intention: None,
             ..self.clone()
         }
+    }
+
+    /// The record after the link of a removed manifest has returned without a push.
+    pub(crate) fn with_link(&self, digest: &Digest) -> Self {
+        self.successor(self.state.with(Target::Image(digest.clone())))
+    }
+
+    /// Whether a peer's client has deleted it.
+    pub(crate) fn is_followed_deletion(&self) -> bool {
+        self.state.target == Target::Deleted && self.peer.is_some()
     }
 
     /// The intended record, if the link shows that replication has written it.
@@ -212,24 +251,22 @@ impl Record {
         let record = self.fulfilled(link);
         match (key, link) {
             _ if record.digest() == link => record,
-            (Key::Tag(_), Some(digest)) => record.successor(State::found(
+            (_, None) => record.without_link(Target::Lost),
+            (Key::Tag(_), Some(digest)) if record.state.version.0.is_empty() => {
+                record.successor(State::found(digest.clone(), writer, time, None))
+            }
+            // A backup may have links that are newer than its records, and older than the peer's.
+            (Key::Tag(_), Some(digest)) => record.successor(State::suspect(
                 digest.clone(),
                 writer,
                 time,
                 Some(&record.state),
             )),
-            (Key::Tag(_), None) => record.without_link(Target::Lost),
             (Key::Manifest(_), Some(digest)) if record.state.target == Target::Lost => {
                 record.successor(State::unversioned(digest.clone(), time))
             }
-            // A deleted manifest stays for the time of `undo`. Only a push revives it.
+            // A removed manifest stays for the time of `undo`, and a deleted one while a tag or an index needs it.
             (Key::Manifest(_), Some(_)) => record,
-            // The garbage collection removes a referrer only with its subject, so a peer's returns if that is here.
-            (Key::Manifest(_), None) if record.subject.is_some() => {
-                record.without_link(Target::Lost)
-            }
-            // The garbage collection has removed it.
-            (Key::Manifest(_), None) => record.without_link(Target::Removed),
         }
     }
 }

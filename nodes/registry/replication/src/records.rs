@@ -111,6 +111,16 @@ impl Records {
         self.get(name, key).state.target == Target::Deleted
     }
 
+    /// The time for which a peer still keeps this tag because of a use.
+    pub fn kept_by_peers(&self, name: &Name, tag: &Tag, now: SystemTime) -> Option<Duration> {
+        let until = self
+            .get(name, &Key::Tag(tag.clone()))
+            .kept
+            .into_values()
+            .max()?;
+        SystemTime::from(until).duration_since(now).ok()
+    }
+
     /// Reports the writes of this process.
     pub(crate) fn watch(&self) -> watch::Receiver<()> {
         self.0.written.subscribe()

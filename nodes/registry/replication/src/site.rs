@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use roadstead_config::ReplicationSettings;
 use roadstead_content::{Content, Journal};
+use roadstead_tag_rules::RetentionRules;
 use roadstead_tokens::AccessTokenCache;
 
 use crate::copy::Copier;
@@ -24,6 +25,7 @@ pub struct Replication {
     pub(crate) peers: Vec<Arc<Peer>>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) status: Arc<StatusBoard>,
+    pub(crate) retention: Option<RetentionRules>,
 }
 
 impl Replication {
@@ -50,6 +52,11 @@ impl Replication {
             read_through: ReadThrough::new(peers.clone(), copier.clone(), deletions),
             status: Arc::new(StatusBoard::new(&settings, Arc::clone(&backend.store))),
             tokens: tokens.clone(),
+            retention: backend
+                .config
+                .retention
+                .as_ref()
+                .map(|it| RetentionRules::new(&it.rules)),
             content: Arc::clone(content),
             settings,
             copier,

@@ -60,7 +60,8 @@ pub enum Target<D = Digest> {
     Image(D),
     /// A client deleted it. Peers follow nothing else.
     Deleted,
-    /// This site's retention or garbage collection removed it. Only a new push at a peer brings it back.
+    /// This site's retention or garbage collection removed it. Only a new push replaces this state;
+    /// the site makes it [`Lost`](Self::Lost) to get the image again.
     Removed,
     /// The link is gone for no known reason. Any peer's image replaces it.
     Lost,
@@ -118,7 +119,7 @@ impl<D> State<D> {
         state
     }
 
-    /// A listed tag, whose time is that of its copy. Half the time is its counter: so it loses a conflict against each
+    /// A listed tag, or a link that nothing explains: its time may be that of a copy. Half the time is its counter: so it loses a conflict against each
     /// recorded push, and tags of this kind keep their order.
     pub fn suspect(digest: D, site: &str, time: u64, record: Option<&Self>) -> Self {
         Self {
@@ -139,7 +140,7 @@ impl<D> State<D> {
         }
     }
 
-    /// A tag that a backup has set back. It has seen nothing, and loses each conflict.
+    /// A tag that a backup has set back. It has seen nothing, and loses each conflict with a push.
     pub fn restored(digest: D, site: &str, time: u64) -> Self {
         Self {
             time,
@@ -147,7 +148,7 @@ impl<D> State<D> {
         }
     }
 
-    /// A manifest that is here without a push of its own. Every change supersedes it.
+    /// A manifest without a push of its own, or a deleted tag from a backup. Every change supersedes it.
     pub fn unversioned(digest: D, time: u64) -> Self {
         Self {
             target: Target::Image(digest),

@@ -16,7 +16,7 @@ use futures::future::try_join_all;
 use roadstead_config::RetentionSettings;
 use roadstead_content::{Backend, RegistryError, hold_periods};
 use roadstead_metadata_client::{Timestamp, Unavailable};
-use roadstead_oci::{Digest, Tag};
+use roadstead_oci::Digest;
 use roadstead_repository::{ListKind, RemovedTag, store_time};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio_util::sync::CancellationToken;
@@ -28,6 +28,7 @@ use crate::site::Replication;
 use crate::status::Conflict;
 use crate::version::{State, Target};
 pub(crate) use apply::Prepared;
+pub(crate) use in_use::Reviewed;
 
 /// Records in a file of the log: less than a megabyte.
 const LINES: usize = 2000;
@@ -50,6 +51,7 @@ pub(crate) struct ReplicationWriter {
     pub(crate) inboxes: Vec<Arc<Inbox>>,
     /// Its identity in versions.
     id: String,
+    began: Timestamp,
     turn: Mutex<()>,
     /// Held while pending changes are recorded and removed, so that each command is carried out once.
     recording: Mutex<()>,
@@ -79,6 +81,7 @@ impl ReplicationWriter {
             site: Arc::clone(site),
             inboxes: inboxes.map(Arc::new).collect(),
             id,
+            began: now(),
             turn: Mutex::default(),
             recording: Mutex::default(),
             compare_again: Notify::new(),
@@ -197,7 +200,8 @@ impl Step<'_> {
         }
         // The former image of a tag is an untagged manifest now.
         if let (Key::Tag(_), Some(digest)) = (&image.1, before.digest())
-            && record.digest().is_some_and(|it| it != digest)
+            && (record.digest().is_some_and(|it| it != digest)
+                || record.state.target == Target::Deleted)
         {
             self.add_manifest(image, digest, before.state.time);
         }
@@ -241,20 +245,15 @@ impl Step<'_> {
             .map(|it| it.undo)
             .or(config.history.undo);
         let until = time.plus(undo.unwrap_or(RetentionSettings::DEFAULT_UNDO));
-        let (tag, released) = match key {
-            Key::Tag(tag) => (Some(tag.clone()), Vec::new()),
-            Key::Manifest(digest) => (RemovedTag::name_of_untagged(digest), vec![digest.clone()]),
-        };
-        let entry = |(tag, digest): (Tag, &Digest)| RemovedTag {
-            repository: name.clone(),
-            tag,
-            digest: digest.clone(),
-            pushed: Timestamp(state.time),
-            removed: time,
+        let entry = state
+            .digest()
+            .and_then(|it| RemovedTag::new(name, key.tag().cloned(), it, time));
+        let pushed = Timestamp(state.time);
+        self.undo.extend(entry.map(|it| RemovedTag {
+            pushed,
             until,
-            released,
-        };
-        self.undo.extend(tag.zip(state.digest()).map(entry));
+            ..it
+        }));
         until
     }
 

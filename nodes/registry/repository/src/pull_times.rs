@@ -148,6 +148,11 @@ impl PullTimes {
         Ok(times)
     }
 
+    /// Whether the store has exactly the files that were [loaded](Self::load).
+    pub async fn is_current(&self, store: &dyn Driver) -> Result<bool, StoreError> {
+        Ok(files_in(store, &own::PULL_TIMES).await? == self.files)
+    }
+
     /// Adds the files that are new since the last merge. Returns whether there were any.
     pub async fn merge(&mut self, store: &dyn Driver) -> Result<bool, CollectError> {
         self.merge_if(store, |_| true).await

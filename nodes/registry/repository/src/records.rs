@@ -18,7 +18,7 @@ use crate::view::{Hold, RepositoryView};
 #[derive(Debug, Default)]
 pub struct HoldRecords {
     pub removed: HashMap<Name, Vec<RemovedTag>>,
-    /// The overwrites and deletions of clients, within `history.undo`.
+    /// The overwrites and deletions of clients, here or at a peer, while they can be undone.
     pub undoable: HashMap<Name, Vec<RemovedTag>>,
     /// The manifests of `history forget`. Their use counts no more, since a leaked image has usually been pulled.
     forgotten: HashMap<Name, Vec<RemovedTag>>,
@@ -37,10 +37,10 @@ impl HoldRecords {
         for list in lists {
             for tag in list.tags {
                 let listed = match list.kind {
-                    ListKind::Retention => &mut records.removed,
-                    ListKind::Undo if records.now < tag.until => &mut records.undoable,
-                    ListKind::Undo => continue,
+                    ListKind::Retention if !tag.is_deletion() => &mut records.removed,
                     ListKind::Forgotten => &mut records.forgotten,
+                    _ if records.now < tag.until => &mut records.undoable,
+                    ListKind::Retention | ListKind::Undo => continue,
                 };
                 listed.entry(tag.repository.clone()).or_default().push(tag);
             }

@@ -88,6 +88,12 @@ impl RemovedTag {
         self.pushed > self.removed
     }
 
+    /// Whether this entry of a [`Retention`](ListKind::Retention) list is a peer's deletion of a manifest. It releases
+    /// nothing, since the link is gone at once.
+    pub fn is_deletion(&self) -> bool {
+        self.released.is_empty() && Self::name_of_untagged(&self.digest).as_ref() == Some(&self.tag)
+    }
+
     /// The name under which a manifest without a tag is listed, and restored.
     pub fn name_of_untagged(digest: &Digest) -> Option<Tag> {
         format!("untagged-{}", digest.hex().get(..12)?).parse().ok()

@@ -329,6 +329,8 @@ impl RepositoryWalk {
         for (image, decision) in images.iter_mut().filter(|it| it.1.removes()) {
             if let Some(Ok(left)) = image.restored_until.map(|it| it.duration_since(now)) {
                 *decision = Decision::Keep(KeepReason::Restored { left });
+            } else if let Some(left) = self.planner.records.kept_by_peers(&name, &image.tag, now) {
+                *decision = Decision::Keep(KeepReason::InUseAtPeer { left });
             }
         }
         Ok(RepositoryDecisions {

@@ -7,54 +7,52 @@ use roadstead_oci::Digest;
 use roadstead_util::Age;
 
 /// Rules have their number in the configuration, from one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum KeepReason {
-    Always {
-        rule: usize,
-    },
-    Newest {
-        rule: usize,
-        limit: usize,
-    },
+    #[display("rule {rule}: always")]
+    Always { rule: usize },
+    #[display("rule {rule}: among the newest {limit}")]
+    Newest { rule: usize, limit: usize },
     /// The image may be among the newest: the time of its tag is not that of its push.
-    UnknownOrder {
-        rule: usize,
-        limit: usize,
-    },
-    Restored {
-        left: Duration,
-    },
+    #[display("rule {rule}: may be among the newest {limit}; the order of pushes is unknown")]
+    UnknownOrder { rule: usize, limit: usize },
+    #[display("restored; stays for another {}", Age(*left))]
+    Restored { left: Duration },
+    #[display("in use at a peer for another {}", Age(*left))]
+    InUseAtPeer { left: Duration },
+    #[display("rule {rule}: pushed {} ago, within {}", Age(*age), Age(*limit))]
     PushedWithin {
         rule: usize,
         age: Duration,
         limit: Duration,
     },
+    #[display("rule {rule}: pulled {} ago, within {}", Age(*age), Age(*limit))]
     PulledWithin {
         rule: usize,
         age: Duration,
         limit: Duration,
     },
     /// Pulls have been recorded for less than the rule's period.
+    #[display("rule {rule}: pulls are known for only {} of {}", Age(*recorded), Age(*limit))]
     UnknownPulls {
         rule: usize,
         recorded: Duration,
         limit: Duration,
     },
     /// An operator has marked the image as in use.
-    Marked {
-        left: Duration,
-    },
+    #[display("marked as in use for another {}", Age(*left))]
+    Marked { left: Duration },
     /// The tag holds a signature or another attachment of this image.
+    #[display("belongs to {_0}")]
     Attachment(Digest),
     /// The same, although the registry lacks the image.
-    WithoutImage {
-        subject: Digest,
-        why: &'static str,
-    },
-    /// The tag is immutable, and no rule matches it.
+    #[display("{subject} is not in the registry, but {why}")]
+    WithoutImage { subject: Digest, why: &'static str },
+    #[display("immutable, and no rule matches the tag")]
     Immutable,
-    /// The tag is immutable, and may not be deleted.
+    #[display("immutable, and not deletable")]
     Undeletable,
+    #[display("the storage does not tell when it was pushed")]
     UnknownPush,
 }
 
@@ -82,47 +80,6 @@ pub struct UnmetRule {
     pub pulled_within: Option<(Duration, Option<Duration>)>,
 }
 
-impl fmt::Display for KeepReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Always { rule } => write!(f, "rule {rule}: always"),
-            Self::Newest { rule, limit } => write!(f, "rule {rule}: among the newest {limit}"),
-            Self::UnknownOrder { rule, limit } => write!(
-                f,
-                "rule {rule}: may be among the newest {limit}; the order of pushes is unknown"
-            ),
-            Self::Restored { left } => write!(f, "restored; stays for another {}", Age(*left)),
-            Self::PushedWithin { rule, age, limit } => {
-                let (age, limit) = (Age(*age), Age(*limit));
-                write!(f, "rule {rule}: pushed {age} ago, within {limit}")
-            }
-            Self::PulledWithin { rule, age, limit } => {
-                let (age, limit) = (Age(*age), Age(*limit));
-                write!(f, "rule {rule}: pulled {age} ago, within {limit}")
-            }
-            Self::UnknownPulls {
-                rule,
-                recorded,
-                limit,
-            } => {
-                let (recorded, limit) = (Age(*recorded), Age(*limit));
-                write!(
-                    f,
-                    "rule {rule}: pulls are known for only {recorded} of {limit}"
-                )
-            }
-            Self::Marked { left } => write!(f, "marked as in use for another {}", Age(*left)),
-            Self::Attachment(subject) => write!(f, "belongs to {subject}"),
-            Self::WithoutImage { subject, why } => {
-                write!(f, "{subject} is not in the registry, but {why}")
-            }
-            Self::Immutable => f.write_str("immutable, and no rule matches the tag"),
-            Self::Undeletable => f.write_str("immutable, and not deletable"),
-            Self::UnknownPush => f.write_str("the storage does not tell when it was pushed"),
-        }
-    }
-}
-
 impl fmt::Display for RemoveReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (age, unmet) = match self {
@@ -135,11 +92,8 @@ impl fmt::Display for RemoveReason {
         if unmet.is_empty() {
             return f.write_str("no rule matches the tag");
         }
-        for (at, rule) in unmet.iter().enumerate() {
-            let separator = if at == 0 { "" } else { "; " };
-            write!(f, "{separator}{rule}")?;
-        }
-        Ok(())
+        let rules: Vec<String> = unmet.iter().map(ToString::to_string).collect();
+        f.write_str(&rules.join("; "))
     }
 }
 

@@ -153,6 +153,13 @@ impl RetentionRules {
         counting.any(|rule| rule.images.has_repository(name))
     }
 
+    /// The time for which a pull keeps this tag.
+    pub fn pull_period(&self, name: &Name, tag: &Tag) -> Option<Duration> {
+        let rules = self.0.iter().filter(|it| it.images.has_repository(name));
+        let rules = rules.filter(|it| it.images.has_tag(tag));
+        rules.filter_map(|it| it.keep.pulled_within).max()
+    }
+
     /// The shortest `pulledwithin`.
     pub fn shortest_pull_period(&self) -> Option<Duration> {
         self.0.iter().filter_map(|it| it.keep.pulled_within).min()

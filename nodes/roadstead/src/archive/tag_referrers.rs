@@ -2,11 +2,9 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::Result;
 use roadstead_archive::tag_referrers;
-use roadstead_replication::{Records, followed_deletions};
 use roadstead_server::storage;
 
 use super::import::with_registry;
@@ -25,9 +23,7 @@ pub(crate) fn run(dry_run: bool, file: Option<PathBuf>, output: &Output) -> Resu
     let mut printer = Printer::new(action, output.is_json);
     let ended = with_registry(&config, dry_run, async |registry| {
         let content = Box::pin(storage::content_to_read(&config)).await?;
-        let records = Records::new(Arc::clone(&content.backend.store));
-        let deleted = Box::pin(followed_deletions(&content.backend, &records)).await?;
-        Ok(Box::pin(tag_referrers(&content, &deleted, registry, &mut printer)).await?)
+        Ok(Box::pin(tag_referrers(&content, registry, &mut printer)).await?)
     });
     printer.finish(output, ended)
 }

@@ -1,17 +1,18 @@
-//! `preview`, `verify` and `wait`: this process compares the storage with the peers, whether a registry runs or not.
+//! `preview`, `verify`, `wait` and `fetch`: this process compares the storage with the peers. Only `fetch` needs a registry.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use roadstead_config::{Config, DriverKind};
+use roadstead_mirror::ImageName;
 use roadstead_replication::{Arrival, Peer, Report, WantedImage, arrival};
 use roadstead_storage_driver::{Driver, MemoryDriver};
-use roadstead_util::Backoff;
+use roadstead_util::{Backoff, counted};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Outcome, PROBLEM, UNCHECKED, open_to_read};
+use super::{Outcome, PROBLEM, UNCHECKED, open_for_request, open_to_read};
 use crate::table::period;
 use crate::{admin, log, progress};
 
@@ -78,6 +79,41 @@ fn outcome(reports: &[Report], if_different: u8) -> Outcome {
             (true, true) => 0,
         },
     }
+}
+
+/// From the first peer that has the image.
+pub(super) async fn fetch(config: &Config, image: &ImageName, limit: Duration) -> Result<Outcome> {
+    let (peers, store) = (peers(config, None)?, open_for_request(config).await?);
+    let mut failure = None;
+    for peer in &peers {
+        progress::step(&format!("fetching {image} from {}", peer.name));
+        let (fetched, left) =
+            match Box::pin(roadstead_replication::fetch(peer, &store, image, limit)).await {
+                Ok(Some(outcome)) => outcome,
+                other => {
+                    failure = other
+                        .err()
+                        .map(|it| format!("peer {}: {it}", peer.name))
+                        .or(failure);
+                    continue;
+                }
+            };
+        let count = counted(fetched, "tag or manifest", "tags and manifests");
+        let mut lines: Vec<String> = left.iter().map(ToString::to_string).collect();
+        lines.push(match left.len() {
+            0 => format!("{image} is whole here; fetched {count} from {}", peer.name),
+            _ => format!("fetched {count} from {}. No tag is replaced, and `roadstead replication status` shows the copies that go on", peer.name),
+        });
+        return Ok(Outcome {
+            text: lines.join("\n"),
+            json: json!({"peer": peer.name, "fetched": fetched, "differences": left}),
+            code: if left.is_empty() { 0 } else { PROBLEM },
+        });
+    }
+    bail!(failure.unwrap_or_else(|| format!(
+        "no peer has {image}, or no pull rule selects it; write its name at this site, with the rule's prefix \
+         (`roadstead replication preview` lists the names)"
+    )))
 }
 
 pub(super) async fn wait(config: &Config, image: &WantedImage, limit: Duration) -> Result<Outcome> {

@@ -1,8 +1,7 @@
 //! The tags under which clients look for referrers in a registry without the referrers API (distribution
 //! specification, "Referrers Tag Schema"). Each holds an index of the referrers of one subject.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -22,10 +21,9 @@ use crate::report::{ImageStatus, Observer, Tracker};
 const AT_ONCE: usize = 16;
 
 /// Brings the tags up to date in all repositories but mirrors. `content` is only read. Without a receiver it is a dry
-/// run. `deleted` are manifests that are stored only so that their deletion can be undone.
+/// run.
 pub async fn tag_referrers(
     content: &Content,
-    deleted: &HashSet<(Name, Digest), impl BuildHasher>,
     mut receiver: Option<impl Receiver>,
     observer: &mut dyn Observer,
 ) -> Result<(), ArchiveError> {
@@ -36,7 +34,6 @@ pub async fn tag_referrers(
     while let Some(names) = Box::pin(names.next_batch(store, &is_own)).await? {
         let reads = names.iter().map(|name| async move {
             let manifests = read_revisions(store, name).await?.into_iter();
-            let manifests = manifests.filter(|it| !deleted.contains(&(name.clone(), it.0.clone())));
             let mut repository = SignedRepository {
                 content,
                 name,

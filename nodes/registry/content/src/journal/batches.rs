@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::layout::own::REPLICATION_PENDING;
+use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, JsonRecord, Optional as _, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ pub enum PendingAction {
     },
     /// By a client.
     Deleted,
-    /// By retention.
+    /// By retention, or by the garbage collection.
     Removed,
 }
 
@@ -90,6 +90,37 @@ impl Journal {
         let record = JsonRecord::new(REPLICATION_PENDING.join(&name)?, LIMIT);
         record.save(store, &changes).await?;
         Ok(name)
+    }
+
+    /// Tells replication of collected manifests, which it would otherwise take for lost and copy again. Its log shows
+    /// that the site replicates: the file of a command may lack the section.
+    pub async fn note_collected(
+        store: &dyn Driver,
+        manifests: Vec<(Name, Digest)>,
+    ) -> Result<(), StoreError> {
+        if manifests.is_empty()
+            || store
+                .list(&REPLICATION_LOG, None, 1)
+                .await
+                .optional()?
+                .is_none_or(|it| it.is_empty())
+        {
+            return Ok(());
+        }
+        for together in manifests.chunks(Self::PAGE) {
+            let changes = together.iter().map(|(name, digest)| {
+                PendingChange::Change(PendingEdit {
+                    repository: name.clone(),
+                    keys: vec![digest.to_string()],
+                    action: PendingAction::Removed,
+                    at: super::now(),
+                    entries: Vec::new(),
+                })
+            });
+            let changes: Vec<_> = changes.collect();
+            Self::save(store, &changes).await?;
+        }
+        Ok(())
     }
 
     async fn batch_names(&self, limit: usize) -> Result<Vec<String>, StoreError> {

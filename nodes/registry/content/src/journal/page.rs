@@ -13,7 +13,6 @@ use roadstead_storage_driver::{StoreError, layout};
 use super::entry::JournalEntry;
 use super::rows::{self, HistoryRow, ReadManifests};
 use super::{AT_ONCE, Journal, now};
-use crate::changes::Cause;
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
 
@@ -156,8 +155,7 @@ impl Journal {
             row.is_collected = matches!(manifests.get(former), Some(None));
             if let Some(tag) = row.change.tag() {
                 row.is_undone = links.get(tag).and_then(Option::as_ref) == Some(former);
-            } else if row.change.cause != Cause::PeerDeletion {
-                // A peer's deletion leaves the link to the collection.
+            } else {
                 revisions.push(layout::revision_link(name, former));
                 deleted.push(row);
             }

@@ -12,7 +12,7 @@ use roadstead_oci::{Child, Digest, Manifest, Reference};
 use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::walk_children_first;
 
-use super::{CopiedImage, Copier, CopyError, Urgency};
+use super::{CopiedImage, Copier, CopyError, Urgency, may_be_manifest};
 use crate::peer::PeerRepository;
 
 /// Blobs of one manifest, and manifests whose blobs are copied at a time.
@@ -96,9 +96,10 @@ impl<'a> ImageWalk<'a> {
     pub(crate) async fn children(&self, children: Vec<Child<'_>>) -> Result<(), CopyError> {
         let mut found = HashSet::new();
         for child in &children {
-            if let Child::Manifest(listed) = child {
-                match self.whole(&listed.digest).await {
-                    Ok(()) => found.extend([listed.digest.clone()]),
+            let digest = &child.descriptor().digest;
+            if may_be_manifest(*child) {
+                match self.whole(digest).await {
+                    Ok(()) => found.extend([digest.clone()]),
                     Err(CopyError::Peer(PullError::NotFound)) => {}
                     Err(error) => return Err(error),
                 }
@@ -124,7 +125,7 @@ impl<'a> ImageWalk<'a> {
         };
         self.bytes.fetch_add(image.bytes.len(), Ordering::Relaxed);
         let mut children = image.manifest.children();
-        children.retain(|it| matches!(it, Child::Manifest(_)));
+        children.retain(|it| may_be_manifest(*it));
         let listed = children
             .iter()
             .map(|it| it.descriptor().digest.clone())
@@ -210,7 +211,7 @@ impl<'a> ImageWalk<'a> {
 
     async fn push(&self, image: &CopiedImage) -> Result<(), CopyError> {
         if !image.was_here {
-            let origin = &self.copier.origin(Cause::Replica, &self.from.peer);
+            let origin = &self.copier.origin(Cause::Replica, &self.from.peer.name);
             let (manifests, bytes) = (&self.copier.content.manifests, image.bytes.clone());
             let untagged = (&self.from.local, &image.digest, None);
             manifests.push_digest(untagged, bytes, origin, None).await?;

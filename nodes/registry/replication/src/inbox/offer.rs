@@ -171,6 +171,10 @@ impl Offer {
             listed,
             pushed: match &self.change {
                 Offered::Recorded(record) if record.state.change == state.change => record.pushed,
+                // An operator has accepted the peer's image.
+                Offered::Recorded(record) if record.digest() == state.digest() => {
+                    Some(record.push_time())
+                }
                 _ => local.pushed.filter(|_| local.state.change == state.change),
             },
             ..local.successor(state)

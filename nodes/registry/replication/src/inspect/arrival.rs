@@ -83,11 +83,7 @@ async fn stored_in_outage(
     };
     let listing = Listing::new(peer, store);
     let stored = StoredImages::new(&listing, selection, store, true);
-    let wanted = ListedImage {
-        tag: image.tag.clone(),
-        digest: digest.clone(),
-        image: digest.clone(),
-    };
+    let wanted = ListedImage::new(image.tag.clone(), digest);
     require(&stored, wanted).await.ok()?;
     let asking = listing.resolve(&selection.remote, &image.reference);
     let answer = timeout(PATIENCE, asking).await;
@@ -107,14 +103,9 @@ async fn compare(
         return Ok(None);
     };
     let stored = StoredImages::new(&listing, selection, store, true);
-    let (tag, digest) = (image.tag.clone(), resolved.digest.clone());
     require(
         &stored,
-        ListedImage {
-            tag,
-            digest: digest.clone(),
-            image: digest,
-        },
+        ListedImage::new(image.tag.clone(), &resolved.digest),
     )
     .await?;
     let listed = listing.repository(selection).await?;
@@ -135,12 +126,7 @@ async fn compare(
 }
 
 async fn require(stored: &StoredImages<'_>, image: ListedImage) -> Result<(), String> {
-    let tagged = match &image.tag {
-        Some(tag) => stored.tagged(tag).await,
-        None => Ok(None),
-    };
-    let tagged = tagged.map_err(|error| format!("could not read the tag here: {error}"))?;
-    let difference = stored.difference(image, tagged.as_ref()).await?;
+    let difference = stored.look_up(image).await?;
     difference.map_or(Ok(()), |difference| Err(difference.to_string()))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_content::{ManifestReader, RegistryError, link_digest};
-use roadstead_oci::{Child, Descriptor, Digest, Manifest, Reference, Tag};
+use roadstead_oci::{Child, Descriptor, Digest, Manifest, Reference};
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_util::walk_children_first;
 
@@ -42,9 +42,17 @@ impl<'a> StoredImages<'a> {
         }
     }
 
-    pub(super) async fn tagged(&self, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
-        let link = layout::tag_current(&self.selection.local, tag);
-        self.link(&link).await
+    /// The [`difference`](Self::difference) of a single image.
+    pub(super) async fn look_up(&self, image: ListedImage) -> Result<Option<Difference>, String> {
+        let tagged = match &image.tag {
+            Some(tag) => {
+                self.link(&layout::tag_current(&self.selection.local, tag))
+                    .await
+            }
+            None => Ok(None),
+        };
+        let tagged = tagged.map_err(|error| format!("could not read the tag here: {error}"))?;
+        self.difference(image, tagged.as_ref()).await
     }
 
     /// `tagged` is the image that its tag has here.
@@ -53,11 +61,8 @@ impl<'a> StoredImages<'a> {
         image: ListedImage,
         tagged: Option<&Digest>,
     ) -> Result<Option<Difference>, String> {
-        let (local, ListedImage { tag, digest, .. }) = (&self.selection.local, image);
-        let image = match &tag {
-            Some(tag) => format!("{local}:{tag}"),
-            None => format!("{local}@{digest}"),
-        };
+        let (key, ListedImage { tag, digest, .. }) = (image.key(), image);
+        let image = key.in_repository(&self.selection.local);
         let kind = match (tag, tagged) {
             (Some(_), None) => Ok(Some(DifferenceKind::Missing)),
             (Some(_), Some(here)) if *here != digest => {
@@ -72,6 +77,7 @@ impl<'a> StoredImages<'a> {
             digest,
             kind,
             deleted_here: false,
+            key,
         }))
     }
 
@@ -115,7 +121,9 @@ impl<'a> StoredImages<'a> {
                 }
                 // The indexes of build caches list blobs.
                 Child::Manifest(_) => {
-                    self.has_blob(descriptor).await? || self.peer_lacks(descriptor).await
+                    // An index may name platforms that were never pushed.
+                    self.has_blob(descriptor).await?
+                        || (descriptor.platform.is_some() && self.peer_lacks(part).await)
                 }
                 Child::Blob(_) | Child::Foreign(_) => self.has_blob(descriptor).await?,
             };
@@ -126,12 +134,9 @@ impl<'a> StoredImages<'a> {
         Ok((None, manifests))
     }
 
-    /// An index may name platforms that were never pushed.
-    async fn peer_lacks(&self, child: &Descriptor) -> bool {
-        let reference = Reference::Digest(child.digest.clone());
-        let remote = &self.selection.remote;
-        child.platform.is_some()
-            && matches!(self.listing.resolve(remote, &reference).await, Ok(None))
+    pub(super) async fn peer_lacks(&self, manifest: &Digest) -> bool {
+        let (remote, reference) = (&self.selection.remote, Reference::Digest(manifest.clone()));
+        matches!(self.listing.resolve(remote, &reference).await, Ok(None))
     }
 
     async fn links_manifest(&self, digest: &Digest) -> Result<bool, RegistryError> {

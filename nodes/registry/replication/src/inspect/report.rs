@@ -6,12 +6,17 @@ use roadstead_oci::{Digest, Name};
 use roadstead_util::counted;
 use serde::Serialize;
 
+use crate::record::Key;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
     pub peer: String,
     pub repositories: Vec<RepositoryReport>,
     /// Why some images were not compared.
     pub failures: Vec<String>,
+    /// The text also has the repositories without a remark or a prefix.
+    #[serde(skip)]
+    pub(super) lists_all: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -23,9 +28,11 @@ pub struct RepositoryReport {
     /// The peer's selected tags.
     pub tags: usize,
     pub referrers: usize,
+    /// Further manifests that the peer keeps without a tag, such as platforms.
+    pub untagged: usize,
     /// Selected tags that the peer lacks. They are no difference: this site only pulls.
     pub only_here: usize,
-    /// The peer's tags that this site's retention has removed, with the same image. They are no difference either.
+    /// The peer's tags that this site's retention has removed, and that no use keeps at the peer. They are no difference either.
     pub removed_here: usize,
     pub differences: Vec<Difference>,
 }
@@ -41,6 +48,8 @@ pub struct Difference {
     /// A client has deleted the tag here, so the peer's is not fetched again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleted_here: bool,
+    #[serde(skip)]
+    pub(super) key: Key,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -68,6 +77,10 @@ impl Report {
         self.is_complete() && self.sum(|it| it.differences.len()) == 0
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.sum(|it| it.tags + it.untagged) == 0
+    }
+
     fn sum(&self, number: impl Fn(&RepositoryReport) -> usize) -> usize {
         self.repositories.iter().map(number).sum()
     }
@@ -76,7 +89,11 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for repository in &self.repositories {
-            writeln!(f, "{repository}")?;
+            let remarks =
+                repository.differences.len() + repository.only_here + repository.removed_here;
+            if self.lists_all || remarks > 0 || repository.local != repository.remote {
+                writeln!(f, "{repository}")?;
+            }
             for difference in &repository.differences {
                 writeln!(f, "  {difference}")?;
             }
@@ -96,7 +113,7 @@ impl fmt::Display for Report {
         let differences = counted(differences, "difference", "differences");
         if !self.is_complete() {
             write!(f, "{differences}, but the comparison is incomplete")
-        } else if self.sum(|it| it.tags) == 0 {
+        } else if self.is_empty() {
             f.write_str("the rules select no image that the login sees")
         } else {
             f.write_str(&differences)
@@ -131,7 +148,7 @@ impl fmt::Display for Difference {
         match &self.kind {
             DifferenceKind::Missing if self.deleted_here => write!(
                 f,
-                "{image} is missing here, since a client has deleted it; delete it at the peer, too, or push it again"
+                "{image} is missing here, since a client has deleted it; delete it at the peer, too, or run `roadstead replication fetch {image}`"
             ),
             DifferenceKind::Missing => write!(f, "{image} is missing here"),
             DifferenceKind::Different { here } => {

@@ -1,7 +1,8 @@
-//! Offers the images that clients have read through by digest, until they are stored with their signatures and referrers.
+//! Offers the images that clients have read through by digest, or that are wanted again, until they are stored with their signatures and referrers.
 
 use std::collections::{HashMap, HashSet};
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_content::RegistryError;
@@ -11,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::inbox::{Inbox, Offer, Offered};
 use crate::listing::{ListedImage, ListedRepository, Listing};
+use crate::peer::PeerRepository;
 use crate::record::ImageKey;
 use crate::rules::Selection;
 use crate::status::SourceKind;
@@ -106,7 +108,7 @@ impl WantedCopy<'_> {
         listed: &Result<ListedRepository<'_>, String>,
         digest: &Digest,
     ) -> Result<Vec<ImageKey>, Box<dyn Error + Send + Sync>> {
-        if let Some(missing) = self.offer(ListedImage::untagged(digest)).await? {
+        if let Some(missing) = self.offer(ListedImage::new(None, digest)).await? {
             return Ok(vec![missing]);
         }
         let (name, mut missing) = (&self.selection.local, Vec::new());
@@ -117,6 +119,14 @@ impl WantedCopy<'_> {
             .await?
             .is_some()
         {
+            let from = PeerRepository {
+                peer: Arc::clone(&self.inbox.peer),
+                remote: self.selection.remote.clone(),
+                local: name.clone(),
+            };
+            if let Err(error) = self.inbox.site.copier.parts(&from, digest).await {
+                tracing::warn!(peer = %from.peer.name, repository = %name, %digest, %error, "replication: could not copy the missing parts of a stored image");
+            }
             let listed = listed.as_ref().map_err(String::clone)?;
             for attached in listed.attachments(digest).await? {
                 missing.extend(self.offer(attached).await?);

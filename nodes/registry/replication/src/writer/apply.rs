@@ -8,7 +8,7 @@
 use futures::future::{join_all, try_join_all};
 use roadstead_content::{Cause, RegistryError, TagMoves};
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::FileVersion;
 
 use super::{AT_ONCE, ReplicationWriter, Step, report_loss, signatures};
@@ -64,7 +64,7 @@ impl ReplicationWriter {
         let mut step = self.step().await;
         let links = self.read_versions(images).await?;
         for (image, (_, link)) in images.iter().zip(&links) {
-            step.record_if_restored(image, link.as_ref(), now()).await?;
+            step.record_if_restored(image, link.as_ref()).await?;
             let history = self.seeded_history(image, link.as_ref()).await?;
             step.record_if_seeded(image, link.as_ref(), now(), history);
         }
@@ -119,6 +119,7 @@ impl ReplicationWriter {
                 let mut record = write.record.clone();
                 record.written = Some(time);
                 step.set(&work.image, record);
+                step.revive(&work.image.0, &write.image);
             }
         }
         step.save().await?;
@@ -154,7 +155,7 @@ impl ReplicationWriter {
         (seen, link): &(FileVersion, Option<Digest>),
     ) -> Result<(), RegistryError> {
         let (name, tag) = (&work.image.0, work.image.1.tag());
-        let origin = self.site.copier.origin(Cause::Replica, &inbox.peer);
+        let origin = self.site.copier.origin(Cause::Replica, &inbox.peer.name);
         let mut origin = origin.quiet_if(tag.is_none() && image.was_here);
         origin.has_own_audit = loser.is_some();
         origin.pushed = Some(record.push_time().min(now())).filter(|_| record.listed.is_none());
@@ -254,6 +255,26 @@ impl Step<'_> {
             record: next,
             loser,
         })))
+    }
+
+    /// The manifests of an image that has arrived are no longer removed. As in any conflict, its push beats their deletion.
+    fn revive(&mut self, name: &Name, image: &CopiedImage) {
+        let children = image.manifest.children().into_iter();
+        for digest in children
+            .map(|it| &it.descriptor().digest)
+            .chain([&image.digest])
+        {
+            let manifest = (name.clone(), Key::Manifest(digest.clone()));
+            let (record, target) = (self.get(&manifest), Target::Image(digest.clone()));
+            match record.state.target {
+                Target::Removed => self.set(&manifest, record.with_link(digest)),
+                Target::Deleted => {
+                    let pushed = State::new(target, &self.writer.id, now().0, [&record.state]);
+                    self.set(&manifest, record.successor(pushed));
+                }
+                Target::Image(_) | Target::Lost => {}
+            }
+        }
     }
 
     /// A manifest needs no intention: without a record it has no version, and takes the peer's.

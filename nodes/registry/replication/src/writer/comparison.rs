@@ -1,5 +1,5 @@
 //! Compares all links with their records. It finds what no node has reported: images from before the section `replication`, pushes
-//! that a crash interrupted, and the work of the garbage collection and of other programs.
+//! that a crash interrupted, lost links, backups, and the work of other programs.
 //!
 //! A bucket lists the checksum of each link, so unchanged tags cost only listings.
 
@@ -51,7 +51,7 @@ impl ReplicationWriter {
         while let Some(name) = listed.next(&*backend.store, &filter).await? {
             names.insert(name);
         }
-        let repositories = stream::iter(names.clone()).map(|name| self.differences(name));
+        let repositories = stream::iter(names).map(|name| self.differences(name));
         let mut repositories = repositories.buffer_unordered(REPOSITORIES_AT_ONCE);
         let (mut found, mut result) = (Vec::new(), Ok(()));
         while let Some(differences) = repositories.next().await {
@@ -64,7 +64,6 @@ impl ReplicationWriter {
             }
         }
         self.record_differences(&found).await?;
-        self.record_images_in_use(names).await?;
         result?;
         let mut step = self.step().await;
         step.head.is_compared = true;
@@ -102,12 +101,17 @@ impl ReplicationWriter {
         let records = &self.site.records;
         let serial = records.table().head.serial;
         let links = self.links(&name).await?;
-        let mut differences = Vec::new();
+        let (mut differences, mut deleted) = (Vec::new(), Vec::new());
         for (at, (key, link, time)) in links.into_iter().enumerate() {
             let (record, time) = (
                 records.get(&name, &key),
                 time.map_or_else(now, Timestamp::from),
             );
+            // Release 1.0.0 left these links to the collection. Others had a tag or an index. A younger one is from a push.
+            if record.is_followed_deletion() && Some(time) <= record.written && key.tag().is_none()
+            {
+                deleted.extend(link.clone());
+            }
             let is_equal = record.intention.is_none() && record.digest() == link.as_ref();
             if !is_equal && record.clone().reconcile(&key, link.as_ref(), "", 0) != record {
                 differences.push(Difference {
@@ -124,6 +128,7 @@ impl ReplicationWriter {
                 tokio::task::yield_now().await;
             }
         }
+        Box::pin(self.finish_deletions(&name, deleted)).await?;
         if !differences.is_empty() {
             let history = Box::pin(self.site.journal.push_times(&name, None)).await;
             for it in &mut differences {
@@ -192,12 +197,13 @@ impl ReplicationWriter {
             let mut step = self.step().await;
             for difference in together {
                 let image = &difference.image;
-                // A later change was recorded with a later look at the link.
-                if self.site.records.table().serial_of(&image.0, &image.1) > difference.serial {
+                // A later record may be from a later look at the link, or only have a new pull.
+                let serial = self.site.records.table().serial_of(&image.0, &image.1);
+                if serial > difference.serial && self.read_link(image).await? != difference.link {
                     continue;
                 }
                 let (link, time) = (difference.link.as_ref(), difference.time);
-                has_lost |= step.record_if_restored(image, link, time).await?;
+                has_lost |= step.record_if_restored(image, link).await?;
                 step.record_if_seeded(image, link, time, difference.history);
                 let mut record = step.reconcile(image, link, time);
                 has_lost |= record.state.target == Target::Lost;
@@ -235,32 +241,47 @@ impl Step<'_> {
         }
     }
 
-    /// A link from a backup is no new push. Its state has seen nothing and loses each conflict, so the peers keep their
-    /// image, and this site takes it. Returns whether the link is such a one; `time` is that of its file.
+    /// A link from a backup is no new push: its state has seen nothing, so the peers keep their image or their deletion,
+    /// and this site takes that. Returns whether the link is such a one.
     pub(super) async fn record_if_restored(
         &mut self,
         image: &ImageKey,
         link: Option<&Digest>,
-        time: Timestamp,
     ) -> Result<bool, RegistryError> {
-        let (writer, record) = (self.writer, self.get(image).fulfilled(link));
-        let (Key::Tag(_), Some(found), Some(recorded)) = (&image.1, link, record.digest()) else {
+        let (writer, name, record) = (self.writer, &image.0, self.get(image).fulfilled(link));
+        let (Key::Tag(tag), Some(found)) = (&image.1, link) else {
             return Ok(false);
         };
-        if found == recorded {
+        if record.digest() == link || record == Record::blank() {
             return Ok(false);
         }
-        let manifest = |digest: &Digest| (image.0.clone(), Key::Manifest(digest.clone()));
+        let time = writer.backend().store.modified(&image.1.link(name)).await?;
+        let time = time.map_or_else(now, Timestamp::from);
         let changed = record.written.unwrap_or(Timestamp(record.state.time));
-        let was_here = self.get(&manifest(found)).state.target != Target::Lost;
-        // A push leaves the tag's former image in the repository.
-        let is_restored = time.plus(CLOCK_ERROR) < changed
-            || (was_here && writer.read_link(&manifest(recorded)).await?.is_none());
-        if is_restored {
-            tracing::warn!(image = %image.1.in_repository(&image.0), %found, %recorded, "replication: the storage has an earlier image of this tag, as after the restoration of a backup; peers keep the later one");
-            let state = State::restored(found.clone(), &writer.id, time.0);
-            self.set(image, record.successor(state));
+        let history = Box::pin(writer.site.journal.push_times(name, Some(tag))).await;
+        let last = history.of(&image.1.reference()).last();
+        let is_pushed = last.is_some_and(|it| it.new.as_ref() == link && changed < it.at);
+        // A copy gives the link a new time, but before the registry starts. A later one may be of a push that is under way.
+        let was_here = self.get(&(name.clone(), Key::Manifest(found.clone()))) != Record::blank();
+        let is_old = time.plus(CLOCK_ERROR) < changed || (was_here && time <= writer.began);
+        if is_pushed || !is_old {
+            return Ok(false);
         }
-        Ok(is_restored)
+        tracing::warn!(image = %image.1.in_repository(name), %found, recorded = record.digest().map(Digest::as_str), "replication: the storage has an earlier image of this tag, as after the restoration of a backup; peers keep the later one");
+        // Any version would win against a deletion.
+        let mut state = match record.state.target {
+            Target::Image(_) | Target::Lost => State::restored(found.clone(), &writer.id, time.0),
+            Target::Deleted | Target::Removed => State::unversioned(found.clone(), time.0),
+        };
+        state.change.is_found = true;
+        let pushed = history.last_push(tag, found);
+        self.set(
+            image,
+            Record {
+                pushed,
+                ..record.successor(state)
+            },
+        );
+        Ok(true)
     }
 }

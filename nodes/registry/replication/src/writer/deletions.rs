@@ -1,16 +1,18 @@
 //! Follows a peer's deletions: within the deletion limit, and after the undo list has their images.
 //!
-//! A tag is removed at once. A manifest is only released, and the garbage collection removes it after `undo`, unless a tag or
-//! an index of this site leads to it.
+//! Tags and manifests go at once, as after a client's deletion. A manifest stays while a tag or an index of this site needs it.
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
 
 use roadstead_content::{Cause, LinkChange, RegistryError, TagEdit, TagUpdate};
+use roadstead_oci::{Digest, Name};
+use roadstead_repository::DigestId;
 
-use super::ReplicationWriter;
+use super::{ReplicationWriter, Step};
 use crate::inbox::{Inbox, Stage, Work};
-use crate::record::{ImageKey, Record, now};
-use crate::version::Decision;
+use crate::record::{ImageKey, Key, Record, now};
+use crate::version::{Decision, State};
 
 /// Deletions of one step. Pushes of other peers wait for it.
 const BATCH: usize = 64;
@@ -71,38 +73,36 @@ impl ReplicationWriter {
     /// Deletions in one repository.
     async fn delete(&self, inbox: &Inbox, batch: &[Work]) -> Result<(), RegistryError> {
         let images: Vec<&ImageKey> = batch.iter().map(|it| &it.image).collect();
+        // A push by digest moves no link.
+        Box::pin(self.record_pending()).await?;
         let (mut step, links) = self.step_with_links(&images).await?;
         let (name, time) = (&batch[0].image.0, self.store_time().await?);
-        let (mut tags, mut released) = (Vec::new(), Vec::new());
+        let (mut tags, mut manifests, mut former) = (Vec::new(), BTreeMap::new(), Vec::new());
         for (work, (seen, link)) in batch.iter().zip(links) {
             let record = step.reconcile(&work.image, link.as_ref(), now());
             if let Decision::Delete(state) = inbox.decide(&work.image, &work.offer, &record) {
-                step.keep_restorable(&work.image, &record.state, time);
                 let next = Record {
                     written: Some(time),
                     ..work.offer.taken(&record, state, &inbox.peer, work.after)
                 };
-                let reference = work.image.1.reference();
-                if work.image.1.tag().is_some() {
-                    step.intend(&work.image, &next);
-                    tags.push((LinkChange::new(reference, link, None), seen));
+                former.extend(link.clone());
+                if let Key::Manifest(digest) = &work.image.1 {
+                    manifests.insert(digest.clone(), next);
                 } else {
-                    step.set(&work.image, next);
-                    released.push(LinkChange::new(reference, None, None));
+                    step.keep_restorable(&work.image, &record.state, time);
+                    step.intend(&work.image, &next);
+                    tags.push((LinkChange::new(work.image.1.reference(), link, None), seen));
                 }
             }
         }
-        // With the undo list: a record alone releases its manifest.
         step.save().await?;
-        let origin = self.site.copier.origin(Cause::PeerDeletion, &inbox.peer);
+        let origin = self
+            .site
+            .copier
+            .origin(Cause::PeerDeletion, &inbox.peer.name);
         let (service, mut update) = (&self.site.content.tags, TagUpdate::new(name, &origin));
         update.announced = service.any_tags().filter(|_| !tags.is_empty());
-        let edit = TagEdit::new(move |editor| {
-            for change in released {
-                editor.report(change);
-            }
-            Box::pin(editor.remove(tags))
-        });
+        let edit = TagEdit::new(move |editor| Box::pin(editor.remove(tags)));
         let removed = service.apply(update, vec![edit]).await;
         for (image, link) in images.iter().zip(self.read_links(&images).await?) {
             if !step.has_moved(image, link.as_ref()) {
@@ -111,6 +111,13 @@ impl ReplicationWriter {
         }
         step.save().await?;
         removed?;
+        // Earlier deletions may have waited for these tags and indexes.
+        for digest in former {
+            for part in self.site.content.manifests.reader.tree(&digest).await? {
+                manifests.extend(step.followed_deletion(name, part));
+            }
+        }
+        Box::pin(step.delete_manifests(name, manifests)).await?;
         let records: Vec<Record> = images.iter().map(|image| step.get(image)).collect();
         drop(step);
         for (work, record) in batch.iter().zip(records) {
@@ -121,5 +128,78 @@ impl ReplicationWriter {
             inbox.finish(work, (!is_deleted).then_some(Stage::Queued));
         }
         Ok(())
+    }
+
+    /// Removes the links that have outlasted a followed deletion.
+    pub(super) async fn finish_deletions(
+        &self,
+        name: &Name,
+        manifests: Vec<Digest>,
+    ) -> Result<(), RegistryError> {
+        for together in manifests.chunks(BATCH) {
+            Box::pin(self.record_pending()).await?;
+            let mut step = self.step().await;
+            let deleted = together
+                .iter()
+                .filter_map(|it| step.followed_deletion(name, it.clone()));
+            let deleted = deleted.collect();
+            Box::pin(step.delete_manifests(name, deleted)).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Step<'_> {
+    fn followed_deletion(&self, name: &Name, digest: Digest) -> Option<(Digest, Record)> {
+        let record = self.get(&(name.clone(), Key::Manifest(digest.clone())));
+        record.is_followed_deletion().then_some((digest, record))
+    }
+
+    /// Removes the manifests that nothing here needs, and then saves these records of all. A tag that a client pushes
+    /// meanwhile stops the removal.
+    async fn delete_manifests(
+        &mut self,
+        name: &Name,
+        deleted: BTreeMap<Digest, Record>,
+    ) -> Result<(), RegistryError> {
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        let (site, time) = (&self.writer.site, self.writer.store_time().await?);
+        let images = Box::pin(site.content.image_reader().read_indexed(name)).await?;
+        let (inventory, linked) = (&images.inventory, images.view.linked());
+        let is_deleted = |id: &DigestId| deleted.contains_key(&inventory.digest(*id));
+        let mut going: HashSet<DigestId> = images
+            .view
+            .without_tag()
+            .map(|it| it.name)
+            .filter(is_deleted)
+            .collect();
+        let mut staying = Vec::from_iter(&linked - &going);
+        while let Some(index) = staying.pop() {
+            // A list of referrers does not keep a revoked signature.
+            let parts = inventory.refs(index).manifests().iter();
+            staying.extend(
+                parts.filter(|it| inventory.refs(**it).subjects().is_empty() && going.remove(*it)),
+            );
+        }
+        let going: Vec<Digest> = going.into_iter().map(|it| inventory.digest(it)).collect();
+        for digest in &going {
+            let state = State::unversioned(digest.clone(), time.0);
+            self.keep_restorable(&(name.clone(), Key::Manifest(digest.clone())), &state, time);
+        }
+        self.save().await?;
+        for (digest, record) in deleted {
+            if going.contains(&digest) {
+                let origin = site.copier.origin(
+                    Cause::PeerDeletion,
+                    record.peer.as_deref().unwrap_or_default(),
+                );
+                let plan = Some((&going[..], &*images.view.tags));
+                Box::pin(site.content.manifests.remove(name, &digest, &origin, plan)).await?;
+            }
+            self.set(&(name.clone(), Key::Manifest(digest)), record);
+        }
+        self.save().await
     }
 }

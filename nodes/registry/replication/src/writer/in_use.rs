@@ -1,48 +1,167 @@
-//! Peers are offered the images that this site keeps because they are in use, although retention has removed their tags.
+//! A site has all that is in use at any site. The records carry pulls and marks to the peers, and a removal at this site ends
+//! when its image is in use, or is an attachment of an image that has returned.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use roadstead_content::{RegistryError, hold_periods};
-use roadstead_oci::Name;
+use roadstead_oci::{Digest, Name};
 use roadstead_repository::{ManifestKey, PullTimes};
+use roadstead_tag_rules::subject_of;
 
-use super::ReplicationWriter;
-use crate::record::{Record, now};
-use crate::version::{State, Target};
+use super::{LINES, ReplicationWriter};
+use crate::inbox::Inbox;
+use crate::record::{ImageKey, Key, Record, now};
+use crate::version::Target;
+use crate::wanted;
+
+/// What the last review has seen.
+#[derive(Debug, Default)]
+pub(crate) struct Reviewed {
+    /// Those that this process had saved. A single registry lists the stored ones only after a change.
+    own: Arc<PullTimes>,
+    pulls: PullTimes,
+    serial: u64,
+}
 
 impl ReplicationWriter {
-    pub(super) async fn record_images_in_use(
-        &self,
-        names: BTreeSet<Name>,
-    ) -> Result<(), RegistryError> {
-        if names.is_empty() || self.backend().config.retention.is_none() {
-            return Ok(());
+    /// Reviews the repositories whose records have changed, or all of them after new pulls.
+    pub(crate) async fn review(&self, last: &mut Reviewed) -> Result<(), RegistryError> {
+        let (backend, own) = (self.backend(), self.site.content.pulls.saved());
+        let may_differ = !backend.lease.is_unlimited() || !Arc::ptr_eq(&own, &last.own);
+        if may_differ && !last.pulls.is_current(&*backend.store).await? {
+            let in_use = hold_periods(&backend.config).in_use;
+            (last.pulls, last.serial) = (PullTimes::load(&*backend.store, in_use).await?, 0);
         }
-        let in_use = hold_periods(&self.backend().config).in_use;
-        let pulls = match PullTimes::load(&*self.backend().store, in_use).await {
-            Ok(pulls) => pulls,
-            Err(error) => {
-                tracing::warn!(%error, "replication: could not read which images are in use; peers get those without a tag after the next comparison");
-                return Ok(());
-            }
+        let (names, serial): (BTreeSet<Name>, _) = {
+            let table = self.site.records.table();
+            let names = match last.serial {
+                0 => table.names().into_iter().collect(),
+                serial => table.after(serial).map(|it| it.image.0).collect(),
+            };
+            (names, table.head.serial)
         };
         for name in names {
-            let (mut step, time) = (self.step().await, now());
-            let keys = self.site.records.table().keys(&name);
-            for image in keys.into_iter().map(|key| (name.clone(), key)) {
-                if let Some(digest) = image.1.digest()
-                    && pulls.find(ManifestKey::of(&name, digest)).is_in_use(time)
-                    && step.get(&image).state.target == Target::Removed
-                    && self.read_link(&image).await?.is_some()
-                {
-                    step.set(
-                        &image,
-                        Record::new(State::unversioned(digest.clone(), time.0)),
-                    );
+            self.review_repository(&name, &last.pulls).await?;
+        }
+        (last.own, last.serial) = (own, serial);
+        Ok(())
+    }
+
+    async fn review_repository(&self, name: &Name, pulls: &PullTimes) -> Result<(), RegistryError> {
+        let (records, time) = (&self.site.records, now());
+        let use_of = |digest: &Digest| pulls.find(ManifestKey::of(name, digest));
+        let (mut here, mut outdated, mut removed) = (HashSet::new(), Vec::new(), Vec::new());
+        let keys = records.table().keys(name);
+        for key in keys {
+            let (record, image) = (records.get(name, &key), (name.clone(), key));
+            if let Some(digest) = record.digest() {
+                here.insert(digest.clone());
+                outdated.extend((record.used != use_of(digest)).then_some(image));
+            } else if record.state.target == Target::Removed {
+                removed.push((image, record));
+            }
+            tokio::task::consume_budget().await;
+        }
+        for together in outdated.chunks(LINES) {
+            let mut step = self.step().await;
+            for image in together {
+                let record = step.get(image);
+                let used = record.digest().map(use_of).unwrap_or_default();
+                step.set(image, Record { used, ..record });
+            }
+            step.save().await?;
+        }
+        removed.retain(|((_, key), record)| match key {
+            Key::Tag(tag) => {
+                let subject = subject_of(tag).filter(|it| record.removed.as_ref() != Some(it));
+                subject.is_some_and(|it| here.contains(&it))
+                    || record.kept.values().any(|it| time < *it)
+            }
+            Key::Manifest(digest) => {
+                record
+                    .subject
+                    .iter()
+                    .chain([digest])
+                    .any(|it| here.contains(it))
+                    || record
+                        .parts
+                        .iter()
+                        .chain([digest])
+                        .any(|it| use_of(it).is_in_use(time))
+            }
+        });
+        let images: Vec<ImageKey> = removed.into_iter().map(|it| it.0).collect();
+        let absent = self
+            .want_again(&images, |it| it.state.target == Target::Removed)
+            .await?;
+        self.ask_peers(name, &absent).await
+    }
+
+    /// Ends the removal or deletion of these images, if `is_meant`. Returns those that are to be copied.
+    pub(super) async fn want_again(
+        &self,
+        images: &[ImageKey],
+        is_meant: impl Fn(&Record) -> bool,
+    ) -> Result<Vec<Key>, RegistryError> {
+        let mut absent = Vec::new();
+        for together in images.chunks(LINES) {
+            let mut step = self.step().await;
+            let mut meant: Vec<&ImageKey> = together.iter().collect();
+            meant.retain(|it| is_meant(&step.get(it)));
+            for (image, link) in meant.iter().zip(self.read_links(&meant).await?) {
+                let record = step.get(image);
+                if link.is_none() {
+                    step.set(image, record.without_link(Target::Lost));
+                    absent.push(image.1.clone());
+                } else if let (Some(digest), None) = (image.1.digest(), record.digest()) {
+                    step.set(image, record.with_link(digest));
                 }
             }
             step.save().await?;
         }
+        Ok(absent)
+    }
+
+    /// A peer offers its tags again in a comparison. It may have a manifest only under a tag, so those are asked for.
+    async fn ask_peers(&self, name: &Name, absent: &[Key]) -> Result<(), RegistryError> {
+        for inbox in self
+            .inboxes
+            .iter()
+            .filter(|it| it.peer.rules.of_local(name).is_some())
+        {
+            for key in absent {
+                if let Key::Manifest(digest) = key {
+                    let file = wanted::file(&inbox.peer.name, name, digest)?;
+                    self.site
+                        .read_through
+                        .wanted
+                        .add(&self.backend().store, file)
+                        .await;
+                } else {
+                    inbox.compare_again.notify_one();
+                }
+            }
+        }
         Ok(())
+    }
+
+    /// Records until when the peer keeps its tags because of a use. A tag that is on its way has no record yet.
+    pub(crate) async fn record_kept_tags(&self, inbox: &Inbox) -> Result<(), RegistryError> {
+        if inbox.kept.lock().is_empty() {
+            return Ok(());
+        }
+        let (mut step, peer) = (self.step().await, &inbox.peer.name);
+        inbox.kept.lock().retain(|image, until| {
+            let mut record = step.get(image);
+            if record.state.target == Target::Lost && record.written.is_none() {
+                return inbox.queue.lock().is_copying(image);
+            }
+            record.kept.remove(peer);
+            record.kept.extend(until.map(|it| (peer.clone(), it)));
+            step.set(image, record);
+            false
+        });
+        step.save().await
     }
 }

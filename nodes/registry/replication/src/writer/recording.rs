@@ -12,6 +12,9 @@ use super::{ReplicationWriter, Step, report_loss};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::version::{State, Target};
 
+/// Manifests of an index in its record: thirty platforms with their attestations.
+const PARTS: usize = 64;
+
 type Actions<'a> = Vec<(&'a Action, Timestamp)>;
 
 /// A peer, the digest that replication wrote, and that of the client.
@@ -53,6 +56,8 @@ impl ReplicationWriter {
 
     async fn record_changes(&self, files: &[Batch]) -> Result<(), RegistryError> {
         let mut changed = by_image(files);
+        // The garbage collection also notes what it removes for a mirror.
+        changed.retain(|image, _| !self.backend().mirrored.contains(&image.0));
         if changed.is_empty() {
             return Ok(());
         }
@@ -61,8 +66,10 @@ impl ReplicationWriter {
         let mut losses = Vec::new();
         for ((image, actions), link) in changed.iter().zip(links) {
             if step.record_change(image, actions, link.as_ref()) {
+                step.release_image(image).await;
                 continue;
             }
+            step.record_if_restored(image, link.as_ref()).await?;
             step.reconcile(image, link.as_ref(), now());
             for (action, at) in actions {
                 if let Action::Pushed { digest, .. } = action
@@ -84,10 +91,7 @@ impl ReplicationWriter {
         {
             inbox.reconsider(image);
         }
-        drop(step);
-        changed.retain(|_, actions| actions.iter().any(|it| *it.0 == Action::Removed));
-        let names = changed.into_keys().map(|it| it.0).collect();
-        Box::pin(self.record_images_in_use(names)).await
+        Ok(())
     }
 }
 
@@ -153,16 +157,16 @@ impl Step<'_> {
                 record.written = Some(*at);
                 self.set(image, record);
             }
+            Action::Removed
+                if image.1.tag().is_none() && before.state.target == Target::Deleted => {}
             Action::Removed => {
                 let mut record = before.without_link(Target::Removed);
-                record.removed = before.digest().cloned().or(record.removed);
+                record.removed = image
+                    .1
+                    .tag()
+                    .and(before.digest().cloned())
+                    .or(record.removed);
                 self.set(image, record);
-                // The image stays for the time of `undo`. Peers must not take it for an untagged one.
-                if let Some(manifest) = before.digest().map(manifest)
-                    && self.get(&manifest).state.target == Target::Lost
-                {
-                    self.set(&manifest, Record::blank().without_link(Target::Removed));
-                }
             }
         }
         for (action, at) in actions {
@@ -173,6 +177,41 @@ impl Step<'_> {
             }
         }
         true
+    }
+
+    /// The image of a tag that retention has removed stays for the time of `undo`. Peers must not take it for an untagged
+    /// one. The next review finds it again if it has further tags, or is in use.
+    async fn release_image(&mut self, image: &ImageKey) {
+        let tag = self.get(image);
+        let Some(digest) = tag.removed.filter(|_| tag.state.target == Target::Removed) else {
+            return;
+        };
+        let manifest = (image.0.clone(), Key::Manifest(digest.clone()));
+        let record = self.get(&manifest);
+        if record.state.target != Target::Deleted {
+            // Retention has just read them. The use of an unreadable one keeps only itself.
+            let tree = self
+                .writer
+                .site
+                .content
+                .manifests
+                .reader
+                .tree(&digest)
+                .await;
+            let parts = tree
+                .into_iter()
+                .flatten()
+                .filter(|it| *it != digest)
+                .take(PARTS)
+                .collect();
+            self.set(
+                &manifest,
+                Record {
+                    parts,
+                    ..record.without_link(Target::Removed)
+                },
+            );
+        }
     }
 
     /// A client's push and replication may write a tag at the same time, and the store keeps either. If it kept that of

@@ -1,5 +1,6 @@
 //! Commands of operators.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,7 +12,7 @@ use roadstead_util::counted;
 use super::ReplicationWriter;
 use crate::inbox::{Inbox, Offer};
 use crate::pending::{Answer, Request, answer_to};
-use crate::record::{Key, now};
+use crate::record::{ImageKey, Key, Record, now};
 
 impl ReplicationWriter {
     pub(super) async fn answer(&self, file: &str, request: &Request) -> Result<(), RegistryError> {
@@ -25,6 +26,10 @@ impl ReplicationWriter {
             Request::Compare { peer } => self.compare_now(peer.as_deref()),
             Request::Confirm { peer } => self.confirm(peer),
             Request::Accept { repository, tag } => self.accept(repository, tag),
+            Request::Fetch {
+                repository,
+                references,
+            } => Ok(self.fetch(repository, references).await?),
             Request::Restore {
                 repository,
                 tag,
@@ -58,14 +63,24 @@ impl ReplicationWriter {
         };
         self.compare_again.notify_one();
         for inbox in inboxes {
-            inbox.queue.lock().retry(None);
-            inbox.has_work.notify_one();
-            inbox.compare_again.notify_one();
+            inbox.compare_now();
         }
         Ok(
             "a full comparison has begun; `roadstead replication status` shows its results"
                 .to_owned(),
         )
+    }
+
+    async fn fetch(&self, name: &Name, references: &[String]) -> Result<String, RegistryError> {
+        let keys = references.iter().filter_map(|it| it.parse().ok());
+        let images: Vec<ImageKey> = keys.map(|key| (name.clone(), key)).collect();
+        self.want_again(&images, |it| *it != Record::blank())
+            .await?;
+        self.site.read_through.wanted.added.send_replace(());
+        for inbox in &self.inboxes {
+            inbox.compare_now();
+        }
+        Ok(format!("this site fetches images of {name} again"))
     }
 
     fn confirm(&self, peer: &str) -> Answer {
@@ -120,10 +135,10 @@ impl ReplicationWriter {
         lists.retain(|it| it.kind == ListKind::Retention);
         let listed = lists.into_iter().flat_map(|it| it.tags);
         let kept = listed.filter(|it| it.repository == *name && it.tag == *tag && time < it.until);
-        let kept: Vec<Digest> = kept.map(|it| it.digest).collect();
+        let kept: HashMap<_, _> = kept.map(|it| (it.digest, it.pushed)).collect();
         let loser = record.losers.iter().rfind(|it| {
             let is_meant = digest.is_none_or(|wanted| *wanted == it.digest);
-            is_meant && kept.contains(&it.digest) && present.digest() != Some(&it.digest)
+            is_meant && kept.contains_key(&it.digest) && present.digest() != Some(&it.digest)
         });
         let Some(loser) = loser.map(|it| it.digest.clone()) else {
             return Ok(Err(format!(
@@ -145,7 +160,7 @@ impl ReplicationWriter {
         // The command has an audit line of its own.
         let mut restorer =
             ImageRestorer::new(manifests, name, Origin::of(Cause::Restore).quiet_if(true));
-        restorer.overwrites = true;
+        (restorer.overwrites, restorer.origin.pushed) = (true, kept.get(&loser).copied());
         *previous = present.digest().map(Digest::to_string);
         Box::pin(restorer.restore(&loser, Some(tag))).await?;
         for inbox in &self.inboxes {

@@ -1,5 +1,6 @@
 //! The leader's steps in orders that a running registry takes only by chance.
 
+mod formats;
 mod races;
 
 use bytes::Bytes;
@@ -313,14 +314,6 @@ async fn a_confirmation_holds_once_and_not_for_far_more_deletions() {
 
 #[test]
 fn a_change_that_would_swell_the_log_or_has_no_date_is_implausible() {
-    let golden = include_str!("../../tests/golden/replication-record-2.json");
-    let record: Record = serde_json::from_str(golden).unwrap();
-    assert_eq!(serde_json::to_string(&record).unwrap(), golden.trim_end());
-
-    let golden = include_str!("../../tests/golden/replication-feed-2.json");
-    let page: FeedPage = serde_json::from_str(golden).unwrap();
-    assert_eq!(serde_json::to_string(&page).unwrap(), golden.trim_end());
-
     let golden = include_str!("../../tests/golden/replication-feed-1.json");
     let changes = serde_json::from_str::<FeedPage>(golden).unwrap().changes;
     assert!(changes.iter().all(FeedChange::is_plausible));

@@ -34,9 +34,10 @@ impl Loss {
     }
 
     pub(crate) fn listed(entry: &RemovedTag) -> Self {
+        let tag = (!entry.is_deletion()).then(|| entry.tag.clone());
         Self {
             pushed: Some(entry.pushed),
-            ..Self::new(Some(entry.tag.clone()), &entry.digest, entry.removed)
+            ..Self::new(tag, &entry.digest, entry.removed)
         }
     }
 
@@ -84,12 +85,7 @@ pub(crate) fn find(
     losses.retain(|it| it.tag.is_some() || !is_pushed_since(&it.digest, it.at));
     losses.sort_by_key(|it| it.at);
     former.all.extend(pushes.into_keys());
-    for loss in &losses {
-        former.all.insert(loss.digest.clone());
-        if let (None, Some((Cause::PeerDeletion, _))) = (&loss.tag, &loss.deleter) {
-            former.released.insert(loss.digest.clone());
-        }
-    }
+    former.all.extend(losses.iter().map(|it| it.digest.clone()));
     (losses, former)
 }
 
