@@ -20,10 +20,10 @@ cluster:
   metadata: [meta-1:7000, meta-2:7000, meta-3:7000]
 
 metadata:
-  # This member's id in `peers`. Never reuse an id on another machine.
+  # This member's id in `peers`. It belongs to the directory below.
   id: 1
-  # The 1, 3 or 5 members that begin the group, at addresses that all members and nodes can reach; the same for all.
-  # `roadstead cluster add` adds later members.
+  # The 1, 3 or 5 members, at addresses that all members and nodes can reach; the same for all.
+  # After you add or remove one, run `roadstead cluster apply`.
   peers:
     1: meta-1:7000
     2: meta-2:7000

@@ -4,5 +4,6 @@ mod deaths;
 mod disks;
 pub(crate) mod group;
 mod members;
+mod moves;
 mod outsiders;
 mod sleep;

@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         ProgramName::Registry => cncf_registry::run(),
         ProgramName::Htpasswd => htpasswd::run(std::env::args_os().skip(1), false),
     };
+    let outcome = roadstead_server::restart::if_requested().and(outcome);
     outcome.unwrap_or_else(|error| {
         log::fatal(&error);
         ExitCode::FAILURE

@@ -59,6 +59,7 @@ pub(crate) fn listen(log: LogHandle) -> Result<Signals> {
     let hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
     tokio::spawn(async move {
         tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
+        crate::restart::forbid();
         begun.cancel();
         tracing::info!("draining: open requests may finish");
         let again = async {

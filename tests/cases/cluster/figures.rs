@@ -7,7 +7,7 @@ use super::nodes::{Cluster, DEADLINE, path_of};
 use crate::metadata::group::Group;
 
 /// The operator addresses in the log of a process.
-pub(super) fn debug_of(log: &str) -> Option<Client> {
+pub(crate) fn debug_of(log: &str) -> Option<Client> {
     let (_, rest) = log.split_once("debug server listening ")?;
     let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ':')?;
     Some(Client::new(&format!("http://{}", rest.get(..end)?)))

@@ -51,6 +51,9 @@ impl cluster_server::Cluster for OutdatedMember {
     ) -> Reply<wire::RemoveMemberResponse> {
         Err(Status::failed_precondition("another member leads"))
     }
+    async fn retire(&self, _: Request<wire::RetireRequest>) -> Reply<wire::RetireResponse> {
+        Err(Status::unimplemented(""))
+    }
     async fn rejoin(&self, _: Request<wire::RejoinRequest>) -> Reply<wire::RejoinResponse> {
         Err(Status::failed_precondition("another member leads"))
     }

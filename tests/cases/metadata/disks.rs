@@ -1,9 +1,13 @@
-//! Members whose disk fails or is full.
+//! Members whose disk fails, hangs, is full or is damaged.
 
 use roadstead_powercut::PowerCut;
-use roadstead_tests::wait_for;
+use roadstead_tests::process::Process;
+use roadstead_tests::registry::built;
+use roadstead_tests::{Run, wait_for};
+use rustix::process::Signal;
 
-use super::group::{DEADLINE, Group, Stream};
+use super::group::{DEADLINE, Group, SECRET, Stream};
+use crate::cluster::figures::debug_of;
 use crate::durability::disk::Disk;
 
 type SetFault = fn(&PowerCut, bool);
@@ -43,4 +47,62 @@ async fn a_leader_whose_disk_fails_or_is_full_exits_and_the_others_continue() {
         group.start(other, &[]);
     }
     stream.check().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_leader_whose_disk_hangs_says_so_and_ends_on_sigterm() {
+    let disks = [(); 3].map(|()| Disk::mount());
+    let mut group = Group::new(1..=3).with_debug();
+    for (id, disk) in (1..).zip(&disks) {
+        std::os::unix::fs::symlink(disk.root(), group.dir(id)).expect("a link");
+    }
+    group.start_all();
+    let stream = Stream::start(group.remote()).await;
+    let leader = group.leader(1, None);
+    let mut process = group.running.remove(&leader).expect("the leader");
+    let debug = debug_of(&process.log()).expect("a debug address");
+    let hanging = disks[usize::try_from(leader - 1).expect("an id")]
+        .power()
+        .hang();
+    let logs = |process: &mut Process, words: &str| {
+        process.wait_for_log(words, DEADLINE, |log| log.contains(words).then_some(()));
+    };
+    logs(&mut process, "its disk hangs");
+    debug.get("/readyz").expect_status(503);
+    let metrics = String::from_utf8_lossy(&debug.get("/metrics").body).into_owned();
+    assert!(metrics.contains("{role=\"leader\"} 0"), "{metrics}");
+    let status = group.cluster(leader, &["status"]).output().printed();
+    assert!(status.contains("its disk hangs"), "{status}");
+    stream.goes_on("a hanging disk").await;
+
+    // Without one of the others, the group would depend on that disk.
+    let other = (leader % 3 + 1).to_string();
+    let refused = group.cluster(1, &["remove", &other]).fails().printed();
+    assert!(refused.contains("must answer"), "{refused}");
+
+    process.signal(Signal::TERM);
+    logs(&mut process, "the raft log cannot be written");
+    // The kernel keeps a process until this file system has answered.
+    drop(hanging);
+    let ended = wait_for("the member exits", DEADLINE, || process.ended());
+    assert_eq!(ended.code(), Some(1));
+    stream.check().await;
+}
+
+#[test]
+fn a_damaged_log_names_the_remedy() {
+    let mut group = Group::new([1]);
+    group.start_all();
+    group.leader(1, None);
+    group.kill(1);
+    let file = group.dir(1).join("raft.redb");
+    let whole = std::fs::read(&file).expect("the log");
+    let headless = [&[0; 64], &whole[64..]].concat();
+    let hollow = [&whole[..4096], &vec![7; whole.len() - 4096]].concat();
+    for damaged in [&whole[..100], &whole[..8192], &headless, &hollow] {
+        std::fs::write(&file, damaged).expect("the log");
+        let member = Run::new(built("roadstead")).arg("metadata");
+        let output = member.arg(group.configure(1, SECRET)).fails().printed();
+        assert!(output.contains("remove the file and start"), "{output}");
+    }
 }

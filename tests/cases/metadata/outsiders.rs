@@ -14,7 +14,11 @@ use super::group::{DEADLINE, Group, SECRET, present};
 async fn clients_without_the_cluster_secret_are_refused() {
     let mut group = Group::new(1..=1);
     group.start_all();
+    // A connection that ends before its handshake may be one of the cluster's own.
+    drop(TcpStream::connect(&group.peers[&1]).expect("a connection"));
     present(&group.remote()).await;
+    let log = group.running[&1].log();
+    assert!(!log.contains("not a process of this cluster"), "{log}");
     let other = group.configure(1, "another secret, as long as it must be");
     let status = Run::new(built("roadstead"))
         .args(["cluster", "status", "--config"])

@@ -153,6 +153,12 @@ impl PowerCut {
         self.disk.lock().read_only = read_only;
     }
 
+    /// Answers no request until the result is dropped.
+    #[must_use]
+    pub fn hang(&self) -> impl Sized {
+        self.disk.lock()
+    }
+
     /// Makes every sync fail with `EIO`. As on Linux, the changes of the file stay visible but are never written, not
     /// even by a later successful sync. The steps of a directory are kept for the next sync.
     pub fn fail_sync(&self, fail: bool) {

@@ -395,9 +395,7 @@ impl Metadata for RemoteMetadata {
     }
 
     async fn now_for_ages(&self) -> Result<Timestamp, Unavailable> {
-        let (log, agreed) = (self.now().await?, Timestamp::from(self.cluster_clock.now()));
-        let is_ahead = log > agreed.plus(Duration::from_secs(CLOCKS_APART));
-        Ok(if is_ahead { agreed } else { log })
+        Ok(self.cluster_clock.unless_ahead(self.now().await?))
     }
 
     fn knows_all_commands(&self) -> bool {

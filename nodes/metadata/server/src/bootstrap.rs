@@ -1,198 +1,267 @@
-//! Forms the first group, and readmits a member that lost its disk.
+//! Keeps a member in its group: forms the first group, asks for admission, and makes a new address known.
 //!
-//! A blank member asks all configured members. Only if each of them answers that it is blank too, the one with the
-//! lowest id forms the group, with the incarnations in those answers: a disk that is lost meanwhile is not counted. If
-//! a group exists, a blank member asks for readmission, and never votes under the incarnation of the lost disk. A
-//! leader may fail during the change, so the member asks until it is a voter.
+//! A blank member asks all listed members. Only if each of them answers that it is blank too, the one with the lowest id
+//! forms the group, with the incarnations in those answers: a disk that is lost meanwhile is not counted. If a group
+//! exists, a blank member asks for admission, and never votes under the incarnation of the lost disk. A leader may fail
+//! during the change, so the member asks until it is a voter at its configured address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, join_all};
 use openraft::error::{InitializeError, RaftError};
+use parking_lot::Mutex;
 use roadstead_metadata_client::LEADER;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::membership::{MembershipAdmin, incarnation};
-use crate::peer_network::{Lane, PeerNetwork};
+use crate::membership::incarnation;
+use crate::peer_network::{Lane, PeerNetwork, addressee};
 use crate::store::MemberStore;
 use crate::types::{Member, Raft};
 
 const ASK_EVERY: Duration = Duration::from_millis(300);
 
-/// While a change is in progress, further requests are refused.
-const ASK_AGAIN_EVERY: Duration = Duration::from_secs(3);
+/// Members with new addresses find each other well within a node's lease.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// A readmitted member catches up before it becomes a voter.
 const REJOIN_WITHIN: Duration = Duration::from_mins(2);
 
-/// A member that is not a voter of a group yet.
+/// Fails with the reason if a group may exist that no listed member knows of.
+pub type FoundingCheck = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// The members as the configuration lists them.
+#[derive(Clone, derive_more::Debug)]
+#[debug("MemberList({own}, {all:?})")]
+pub struct MemberList {
+    /// The address at which the others reach this member: `host:port`.
+    pub own: String,
+    pub all: BTreeSet<String>,
+    /// Present with `cluster.machines`.
+    pub may_found: Option<FoundingCheck>,
+}
+
+impl MemberList {
+    /// Empty with `metadata.peers`, which each member may spell differently.
+    pub(crate) fn machines(&self) -> Vec<String> {
+        let machines = self.all.iter().filter(|_| self.may_found.is_some());
+        machines.cloned().collect()
+    }
+}
+
+/// The progress of a member's admission.
+#[derive(Default)]
+pub(crate) struct Admission {
+    /// A leader has begun to replace a lost disk with this member.
+    pub(crate) is_invited: AtomicBool,
+    /// Why the member is not a voter at its configured address; empty if it is.
+    pub(crate) waiting: Mutex<String>,
+}
+
+/// The task that asks for this member.
 pub(crate) struct Bootstrap {
     pub(crate) id: u64,
-    pub(crate) peers: BTreeMap<u64, String>,
+    pub(crate) list: MemberList,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) raft: Raft,
     pub(crate) store: MemberStore,
     pub(crate) network: PeerNetwork,
 }
 
-/// The answers of the other configured members.
+/// The answers of other members.
+#[derive(Default)]
 struct PeerSurvey {
     blank: BTreeMap<u64, Member>,
     /// Addresses of members that belong to a group.
     group: Vec<String>,
-    silent: Vec<String>,
+    /// Addresses of members that do not answer or do not fit, with the reason.
+    missing: Vec<String>,
 }
 
 impl Bootstrap {
-    /// Returns when this member is a voter.
     pub(crate) async fn run(self) {
-        let mut logged = String::new();
         while self.store.is_blank() {
-            let reason = self.step().await;
-            if !reason.is_empty() && reason != logged {
-                tracing::info!("waiting to join a group: {reason}");
-                logged = reason;
-            }
-            tokio::time::sleep(ASK_EVERY).await;
+            let joined = self.join().await;
+            self.report("waiting to join a group", joined);
+            sleep(ASK_EVERY).await;
         }
-        while !self.votes() {
-            tokio::time::sleep(ASK_AGAIN_EVERY).await;
-            let others = self.others();
-            let reason = self.rejoin(others).await;
-            if !reason.is_empty() && reason != logged {
-                tracing::info!("waiting to be admitted to the group: {reason}");
-                logged = reason;
-            }
+        loop {
+            self.report("waiting to be admitted to the group", self.stay().await);
+            sleep(CHECK_EVERY).await;
         }
     }
 
-    fn votes(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let group = metrics.membership_config.membership();
-        let known = group.get_node(&self.id);
-        known.is_some_and(|known| known.incarnation == self.store.incarnation())
-            && group.voter_ids().any(|id| id == self.id)
-    }
-
-    /// Addresses of the other members, if this one belongs to the group in any role. A removed member does not ask.
-    fn others(&self) -> Vec<String> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let group = metrics.membership_config.membership();
-        if group.get_node(&self.id).is_none() {
-            return Vec::new();
+    fn report(&self, state: &str, step: Result<(), String>) {
+        let (reason, mut waiting) = (step.err(), self.admission.waiting.lock());
+        if let Some(reason) = reason.as_ref().filter(|reason| **reason != *waiting) {
+            tracing::info!("{state}: {reason}");
         }
-        let others = group.nodes().filter(|(id, _)| **id != self.id);
-        others.map(|(_, member)| member.addr.clone()).collect()
+        *waiting = reason.unwrap_or_default();
     }
 
-    /// Tries to join or form a group. Returns the reason for waiting, if any.
-    async fn step(&self) -> String {
-        let survey = self.ask_all().await;
+    /// Tries to join or form a group. Fails with the reason for waiting.
+    async fn join(&self) -> Result<(), String> {
+        let question = wire::IdentifyRequest::default();
+        let survey = self.ask_all(self.list.all.clone(), question).await;
         if !survey.group.is_empty() {
             return self.rejoin(survey.group).await;
         }
-        if !survey.silent.is_empty() {
-            return format!("no answer from {}", survey.silent.join(", "));
+        if !survey.missing.is_empty() {
+            return Err(format!("no answer from {}", survey.missing.join(", ")));
         }
-        let lowest = survey.blank.first_key_value().map(|(id, _)| *id);
-        if lowest != Some(self.id) {
-            return "the member with the lowest id forms the group".to_owned();
+        if !self.list.all.contains(&self.list.own) {
+            return Err("this machine is not among the voting machines".to_owned());
         }
-        match self.raft.initialize(survey.blank).await {
+        if let Some(may_found) = &self.list.may_found {
+            may_found().await?;
+        }
+        if survey.blank.keys().any(|id| *id < self.id) {
+            return Err("the member with the lowest id forms the group".to_owned());
+        }
+        let mut members = survey.blank;
+        members.insert(self.id, self.member());
+        match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 tracing::info!("formed the group");
-                String::new()
+                Ok(())
             }
-            Err(error) => error.to_string(),
+            Err(error) => Err(error.to_string()),
         }
     }
 
-    async fn ask_all(&self) -> PeerSurvey {
-        let mut survey = PeerSurvey {
-            blank: BTreeMap::new(),
-            group: Vec::new(),
-            silent: Vec::new(),
+    /// Tells the others its address unless all is well, and asks the leader for a vote there. A removed member does not ask.
+    async fn stay(&self) -> Result<(), String> {
+        let metrics = self.raft.metrics().borrow().clone();
+        let (group, own) = (metrics.membership_config.membership(), self.member());
+        let recorded = group.get_node(&self.id);
+        let is_settled = recorded == Some(&own) && group.voter_ids().any(|id| id == self.id);
+        if is_settled && self.network.contacts.leader(&metrics).is_some() {
+            return Ok(());
+        }
+        let others = || group.nodes().filter(|(id, _)| **id != self.id);
+        let mut addresses = self.list.all.clone();
+        addresses.extend(others().map(|(_, member)| self.network.locate(member)));
+        let announcement = wire::IdentifyRequest {
+            from: Some(addressee(self.id, &own)),
+            addr: own.addr.clone(),
+            invites: Vec::new(),
         };
-        let others = self.peers.iter().filter(|(id, _)| **id != self.id);
-        let queries = others.map(async |(id, addr)| {
-            (
-                *id,
-                addr.clone(),
-                MembershipAdmin::identify(&self.network, addr).await,
-            )
+        let mut survey = self.ask_all(addresses, announcement).await;
+        let Some(recorded) = recorded.filter(|_| !is_settled) else {
+            return Ok(());
+        };
+        // A leader reaches itself at any address, also at one that is useless to the others.
+        let asked = if survey.group.is_empty() && others().next().is_some() {
+            Err(format!("no answer from {}", survey.missing.join(", ")))
+        } else {
+            survey.group.push(own.addr.clone());
+            self.rejoin(survey.group).await
+        };
+        let (old, new) = (&recorded.addr, &own.addr);
+        match asked {
+            Err(reason) if old != new => Err(format!(
+                "the group knows this member at {old}, and its configuration says {new}; the group follows once the others \
+                 reach it there: {reason}"
+            )),
+            asked => asked,
+        }
+    }
+
+    async fn ask_all(
+        &self,
+        mut all: BTreeSet<String>,
+        question: wire::IdentifyRequest,
+    ) -> PeerSurvey {
+        all.remove(&self.list.own);
+        let queries = all.into_iter().map(async |addr| {
+            let answer = self.network.identify(&addr, question.clone()).await;
+            (addr, answer)
         });
-        for (id, addr, answer) in futures::future::join_all(queries).await {
-            match answer {
-                Ok(found) if found.id != id => {
-                    let text = "metadata.id and metadata.peers must match on all members";
-                    let found = found.id;
-                    survey
-                        .silent
-                        .push(format!("{addr} (that is member {found}, not {id}: {text})"));
-                }
-                Ok(found) if !found.blank => survey.group.push(addr),
-                Ok(found) => match incarnation(&found.incarnation) {
-                    Ok(incarnation) => {
-                        survey.blank.insert(id, Member { addr, incarnation });
-                    }
-                    Err(_unfit) => survey.silent.push(addr),
-                },
-                Err(away) => survey.silent.push(format!("{addr} ({})", away.message())),
+        let mut survey = PeerSurvey::default();
+        for (addr, answer) in join_all(queries).await {
+            if let Err(reason) = answer.and_then(|found| self.count(&mut survey, &addr, &found)) {
+                survey
+                    .missing
+                    .push(format!("{addr} ({})", reason.message()));
             }
         }
-        survey.blank.insert(self.id, self.member());
         survey
+    }
+
+    /// Two lists, or two members with one id, could form two groups that share a member.
+    fn count(
+        &self,
+        survey: &mut PeerSurvey,
+        addr: &str,
+        found: &wire::IdentifyResponse,
+    ) -> Result<(), Status> {
+        let (id, addr) = (found.id, addr.to_owned());
+        let incarnation = incarnation(&found.incarnation)?;
+        if incarnation == self.store.incarnation() {
+            return Err(Status::aborted(
+                "that is this member, or a copy of its directory",
+            ));
+        }
+        if !found.blank {
+            survey.group.push(addr);
+        } else if !(found.machines.is_empty() || found.machines.iter().eq(&self.list.all)) {
+            let text = "its cluster.machines differs: for the first start, all need the same list";
+            return Err(Status::aborted(text));
+        } else if id == self.id
+            || survey
+                .blank
+                .insert(id, Member { addr, incarnation })
+                .is_some()
+        {
+            let text = format!("that is a second member {id}: give each its own metadata.id");
+            return Err(Status::aborted(text));
+        }
+        Ok(())
     }
 
     fn member(&self) -> Member {
         Member {
-            addr: self.peers.get(&self.id).cloned().unwrap_or_default(),
+            addr: self.list.own.clone(),
             incarnation: self.store.incarnation(),
         }
     }
 
-    async fn rejoin(&self, group: Vec<String>) -> String {
+    /// Asks each member, and the leader that it names, until a leader has decided.
+    async fn rejoin(&self, group: Vec<String>) -> Result<(), String> {
         let mut reason = String::new();
         for addr in group {
-            match self.ask_to_rejoin(&addr).await {
-                Ok(()) => return String::new(),
-                Err(status) => status.message().clone_into(&mut reason),
+            let mut answer = self.ask_one(&addr).await;
+            let leader = answer
+                .as_ref()
+                .err()
+                .and_then(|it| it.metadata().get(LEADER));
+            if let Some(leader) = leader.and_then(|it| it.to_str().ok()).map(str::to_owned) {
+                answer = self.ask_one(&leader).await;
+            }
+            let Err(refusal) = answer else {
+                return Ok(());
+            };
+            // That a member does not lead says less than any answer of the leader.
+            if reason.is_empty() || refusal.code() != tonic::Code::FailedPrecondition {
+                refusal.message().clone_into(&mut reason);
             }
         }
-        reason
-    }
-
-    async fn ask_to_rejoin(&self, addr: &str) -> Result<(), Status> {
-        match self.ask_one(addr).await {
-            Err(status) => {
-                let leader = status
-                    .metadata()
-                    .get(LEADER)
-                    .and_then(|addr| addr.to_str().ok());
-                match leader {
-                    Some(leader) => self.ask_one(leader).await,
-                    None => Err(status),
-                }
-            }
-            result => result,
-        }
+        Err(reason)
     }
 
     async fn ask_one(&self, addr: &str) -> Result<(), Status> {
-        let Member {
-            addr: mine,
-            incarnation,
-        } = self.member();
         let mut cluster = ClusterClient::new(self.network.connection(addr, Lane::Raft)?);
         let rejoining = cluster.rejoin(wire::RejoinRequest {
             id: self.id,
-            addr: mine,
-            incarnation: incarnation.to_vec(),
+            addr: self.list.own.clone(),
+            incarnation: self.store.incarnation().to_vec(),
         });
-        match tokio::time::timeout(REJOIN_WITHIN, rejoining).await {
+        match timeout(REJOIN_WITHIN, rejoining).await {
             Ok(answer) => answer.map(|_taken_in| ()),
             Err(_elapsed) => Err(Status::deadline_exceeded("no answer")),
         }

@@ -16,7 +16,8 @@ pub(crate) use self::pre_vote::answer_pre_vote;
 use crate::peer_network::PeerNetwork;
 use crate::propose::Proposer;
 use crate::raft_config::{ELECTION_TIMEOUT, FOLLOWER_LEASE};
-use crate::types::{Incarnation, LogId, Member, Raft, Vote};
+use crate::store::MemberStore;
+use crate::types::{LogId, Member, Raft, Vote};
 
 /// Pause between two rounds of pre-votes.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -68,7 +69,7 @@ impl VoterState {
 /// The election timer of a member.
 pub(crate) struct ElectionTimer {
     pub(crate) id: u64,
-    pub(crate) incarnation: Incarnation,
+    pub(crate) store: MemberStore,
     pub(crate) raft: Raft,
     pub(crate) network: PeerNetwork,
     pub(crate) proposer: Proposer,
@@ -87,7 +88,11 @@ impl ElectionTimer {
                 continue;
             };
             let result = pre_vote::ask_all(&self.network, &state, self.id, candidate).await;
-            if rounds.allow_election(result, &state, &candidate.addr) {
+            let remedy = match self.store.trouble() {
+                Some(_) => "check the disk of metadata.dir, which is too slow",
+                None => "check metadata.addr, DNS and firewalls",
+            };
+            if rounds.allow_election(result, &state, &candidate.addr, remedy) {
                 self.start_election(&state).await;
                 timeout = random_timeout();
             } else {
@@ -100,7 +105,7 @@ impl ElectionTimer {
     fn candidate<'a>(&self, state: &'a VoterState) -> Option<&'a Member> {
         let (_, member) = state.voters().find(|(id, _)| *id == self.id)?;
         let is_free = !state.leads && !self.proposer.is_paused();
-        (is_free && member.incarnation == self.incarnation).then_some(member)
+        (is_free && member.incarnation == self.store.incarnation()).then_some(member)
     }
 
     /// Does nothing if a leader or another candidate has called during the pre-vote.
@@ -124,13 +129,19 @@ struct Rounds {
 
 impl Rounds {
     /// Nodes probably cannot reach a member that the others cannot call, so it stands only if no other member wins.
-    fn allow_election(&mut self, result: PreVoteResult, state: &VoterState, addr: &str) -> bool {
+    fn allow_election(
+        &mut self,
+        result: PreVoteResult,
+        state: &VoterState,
+        addr: &str,
+        remedy: &str,
+    ) -> bool {
         let same = self.last.filter(|(last, _)| *last == result);
         let since = same.map_or_else(Instant::now, |(_, since)| since);
         self.last = Some((result, since));
         let is_lasting = since.elapsed() >= LASTING;
         if is_lasting && self.logged.replace(result) != Some(result) {
-            log_lasting(result, state.vote.leader_id.term, addr);
+            log_lasting(result, state.vote.leader_id.term, addr, remedy);
         }
         match result {
             PreVoteResult::Granted => true,
@@ -151,17 +162,16 @@ impl Rounds {
     }
 }
 
-fn log_lasting(result: PreVoteResult, term: u64, addr: &str) {
-    const REMEDY: &str = "check metadata.addr, DNS and firewalls";
+fn log_lasting(result: PreVoteResult, term: u64, addr: &str, remedy: &str) {
     match result {
         PreVoteResult::Granted => {}
         PreVoteResult::GrantedOneWay => tracing::warn!(
             addr,
-            "the other members cannot call this member, but none of them can be elected: starting an election; {REMEDY}"
+            "the other members cannot call this member, but none of them can be elected: starting an election; {remedy}"
         ),
         PreVoteResult::OthersHaveLeader => tracing::warn!(
             addr,
-            "the group has a leader, but its calls do not reach this member: {REMEDY}"
+            "the group has a leader, but its calls do not reach this member: {remedy}"
         ),
         PreVoteResult::NoMajority => {
             tracing::warn!(term, "the group has no leader that this member can reach");

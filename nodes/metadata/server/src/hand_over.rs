@@ -67,7 +67,7 @@ pub(crate) async fn hand_over(
     let Some(member) = metrics.membership_config.membership().get_node(&heir) else {
         return;
     };
-    let Ok(peer) = network.peer(&member.addr, Lane::Raft) else {
+    let Ok(peer) = network.peer(&network.locate(member), Lane::Raft) else {
         return;
     };
     tracing::info!(heir, "handing over leadership");

@@ -30,6 +30,7 @@ mod store;
 mod tag_relay;
 mod types;
 
+pub use bootstrap::{FoundingCheck, MemberList};
 pub use monitor::MemberMonitor;
 pub use server::{MemberFailure, MemberOptions, MemberStartError, Server};
 pub use store::MemberStoreError;

@@ -1,6 +1,6 @@
-//! Changes of the group: adds members, replaces lost disks, removes members.
+//! Changes of the group: adds members, records new addresses, replaces lost disks, removes members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +10,12 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::peer_network::{Lane, PeerNetwork};
+use crate::peer_network::PeerNetwork;
 use crate::propose::{LeaderError, refusal};
 use crate::read_barrier::ReadBarrier;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::types::{Incarnation, Member, Raft, RaftMetrics};
-
-/// An added member must be running.
-const IDENTIFY_WITHIN: Duration = Duration::from_secs(2);
 
 /// Transfer of many megabytes of state over a slow connection.
 const CATCHES_UP_WITHIN: Duration = Duration::from_mins(2);
@@ -34,45 +31,27 @@ pub(crate) struct MembershipAdmin {
     raft: Raft,
     network: PeerNetwork,
     reads: ReadBarrier,
-    /// Members that every configuration names. They may rejoin in any case.
-    configured: Arc<BTreeSet<u64>>,
     lock: Arc<Mutex<()>>,
 }
 
 impl MembershipAdmin {
-    pub(crate) fn new(
-        raft: Raft,
-        network: PeerNetwork,
-        reads: ReadBarrier,
-        configured: BTreeSet<u64>,
-    ) -> Self {
+    pub(crate) fn new(raft: Raft, network: PeerNetwork, reads: ReadBarrier) -> Self {
         Self {
             raft,
             network,
             reads,
-            configured: Arc::new(configured),
             lock: Arc::default(),
         }
     }
 
-    /// Asks the member at an address for its id and incarnation.
-    pub(crate) async fn identify(
-        network: &PeerNetwork,
-        addr: &str,
-    ) -> Result<wire::IdentifyResponse, Status> {
-        let mut peer = network.peer(addr, Lane::Raft)?;
-        let identifying = peer.identify(wire::IdentifyRequest {});
-        match timeout(IDENTIFY_WITHIN, identifying).await {
-            Ok(answer) => Ok(answer?.into_inner()),
-            Err(_elapsed) => Err(Status::unavailable("no answer")),
-        }
-    }
-
-    /// Adds a blank member.
+    /// Adds a blank member, or records the new address of a known one.
     pub(crate) async fn add(&self, id: u64, addr: String) -> Result<(), Status> {
         let lock = self.lock_changes().await?;
         self.network.ask_release(&addr).await;
-        let found = Self::identify(&self.network, &addr).await;
+        let found = self
+            .network
+            .identify(&addr, wire::IdentifyRequest::default())
+            .await;
         let found = found.map_err(|status| {
             let reason = status.message();
             Status::not_found(format!(
@@ -84,35 +63,81 @@ impl MembershipAdmin {
             return Err(Status::invalid_argument(text));
         }
         let incarnation = incarnation(&found.incarnation)?;
-        let known = self
-            .member(id)
-            .is_some_and(|known| known.incarnation == incarnation);
-        if !found.blank && !known {
+        let member = Member { addr, incarnation };
+        if !self.knows(id, &member) {
+            self.make_room(&lock, id, &member, found.blank).await?;
+        }
+        self.add_member(lock, id, member).await
+    }
+
+    /// Serves a member that asks for itself. Without an operator, a blank member is admitted only at the address of a
+    /// member: its answer there shows that the disk is gone, while silence may be a restart.
+    pub(crate) async fn rejoin(&self, id: u64, member: Member) -> Result<(), Status> {
+        let lock = self.lock_changes().await?;
+        let addr = &member.addr;
+        // The request may arrive late, after that disk was lost too. The member then asks again.
+        let Some(found) = self
+            .network
+            .find(&member, addr)
+            .await
+            .filter(|it| it.id == id)
+        else {
+            let text = format!("no member {id} with that disk answers at {addr}");
+            return Err(Status::unavailable(text));
+        };
+        if !self.knows(id, &member) {
+            let displaced = self.displaced_by(id, &member);
+            if let Some(other) = displaced.get(&id).filter(|it| it.addr != *addr) {
+                return Err(Status::already_exists(format!(
+                    "member {id} is at {}: give this member its own metadata.id; if that disk is lost, run `roadstead cluster apply`",
+                    other.addr
+                )));
+            }
+            if displaced.is_empty() && !found.invited {
+                return Err(Status::not_found(format!(
+                    "{id} is no member: run `roadstead cluster apply` with the new list, or `roadstead cluster add {id} {addr}`"
+                )));
+            }
+            self.make_room(&lock, id, &member, found.blank).await?;
+        }
+        self.add_member(lock, id, member).await
+    }
+
+    /// Removes the members whose id or address a blank member has, before it counts in a quorum. Fails while one of them runs.
+    async fn make_room(
+        &self,
+        lock: &ChangeLock,
+        id: u64,
+        member: &Member,
+        is_blank: bool,
+    ) -> Result<(), Status> {
+        let addr = &member.addr;
+        if !is_blank {
             let text = format!(
                 "the member at {addr} has belonged to a group: empty its metadata.dir first"
             );
             return Err(Status::already_exists(text));
         }
-        self.add_member(lock, id, Member { addr, incarnation })
-            .await
-    }
-
-    /// Readmits a member that asks for it because its disk is blank.
-    pub(crate) async fn rejoin(&self, id: u64, member: Member) -> Result<(), Status> {
-        let lock = self.lock_changes().await?;
-        if self.member(id).is_none() && !self.configured.contains(&id) {
-            let text = format!(
-                "{id} is no member: roadstead cluster add {id} {}",
-                member.addr
-            );
-            return Err(Status::not_found(text));
+        let displaced = self.displaced_by(id, member);
+        for (old, known) in &displaced {
+            if self.answer_of(*old).await.is_some() {
+                return Err(Status::already_exists(format!(
+                    "member {old} still runs with its disk at {}: give the member at {addr} its own metadata.id",
+                    self.network.locate(known)
+                )));
+            }
         }
-        // The request may arrive late, after that disk was lost too. The member then asks again.
-        if !self.is_reachable(id, &member).await {
-            let text = format!("no member {id} with that disk answers at {}", member.addr);
-            return Err(Status::unavailable(text));
+        for old in displaced.into_keys() {
+            // If this leader fails after the removal, only the invitation tells the member from one that an operator removed.
+            let invitation = wire::IdentifyRequest {
+                invites: member.incarnation.to_vec(),
+                ..wire::IdentifyRequest::default()
+            };
+            self.network.identify(addr, invitation).await?;
+            tracing::info!(id = old, "replacing a member that lost its disk");
+            self.remove_member(lock, old).await?;
         }
-        self.add_member(lock, id, member).await
+        Ok(())
     }
 
     /// Removes a member.
@@ -136,18 +161,22 @@ impl MembershipAdmin {
         self.remove_member(&lock, id).await
     }
 
-    /// Adds a member. With another disk it is another member: the old one is removed before the new one counts in a
-    /// quorum. A repeated request continues an interrupted change. Other changes may run while the member catches up.
+    /// Makes a member a voter at this address. A repeated request continues an interrupted change. Other changes may run
+    /// while the member catches up.
     async fn add_member(&self, lock: ChangeLock, id: u64, member: Member) -> Result<(), Status> {
-        let known = self.member(id);
-        if known
-            .as_ref()
-            .is_some_and(|known| known.incarnation != member.incarnation)
-        {
-            tracing::info!(id, "replacing a member that lost its disk");
-            self.remove_member(&lock, id).await?;
+        if let Some(known) = self.member(id).filter(|known| known.addr != member.addr) {
+            // Safe, since each call names the disk of its receiver.
+            let moved = ChangeMembers::SetNodes(BTreeMap::from([(id, member.clone())]));
+            let changed = self.raft.change_membership(moved, true).await;
+            changed.map_err(|error| refusal(&error))?;
+            tracing::info!(
+                id,
+                from = known.addr,
+                to = member.addr,
+                "recorded a member's new address"
+            );
         }
-        if known.as_ref() == Some(&member) && self.voters().contains(&id) {
+        if self.voters().contains(&id) {
             return Ok(());
         }
         tracing::info!(id, addr = member.addr, "adding a member");
@@ -156,7 +185,7 @@ impl MembershipAdmin {
         drop(lock);
         self.wait_for_log(id, added.log_id.index).await?;
         let _lock = self.lock_changes().await?;
-        if self.member(id) != Some(member) {
+        if !self.knows(id, &member) {
             let text = format!("member {id} was removed, or replaced with another disk");
             return Err(Status::aborted(text));
         }
@@ -199,14 +228,9 @@ impl MembershipAdmin {
         if is(Mutant::RemovesWithoutQuorum) {
             return Ok(());
         }
-        let me = self.raft.metrics().borrow().id;
         let queries = voters.iter().map(async |id| {
-            let is_reachable = match self.member(*id) {
-                Some(_) if *id == me => true,
-                Some(member) => self.is_reachable(*id, &member).await,
-                None => false,
-            };
-            (*id, is_reachable)
+            let answer = self.answer_of(*id).await;
+            (*id, answer.is_some_and(|it| !it.hangs))
         });
         let answers = futures::future::join_all(queries).await;
         let silent = answers
@@ -225,10 +249,28 @@ impl MembershipAdmin {
         )))
     }
 
-    /// Whether the member answers at its address, with that disk.
-    async fn is_reachable(&self, id: u64, member: &Member) -> bool {
-        let found = Self::identify(&self.network, &member.addr).await;
-        found.is_ok_and(|found| found.id == id && found.incarnation == member.incarnation)
+    /// The answer of a member, if it runs with its disk. This leader does, whether or not it can call itself.
+    async fn answer_of(&self, id: u64) -> Option<wire::IdentifyResponse> {
+        let member = self.member(id)?;
+        if id == self.raft.metrics().borrow().id {
+            return Some(wire::IdentifyResponse::default());
+        }
+        self.network
+            .find(&member, &self.network.locate(&member))
+            .await
+    }
+
+    fn knows(&self, id: u64, member: &Member) -> bool {
+        self.member(id)
+            .is_some_and(|known| known.incarnation == member.incarnation)
+    }
+
+    fn displaced_by(&self, id: u64, member: &Member) -> BTreeMap<u64, Member> {
+        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let displaced = group
+            .nodes()
+            .filter(|(other, it)| **other == id || it.addr == member.addr);
+        displaced.map(|(id, it)| (*id, it.clone())).collect()
     }
 
     /// Waits for other changes, and confirms that this member leads and knows all earlier changes.

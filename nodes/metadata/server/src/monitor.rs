@@ -4,7 +4,7 @@ use openraft::ServerState;
 use roadstead_telemetry::metrics::{MemberMetrics, RaftRole, RaftStatus};
 
 use crate::contacts::Contacts;
-use crate::store::MemberStore;
+use crate::store::{DiskTrouble, MemberStore};
 use crate::types::Raft;
 
 /// Reads the state of a running member. Cheap to clone.
@@ -28,6 +28,9 @@ impl MemberMonitor {
         if let Some(reason) = self.store.failure().borrow().clone() {
             return Some(format!("the disk has failed: {reason}"));
         }
+        if self.store.hangs() {
+            return Some(DiskTrouble::Hangs.to_string());
+        }
         let metrics = self.raft.metrics().borrow().clone();
         if let Err(stopped) = &metrics.running_state {
             return Some(stopped.to_string());
@@ -50,7 +53,8 @@ impl MemberMonitor {
 
     fn status(&self) -> RaftStatus {
         let metrics = self.raft.metrics().borrow().clone();
-        let leader = self.contacts.leader(&metrics);
+        let failed = self.store.failure().borrow().is_some() || self.store.hangs();
+        let leader = self.contacts.leader(&metrics).filter(|_| !failed);
         let last_log = metrics.last_log_index.unwrap_or(0);
         let replication = metrics.replication.unwrap_or_default();
         let others = replication.iter().filter(|(id, _)| **id != metrics.id);
@@ -61,7 +65,6 @@ impl MemberMonitor {
         let (open_sessions, nodes) = self
             .store
             .read(|machine| (machine.open_sessions() as u64, machine.nodes().len() as u64));
-        let failed = self.store.failure().borrow().is_some();
         RaftStatus {
             role: if failed || metrics.running_state.is_err() {
                 RaftRole::Stopped

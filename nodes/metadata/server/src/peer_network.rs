@@ -1,5 +1,7 @@
 //! Raft calls to the other members. Snapshots have a connection of their own, so that they delay no heartbeat.
 
+mod addresses;
+
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -35,7 +37,7 @@ use crate::lagging_follower::{FollowerLag, is_just_behind};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::store::MemberStore;
-use crate::types::{Member, Raft, TypeConfig, Vote, decode, encode};
+use crate::types::{Incarnation, Member, Raft, TypeConfig, Vote, decode, encode};
 
 /// Pause between attempts to reach an unavailable member.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -67,6 +69,8 @@ pub(crate) struct PeerNetwork {
     connections: Arc<Mutex<HashMap<(String, Lane), MemberConnection>>>,
     /// The ids of the members from before 1.0.0, by address. They get no raft call, and theirs are refused.
     outdated: Arc<Mutex<HashMap<String, u64>>>,
+    /// The recorded and the present address of each member that has moved.
+    moves: Arc<Mutex<HashMap<Incarnation, (String, String)>>>,
     pub(crate) contacts: Contacts,
 }
 
@@ -91,6 +95,7 @@ impl PeerNetwork {
             metrics,
             connections: Arc::default(),
             outdated: Arc::default(),
+            moves: Arc::default(),
             contacts: Contacts::default(),
         }
     }
@@ -174,7 +179,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     async fn new_client(&mut self, target: u64, node: &Member) -> PeerConnection {
         PeerConnection {
             network: self.clone(),
-            addr: node.addr.clone(),
+            member: node.clone(),
             to: addressee(target, node),
             acknowledged: None,
             lag: FollowerLag::default(),
@@ -186,7 +191,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     network: PeerNetwork,
-    addr: String,
+    member: Member,
     to: wire::Addressee,
     /// The last call, if the member acknowledged commands in it.
     acknowledged: Option<SentCommands>,
@@ -202,8 +207,8 @@ impl PeerConnection {
         Ok(wire::RaftRequest { to, request })
     }
 
-    fn client(&self) -> Result<PeerClient<MemberConnection>, Status> {
-        self.network.peer(&self.addr, Lane::Raft)
+    fn client(&self, lane: Lane) -> Result<PeerClient<MemberConnection>, Status> {
+        self.network.peer(&self.network.locate(&self.member), lane)
     }
 }
 
@@ -253,7 +258,7 @@ impl RaftNetwork<TypeConfig> for PeerConnection {
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
         let request = self.request(&rpc)?;
-        answer(async { self.client()?.vote(request).await }.await)
+        answer(async { self.client(Lane::Raft)?.vote(request).await }.await)
     }
 
     async fn full_snapshot(
@@ -288,12 +293,12 @@ impl PeerConnection {
         request: wire::RaftRequest,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
         let (contacts, id) = (&self.network.contacts, self.to.id);
-        contacts.record_append(id, &self.addr);
-        let mut called = async { self.client()?.append(request).await }.await;
+        contacts.record_append(id, &self.member.addr);
+        let mut called = async { self.client(Lane::Raft)?.append(request).await }.await;
         match &mut called {
             Ok(response) => {
                 let callers = response.get_mut().callers.take();
-                contacts.record_answer(id, &self.addr, callers.unwrap_or_default());
+                contacts.record_answer(id, &self.member.addr, callers.unwrap_or_default());
             }
             Err(status) => contacts.record_failure(id, status),
         }
@@ -324,7 +329,7 @@ impl PeerConnection {
         });
         let pieces = stream::iter(std::iter::once(first).chain(rest));
         self.network.metrics.snapshot_sent();
-        let mut client = self.network.peer(&self.addr, Lane::Snapshots)?;
+        let mut client = self.client(Lane::Snapshots)?;
         let response = client.snapshot(pieces).await?.into_inner().response;
         decode(&response).map_err(unfit)
     }

@@ -1,6 +1,5 @@
 //! A member of the group, independent of its network and disk.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use roadstead_machine::Machine;
@@ -18,7 +17,7 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-use crate::bootstrap::Bootstrap;
+use crate::bootstrap::{Admission, Bootstrap, MemberList};
 use crate::callers::Callers;
 use crate::election::ElectionTimer;
 use crate::hand_over::hand_over;
@@ -37,10 +36,9 @@ use crate::store::MemberStore;
 use crate::tag_relay::TagRelay;
 use crate::types::Raft;
 
-/// Identity, clocks and initial state of a member.
+/// Addresses, clocks and initial state of a member.
 pub(crate) struct MemberSettings {
-    pub(crate) id: u64,
-    pub(crate) peers: BTreeMap<u64, String>,
+    pub(crate) list: MemberList,
     pub(crate) clock: Clock,
     pub(crate) elapsed: BootClock,
     pub(crate) import: Option<Vec<u8>>,
@@ -52,6 +50,9 @@ pub(crate) struct RaftMember {
     pub(crate) store: MemberStore,
     pub(crate) raft: Raft,
     pub(crate) network: PeerNetwork,
+    /// Cancelled when an operator has given up the group.
+    pub(crate) retired: CancellationToken,
+    admission: Arc<Admission>,
     callers: Callers,
     last_known: LastKnownState,
     metrics: MemberMetrics,
@@ -70,17 +71,39 @@ impl RaftMember {
         let network = PeerNetwork::new(connector, store.clone(), metrics.clone());
         let (logs, states) = (store.logs(), store.states());
         let config = Arc::new(raft_config()?);
-        let raft = Raft::new(settings.id, config, network.clone(), logs, states).await?;
+        let raft = Raft::new(store.id(), config, network.clone(), logs, states).await?;
         Ok(Self {
             settings,
             last_known: LastKnownState::new(store.clone()),
             store,
             raft,
             network,
+            retired: CancellationToken::new(),
+            admission: Arc::default(),
             callers: Callers::default(),
             metrics,
             started: Instant::now(),
         })
+    }
+
+    /// The recorded address, if this member has another one and its disk answers there: two copies of a disk would vote twice.
+    pub(crate) async fn original(&self) -> Option<String> {
+        let group = self
+            .raft
+            .with_raft_state(|it| Arc::clone(it.membership_state.effective()));
+        let recorded = group
+            .await
+            .ok()?
+            .membership()
+            .get_node(&self.store.id())?
+            .clone();
+        if recorded.addr == self.settings.list.own
+            || recorded.incarnation != self.store.incarnation()
+        {
+            return None;
+        }
+        self.network.find(&recorded, &recorded.addr).await?;
+        Some(recorded.addr)
     }
 
     /// Metrics and health, also while the member runs.
@@ -97,8 +120,9 @@ impl RaftMember {
     pub(crate) fn start_helpers(&self, stop: &CancellationToken) -> Proposer {
         let workers = Supervisor::until(stop);
         let bootstrap = Bootstrap {
-            id: self.settings.id,
-            peers: self.settings.peers.clone(),
+            id: self.store.id(),
+            list: self.settings.list.clone(),
+            admission: Arc::clone(&self.admission),
             raft: self.raft.clone(),
             store: self.store.clone(),
             network: self.network.clone(),
@@ -121,8 +145,8 @@ impl RaftMember {
             workers.spawn("import", import.run(state));
         }
         let elections = ElectionTimer {
-            id: self.settings.id,
-            incarnation: self.store.incarnation(),
+            id: self.store.id(),
+            store: self.store.clone(),
             raft: self.raft.clone(),
             network: self.network.clone(),
             proposer: proposer.clone(),
@@ -153,11 +177,13 @@ impl RaftMember {
 
     fn peer_service(&self) -> PeerServer<PeerService> {
         PeerServer::new(PeerService {
-            id: self.settings.id,
+            id: self.store.id(),
             raft: self.raft.clone(),
             store: self.store.clone(),
             network: self.network.clone(),
             callers: self.callers.clone(),
+            machines: self.settings.list.machines(),
+            admission: Arc::clone(&self.admission),
         })
         .max_decoding_message_size(PEER_MESSAGE_BYTES)
         .max_encoding_message_size(PEER_MESSAGE_BYTES)
@@ -192,12 +218,13 @@ impl RaftMember {
     }
 
     fn cluster_service(&self, reads: ReadBarrier) -> ClusterServer<ClusterService> {
-        let configured = self.settings.peers.keys().copied().collect();
         ClusterServer::new(ClusterService {
             raft: self.raft.clone(),
             store: self.store.clone(),
             contacts: self.network.contacts.clone(),
-            group: MembershipAdmin::new(self.raft.clone(), self.network.clone(), reads, configured),
+            group: MembershipAdmin::new(self.raft.clone(), self.network.clone(), reads),
+            admission: Arc::clone(&self.admission),
+            retired: self.retired.clone(),
             last_known: self.last_known.clone(),
             started: self.started,
             clock: Arc::clone(&self.settings.clock),

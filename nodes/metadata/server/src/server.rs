@@ -1,23 +1,31 @@
 //! A process that runs one member, until it is drained or its disk fails.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use roadstead_metadata_client::boot_clock;
 use roadstead_metadata_client::transport::{ClusterIdentity, SecretUse, incoming};
 use roadstead_util::{Clock, Supervisor};
 use tokio::net::TcpListener;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::service::InterceptorLayer;
 
+use crate::bootstrap::MemberList;
 use crate::monitor::MemberMonitor;
 use crate::raft_member::{MemberSettings, RaftMember};
-use crate::store::{MemberStore, MemberStoreError};
+use crate::store::{DiskTrouble, MemberStore, MemberStoreError};
 
 /// Name of the database in the member's directory.
 const FILE: &str = "raft.redb";
+
+/// Extension of the database after its group was given up.
+const RETIRED: &str = "redb.lost";
+
+/// A fraction of the time after which a disk hangs.
+const CHECK_DISK_EVERY: Duration = Duration::from_millis(500);
 
 /// Bytes of an imported state at most: it is one log entry.
 const IMPORT_BYTES: usize = 32 << 20;
@@ -26,12 +34,11 @@ const IMPORT_BYTES: usize = 32 << 20;
 #[derive(derive_more::Debug)]
 #[debug("Options({id:?})")]
 pub struct MemberOptions {
-    /// The id of this member in `peers`.
-    pub id: u64,
+    /// Without one, the disk has the id, and a new disk draws it.
+    pub id: Option<u64>,
     /// Directory for the log and snapshots.
     pub dir: PathBuf,
-    /// The members that form the first group: `host:port` by id, including this one.
-    pub peers: BTreeMap<u64, String>,
+    pub list: MemberList,
     pub identity: ClusterIdentity,
     pub clock: Clock,
     /// Initial state, if the group has none yet (see `roadstead_metadata_client::read_state`).
@@ -45,6 +52,19 @@ pub enum MemberStartError {
         path: PathBuf,
         source: MemberStoreError,
     },
+    #[error(
+        "metadata.dir: {} is damaged ({source}): remove the file and start again; the other members send the state. If most \
+         members have lost theirs, run `roadstead cluster recover` afterwards",
+        path.display()
+    )]
+    Damaged {
+        path: PathBuf,
+        source: MemberStoreError,
+    },
+    #[error(
+        "metadata.dir is a copy of the member that runs at {0}: stop that one to move it, or empty this directory to add one"
+    )]
+    Copy(String),
     #[error("the state to import has {0} bytes; the limit is {IMPORT_BYTES}")]
     ImportTooLarge(usize),
     #[error("raft: {0}")]
@@ -60,6 +80,9 @@ pub enum MemberFailure {
     Disk(String),
     #[error("raft: {0}")]
     Raft(String),
+    /// The log is set aside: the next start is blank.
+    #[error("`roadstead cluster recover` has given up this member's group")]
+    Retired,
     #[error("serving: {0}")]
     Serve(#[from] tonic::transport::Error),
 }
@@ -70,6 +93,7 @@ pub enum MemberFailure {
 pub struct Server {
     identity: ClusterIdentity,
     member: RaftMember,
+    path: PathBuf,
 }
 
 impl Server {
@@ -86,22 +110,34 @@ impl Server {
         {
             return Err(MemberStartError::ImportTooLarge(state.len()));
         }
-        let (id, identity) = (options.id, options.identity);
-        let path = options.dir.join(FILE);
-        let store = MemberStore::open(&path, id);
-        let store = store.map_err(|source| MemberStartError::Store { path, source })?;
+        let (identity, path) = (options.identity, options.dir.join(FILE));
+        let store = match MemberStore::open(&path, options.id) {
+            Ok(store) => store,
+            Err(source) if source.is_damage() => {
+                return Err(MemberStartError::Damaged { path, source });
+            }
+            Err(source) => return Err(MemberStartError::Store { path, source }),
+        };
         let settings = MemberSettings {
-            id,
-            peers: options.peers,
+            list: options.list,
             clock: options.clock,
             elapsed: boot_clock(),
             import: options.import,
         };
         let connector = Arc::new(identity.clone());
-        Ok(Self {
-            identity,
-            member: RaftMember::start(settings, store, connector).await?,
-        })
+        let member = RaftMember::start(settings, store, connector).await?;
+        match member.original().await {
+            Some(addr) => Err(MemberStartError::Copy(addr)),
+            None => Ok(Self {
+                identity,
+                member,
+                path,
+            }),
+        }
+    }
+
+    pub fn id(&self) -> u64 {
+        self.member.store.id()
     }
 
     /// Metrics and health, also while the member runs.
@@ -129,6 +165,7 @@ impl Server {
         let proposer = member.start_helpers(&stop);
         let (network, raft) = (member.network.clone(), member.raft.clone());
         Supervisor::until(&stop).spawn("releases", network.follow_releases(raft));
+        Supervisor::until(&stop).spawn("disk", log_trouble(member.store.clone()));
         let serving = tonic::transport::Server::builder()
             .layer(InterceptorLayer::new(SecretUse::of(&self.identity)))
             .add_routes(member.routes(proposer.clone(), &stop))
@@ -137,10 +174,44 @@ impl Server {
             served = serving => served.map_err(MemberFailure::from),
             failed = member.fails() => Err(failed),
             () = member.drained(&drain, &proposer) => Ok(()),
+            hanging = hangs_after(&drain, &member.store) => Err(hanging),
+            () = member.retired.cancelled() => Err(MemberFailure::Retired),
         };
-        if let Err(error) = member.raft.shutdown().await {
+        stop.cancel();
+        let stopped = tokio::select! {
+            stopped = member.raft.shutdown() => stopped,
+            hanging = hangs_after(&stop, &member.store) => return Err(hanging),
+        };
+        if let Err(error) = stopped {
             tracing::error!(%error, "could not shut down raft");
         }
+        if matches!(ended, Err(MemberFailure::Retired)) {
+            let moved = std::fs::rename(&self.path, self.path.with_extension(RETIRED));
+            moved.map_err(|error| MemberFailure::Disk(error.to_string()))?;
+        }
         ended
+    }
+}
+
+/// Raft can neither hand over nor shut down while it waits for a write.
+async fn hangs_after(ending: &CancellationToken, store: &MemberStore) -> MemberFailure {
+    ending.cancelled().await;
+    while !store.hangs() {
+        sleep(CHECK_DISK_EVERY).await;
+    }
+    MemberFailure::Disk(DiskTrouble::Hangs.to_string())
+}
+
+async fn log_trouble(store: MemberStore) {
+    let mut logged = None;
+    loop {
+        sleep(CHECK_DISK_EVERY).await;
+        let trouble = store.trouble();
+        match trouble {
+            _ if trouble == logged => {}
+            Some(trouble) => tracing::warn!("this member cannot keep up, because {trouble}"),
+            None => tracing::info!("the disk of this member keeps up again"),
+        }
+        logged = trouble;
     }
 }

@@ -77,12 +77,9 @@ pub(crate) fn status(
         present: machine.present(clock).0,
         certificates: certificates(machine),
         clock: Some(clock.0),
-        secret: None,
-        degraded_nodes: Vec::new(),
-        node_clocks: Vec::new(),
-        reports: Vec::new(),
         entry_format: roadstead_machine::ENTRY_FORMAT,
         changes: Some(changes(machine, machine.present(clock))),
+        ..wire::StatusResponse::default()
     })
 }
 

@@ -5,12 +5,14 @@
 //! unknown until the file is opened again.
 
 mod disk;
+mod health;
 mod log;
 mod replay;
 mod state;
 mod writer;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +29,7 @@ use crate::types::{
     EncodingError, GroupMembership, Incarnation, LogId, RaftEntry, SnapshotMeta, Vote,
 };
 use disk::Disk;
+pub(crate) use health::DiskTrouble;
 pub(crate) use log::LogStore;
 pub(crate) use state::StateStore;
 use writer::LogWriter;
@@ -61,6 +64,24 @@ pub enum MemberStoreError {
     State(FormatError),
     #[error("cannot read random bytes: {0}")]
     Randomness(getrandom::Error),
+}
+
+impl MemberStoreError {
+    /// Whether the file is damaged, and not merely unreadable, in use, or of a newer release.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Database(error) => match &**error {
+                redb::Error::Io(error) => matches!(error.kind(), UnexpectedEof | InvalidData),
+                other => matches!(other, redb::Error::Corrupted(_)),
+            },
+            Self::Form { source, .. } => {
+                matches!(source, EncodingError::Damaged(_) | EncodingError::Empty)
+            }
+            Self::State(error) => !matches!(error, FormatError::Newer { .. }),
+            Self::Gap(_) => true,
+            Self::InUse | Self::OtherMember(_) | Self::Randomness(_) => false,
+        }
+    }
 }
 
 impl<E: Into<redb::Error>> From<E> for MemberStoreError {
@@ -110,12 +131,12 @@ struct MemberStoreState {
 pub(crate) struct MemberStore(Arc<MemberStoreState>);
 
 impl MemberStore {
-    /// Opens or creates the file. Blocks.
-    pub(crate) fn open(path: &Path, id: u64) -> Result<Self, MemberStoreError> {
+    /// Opens or creates the file. Without `id`, the member has that of the file. Blocks.
+    pub(crate) fn open(path: &Path, id: Option<u64>) -> Result<Self, MemberStoreError> {
         Self::on(Disk::open(path)?, id)
     }
 
-    fn on(disk: Disk, id: u64) -> Result<Self, MemberStoreError> {
+    fn on(disk: Disk, id: Option<u64>) -> Result<Self, MemberStoreError> {
         Self::written_by(disk, id, |disk| Ok(LogWriter::start(disk)?))
     }
 
@@ -126,17 +147,17 @@ impl MemberStore {
         id: u64,
         pace: WriteDelay,
     ) -> Result<Self, MemberStoreError> {
-        Self::written_by(Disk::on(backend)?, id, |disk| {
+        Self::written_by(Disk::on(backend)?, Some(id), |disk| {
             Ok(LogWriter::paced(disk, pace))
         })
     }
 
     fn written_by(
         disk: Disk,
-        id: u64,
+        id: Option<u64>,
         writer: impl FnOnce(Arc<Disk>) -> Result<LogWriter, MemberStoreError>,
     ) -> Result<Self, MemberStoreError> {
-        let incarnation = disk.settle(id)?;
+        let (id, incarnation) = disk.settle(id)?;
         let (log, state) = disk.load()?;
         let disk = Arc::new(disk);
         let writer = writer(Arc::clone(&disk))?;
@@ -152,6 +173,10 @@ impl MemberStore {
             invalidated: AtomicU64::new(invalidated),
             invalidates: Notify::new(),
         })))
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.0.id
     }
 
     pub(crate) fn incarnation(&self) -> Incarnation {
@@ -212,6 +237,14 @@ impl MemberStore {
     /// The reason of a failed write, once one has failed.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<String>> {
         self.0.writer.failure()
+    }
+
+    pub(crate) fn trouble(&self) -> Option<DiskTrouble> {
+        self.0.writer.times.lock().trouble()
+    }
+
+    pub(crate) fn hangs(&self) -> bool {
+        self.trouble() == Some(DiskTrouble::Hangs)
     }
 
     /// Reports the duration of writes to these metrics.

@@ -10,7 +10,7 @@ use roadstead_metadata_client::{
     BUDGET, Command, Metadata as _, Outcome, RemoteMetadata, Segment, SessionId, SessionOrigin,
     Timestamp, boot_clock,
 };
-use roadstead_metadata_server::{MemberFailure, MemberOptions, Server};
+use roadstead_metadata_server::{MemberFailure, MemberList, MemberOptions, Server};
 use roadstead_oci::{Algorithm, Hasher};
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::{RejoinRequest, StatusResponse};
@@ -36,9 +36,13 @@ struct Running {
 
 fn start(id: u64, dir: &Path, peers: &BTreeMap<u64, String>, listener: TcpListener) -> Running {
     let options = MemberOptions {
-        id,
+        id: Some(id),
         dir: dir.join(id.to_string()),
-        peers: peers.clone(),
+        list: MemberList {
+            own: peers[&id].clone(),
+            all: peers.values().cloned().collect(),
+            may_found: None,
+        },
         identity: identity(),
         clock: system_clock(),
         import: None,

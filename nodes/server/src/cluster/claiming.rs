@@ -15,12 +15,13 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_util::FailureStreak;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
 use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_marks};
-use crate::storage::{BucketLocation, BucketStart, full, store_error};
+use crate::storage::{BucketLocation, BucketStart, LastStart, full, store_error};
 
 /// Of several nodes that write an object at the same time, one succeeds. In a bucket that ignores conditions all do,
 /// and the last write stays: after this time, all have written.
@@ -46,17 +47,22 @@ impl StorageClaiming {
         // The members may have started only now.
         self.remote.check_releases(BUDGET).await?;
         self.remote.set_cluster(cluster);
-        let last = self.start.as_ref().and_then(BucketStart::postponed);
-        let last = last.filter(|last| last.cluster == cluster.to_string());
         let mut unclaimed = Some(claimed);
-        let (store, proof) = match last {
-            Some(last) => (last.store.clone(), self.proof()),
+        let (store, proof) = match self.store_of_last_start(cluster) {
+            Some(store) => (store, self.proof()),
             None => match Box::pin(self.claim(cluster, None, &mut unclaimed)).await {
-                // As during an outage, the node joins first.
-                Err(error) if full::is_full(&error) => {
-                    let store = self.known_store(cluster).await.ok_or(error)?;
-                    tracing::warn!("{}", full::NO_ROOM);
-                    (store, self.proof())
+                // While the storage is full or fails, the node joins first.
+                Err(error)
+                    if full::is_full(&error)
+                        || (self.postponed().is_some() && store_error(&error).is_some()) =>
+                {
+                    if full::is_full(&error) {
+                        tracing::warn!("{}", full::NO_ROOM);
+                    }
+                    match self.store_of_last_start(cluster) {
+                        Some(store) => (store, self.proof()),
+                        None => (self.known_store(cluster).await.ok_or(error)?, self.proof()),
+                    }
                 }
                 outcome => outcome?,
             },
@@ -74,8 +80,20 @@ impl StorageClaiming {
         })
     }
 
+    fn postponed(&self) -> Option<&LastStart> {
+        self.start.as_ref()?.postponed()
+    }
+
+    /// The id of the storage, if the start is postponed and the last one was in this cluster.
+    fn store_of_last_start(&self, cluster: ClusterId) -> Option<String> {
+        let last = self.postponed()?;
+        (last.cluster == cluster.to_string()).then(|| last.store.clone())
+    }
+
     /// The id of the storage, if this cluster has served it.
     async fn known_store(&self, cluster: ClusterId) -> Option<String> {
+        // Reads are refused until a probe has shown that only writes fail.
+        let _or_refused = timeout(SETTLE, self.driver.health().until_working()).await;
         let found = self.driver.get(&own::CLUSTER_ID, MARK_BYTES).await.ok()?;
         let mark = mark(&*self.driver).await.ok()?;
         (found == cluster.to_string()).then(|| self.store_id(&mark))
@@ -102,11 +120,15 @@ impl StorageClaiming {
         claimed: &mut Option<oneshot::Sender<Claim>>,
     ) -> Result<(String, StorageProof)> {
         let attempt = || Box::pin(self.try_claim(cluster, joined_as));
-        let outcome = match &self.start {
-            Some(start) if start.postponed().is_some() => start.claim(attempt).await,
-            _ if joined_as.is_some() => full::until_room(attempt).await,
+        let mut outcome = match &self.start {
+            Some(start) if start.postponed().is_some() || joined_as.is_none() => {
+                start.claim(attempt).await
+            }
             _ => attempt().await,
         };
+        if joined_as.is_some() && outcome.as_ref().is_err_and(|it| store_error(it).is_some()) {
+            outcome = full::until_room(attempt).await;
+        }
         let (claim, mark, proof) = match outcome {
             Err(error) if self.config.storage.read_only && is_write_refused(&error) => return Err(error.context(
                 "storage.maintenance.readonly: a node of a cluster writes below roadstead/ also in read-only mode; allow that, \
@@ -189,7 +211,7 @@ pub(super) fn root_setting(driver: &DriverKind) -> String {
 }
 
 /// The way in which nodes prove that the claim is held.
-fn liveness(driver: &DriverKind) -> Liveness {
+pub(super) fn liveness(driver: &DriverKind) -> Liveness {
     match driver {
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => Liveness::Answers,
         DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
@@ -228,7 +250,7 @@ async fn check_cluster(store: &dyn Driver, name: &str) -> Result<()> {
 
 fn other_cluster(name: &str, found: &[u8]) -> anyhow::Error {
     anyhow!(
-        "cluster.metadata: this metadata service has the cluster id {name}, but the storage belongs to cluster {}. If all members of that cluster are lost, remove roadstead/cluster from the storage; uploads in progress are then lost",
+        "cluster.metadata: this metadata service has the cluster id {name}, but the storage belongs to cluster {}. If the members of that cluster are lost, run `roadstead cluster recover`, which will remove roadstead/cluster from the storage; uploads in progress are then lost",
         String::from_utf8_lossy(found).escape_debug()
     )
 }

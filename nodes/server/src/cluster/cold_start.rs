@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::claiming::root_setting;
+use super::recovery::RECOVERY;
 use super::start_records::{
     AUTH, NO_AUTH, RecordKey, RecordName, SECRETS, SecretsCopy, TOKENS, decode_secrets,
 };
@@ -195,8 +196,8 @@ impl ColdNode {
     pub async fn until_storage_is_taken(&self) -> anyhow::Error {
         loop {
             sleep(CLAIM_CHECK_INTERVAL).await;
-            if let Err(taken @ ClaimError::InUse { .. }) =
-                Claim::is_made_by(&*self.store, &self.cluster).await
+            if let Err(taken) = Claim::is_made_by(&*self.store, &self.cluster).await
+                && matches!(&taken, ClaimError::InUse { host } if host != RECOVERY)
                 && !has_quorum(Arc::clone(&self.remote)).await
             {
                 return anyhow::Error::new(taken)

@@ -15,6 +15,7 @@ pub(super) fn keep(
 ) -> impl Future<Output = ExitCode> + use<> {
     // The claim of a node is not released, since the other nodes hold it, too.
     let of_node = store.node.as_mut().and_then(|node| node.claim.take());
+    let given_up = store.node.as_ref().map(|node| node.claim_given_up.clone());
     let (mut own, postponed) = (store.claim.clone(), store.postponed.take());
     async move {
         let keeping = Box::pin(async {
@@ -28,7 +29,11 @@ pub(super) fn keep(
                 }
                 (None, None) => own.clone()?,
             };
-            Some(format!("the storage {}", claim.keep().await))
+            let lost = given_up
+                .unwrap_or_default()
+                .run_until_cancelled_owned(claim.keep())
+                .await?;
+            Some(format!("the storage {lost}"))
         });
         if let Some(Some(lost)) = stop.run_until_cancelled(keeping).await {
             tracing::error!("{lost}: stopping without further writes");

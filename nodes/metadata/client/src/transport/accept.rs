@@ -52,9 +52,14 @@ pub fn incoming(
                         let _stopped = authenticated.send(Ok(stream)).await;
                         return;
                     }
+                    // Also the cluster's own processes give up on a busy machine.
+                    Ok(Err(error)) if error.kind() != io::ErrorKind::InvalidData => {
+                        tracing::debug!(%peer, %error, "a connection ended during its handshake");
+                        return;
+                    }
                     Ok(Err(error)) => refusal(&error, auth),
                     Err(_elapsed) => {
-                        tracing::warn!(%peer, "closed a connection whose handshake took more than 5 s: the peer is overloaded, or not a process of this cluster");
+                        tracing::warn!(%peer, "closed a connection whose handshake took more than 5 s: the peer or this machine may be overloaded");
                         return;
                     }
                 };

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::VoterState;
-use crate::membership::MembershipAdmin;
+use crate::membership::incarnation;
 use crate::peer_network::{Lane, PeerNetwork, addressee};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
@@ -60,7 +60,7 @@ pub(super) async fn ask_all(
     };
     let mut answers = FuturesUnordered::new();
     for (voter, member) in state.voters().filter(|(voter, _)| *voter != id) {
-        let asking = ask(network, &member.addr, question(voter, member));
+        let asking = ask(network, member, question(voter, member));
         answers.push(async move { (voter, timeout(ANSWER_WITHIN, asking).await) });
     }
     let (mut granted, mut both_ways) = (BTreeSet::from([id]), BTreeSet::from([id]));
@@ -90,10 +90,10 @@ fn is_quorum(state: &VoterState, members: &BTreeSet<u64>) -> bool {
 
 async fn ask(
     network: &PeerNetwork,
-    addr: &str,
+    member: &Member,
     question: wire::PreVoteRequest,
 ) -> Result<wire::PreVoteResponse, Status> {
-    let mut peer = network.peer(addr, Lane::Raft)?;
+    let mut peer = network.peer(&network.locate(member), Lane::Raft)?;
     Ok(peer.pre_vote(question).await?.into_inner())
 }
 
@@ -113,9 +113,11 @@ pub(crate) async fn answer_pre_vote(
     if !answer.granted {
         return Ok(answer);
     }
-    let calling = MembershipAdmin::identify(network, &request.addr);
-    let found = timeout(CALL_BACK_WITHIN, calling).await;
-    let reaches_caller = matches!(found, Ok(Ok(found)) if found.incarnation == from.incarnation);
+    let (addr, incarnation) = (request.addr, incarnation(&from.incarnation)?);
+    let caller = Member { addr, incarnation };
+    let addr = network.locate(&caller);
+    let found = timeout(CALL_BACK_WITHIN, network.find(&caller, &addr)).await;
+    let reaches_caller = matches!(found, Ok(Some(_)));
     // A leader may have called meanwhile.
     Ok(wire::PreVoteResponse {
         reaches_caller,

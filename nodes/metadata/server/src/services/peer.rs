@@ -1,6 +1,9 @@
 //! Raft calls from other members. Each call names the incarnation of the receiver's disk. A member that lost its disk
 //! refuses them, so it never votes without the log that it had acknowledged.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use roadstead_proto::metadata::v1 as wire;
@@ -9,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::bootstrap::Admission;
 use crate::callers::Callers;
 use crate::election::{VoterState, answer_pre_vote};
 use crate::peer_network::PeerNetwork;
@@ -27,6 +31,8 @@ pub(crate) struct PeerService {
     pub(crate) store: MemberStore,
     pub(crate) network: PeerNetwork,
     pub(crate) callers: Callers,
+    pub(crate) machines: Vec<String>,
+    pub(crate) admission: Arc<Admission>,
 }
 
 impl PeerService {
@@ -79,12 +85,30 @@ fn failed(error: impl std::fmt::Display) -> Status {
 impl Peer for PeerService {
     async fn identify(
         &self,
-        _request: Request<wire::IdentifyRequest>,
+        request: Request<wire::IdentifyRequest>,
     ) -> Result<Response<wire::IdentifyResponse>, Status> {
+        let wire::IdentifyRequest {
+            from,
+            addr,
+            invites,
+        } = request.into_inner();
+        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        if let Some(from) = from
+            && let Some(caller) = group.membership().get_node(&from.id)
+            && from.incarnation == caller.incarnation
+        {
+            self.network.follow(caller, addr).await?;
+        }
+        if invites == self.store.incarnation() {
+            self.admission.is_invited.store(true, Ordering::Relaxed);
+        }
         Ok(Response::new(wire::IdentifyResponse {
             id: self.id,
             incarnation: self.store.incarnation().to_vec(),
             blank: self.store.is_blank(),
+            machines: self.machines.clone(),
+            invited: self.admission.is_invited.load(Ordering::Relaxed),
+            hangs: self.store.hangs(),
         }))
     }
 

@@ -21,6 +21,9 @@ pub(super) const SNAPSHOT_STATE: &str = "snapshot-state";
 const MEMBER: &str = "member";
 const INCARNATION: &str = "incarnation";
 
+/// Short enough to read, and apart from configured ids. The rare second member with an id is refused.
+const DRAWN_IDS: std::ops::Range<u64> = 100_000..1_000_000;
+
 /// Page cache of redb. The log is in memory anyway: this holds the pages that a commit touches.
 const CACHE_BYTES: usize = 1 << 20;
 
@@ -53,17 +56,18 @@ impl Disk {
         Ok(Self { database })
     }
 
-    /// Binds the file to a member, and creates its incarnation once.
-    pub(super) fn settle(&self, id: u64) -> Result<Incarnation, MemberStoreError> {
-        if let Some(member) = self.value::<u64>(MEMBER)?
-            && member != id
-        {
-            return Err(MemberStoreError::OtherMember(member));
-        }
-        if let Some(incarnation) = self.value(INCARNATION)? {
-            return Ok(incarnation);
+    /// Binds the file to a member, and creates its incarnation once; without `id`, its id, too.
+    pub(super) fn settle(&self, id: Option<u64>) -> Result<(u64, Incarnation), MemberStoreError> {
+        if let (Some(member), Some(incarnation)) = (self.value(MEMBER)?, self.value(INCARNATION)?) {
+            if id.is_some_and(|id| id != member) {
+                return Err(MemberStoreError::OtherMember(member));
+            }
+            return Ok((member, incarnation));
         }
         let incarnation: Incarnation = random_bytes().map_err(MemberStoreError::Randomness)?;
+        let [a, b, c, d, ..] = incarnation;
+        let drawn = u64::from(u32::from_be_bytes([a, b, c, d])) % (DRAWN_IDS.end - DRAWN_IDS.start);
+        let id = id.unwrap_or(DRAWN_IDS.start + drawn);
         let write = self.database.begin_write()?;
         {
             let mut meta = write.open_table(META)?;
@@ -75,7 +79,7 @@ impl Disk {
             meta.insert(INCARNATION, encode(&incarnation).map_err(form)?.as_slice())?;
         }
         write.commit()?;
-        Ok(incarnation)
+        Ok((id, incarnation))
     }
 
     /// Loads log and state.

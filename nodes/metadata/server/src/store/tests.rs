@@ -18,7 +18,7 @@ struct Fresh;
 impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Fresh {
     async fn build(&self) -> Result<(TempDir, LogStore, StateStore), StorageError> {
         let dir = tempfile::tempdir().unwrap();
-        let store = MemberStore::open(&dir.path().join("raft.redb"), 1).unwrap();
+        let store = MemberStore::open(&dir.path().join("raft.redb"), Some(1)).unwrap();
         Ok((dir, store.logs(), store.states()))
     }
 }
@@ -55,11 +55,11 @@ async fn a_restarted_leader_does_not_continue_its_term() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("raft.redb");
     for (leader, read) in [(1, Vote::new(2, 1)), (3, Vote::new_committed(2, 3))] {
-        let store = MemberStore::open(&path, 1).unwrap();
+        let store = MemberStore::open(&path, Some(1)).unwrap();
         let confirmed = Vote::new_committed(2, leader);
         store.logs().save_vote(&confirmed).await.unwrap();
         drop(store);
-        let store = MemberStore::open(&path, 1).unwrap();
+        let store = MemberStore::open(&path, Some(1)).unwrap();
         assert_eq!(store.logs().read_vote().await.unwrap(), Some(read));
     }
 }
@@ -68,11 +68,11 @@ async fn a_restarted_leader_does_not_continue_its_term() {
 async fn acknowledged_writes_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("deeper/raft.redb");
-    let store = MemberStore::open(&path, 1).unwrap();
+    let store = MemberStore::open(&path, Some(1)).unwrap();
     let incarnation = store.incarnation();
     assert!(store.is_blank());
     assert!(matches!(
-        MemberStore::open(&path, 1),
+        MemberStore::open(&path, Some(1)),
         Err(MemberStoreError::InUse)
     ));
     let vote = Vote::new(2, 1);
@@ -86,7 +86,7 @@ async fn acknowledged_writes_survive_a_restart() {
     store.logs().purge(entries[3].log_id).await.unwrap();
     drop((builder, store));
 
-    let store = MemberStore::open(&path, 1).unwrap();
+    let store = MemberStore::open(&path, Some(1)).unwrap();
     assert_eq!(store.incarnation(), incarnation);
     assert!(!store.is_blank());
     assert_eq!(store.logs().read_vote().await.unwrap(), Some(vote));
@@ -99,7 +99,7 @@ async fn acknowledged_writes_survive_a_restart() {
     assert_eq!(applied, Some(entries[4].log_id));
     drop(store);
     assert!(matches!(
-        MemberStore::open(&path, 2),
+        MemberStore::open(&path, Some(2)),
         Err(MemberStoreError::OtherMember(1))
     ));
 }
@@ -109,7 +109,7 @@ fn only_the_owner_can_read_the_file() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("raft.redb");
-    let _store = MemberStore::open(&path, 1).unwrap();
+    let _store = MemberStore::open(&path, Some(1)).unwrap();
     let mode = std::fs::metadata(path).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 }
@@ -117,7 +117,7 @@ fn only_the_owner_can_read_the_file() {
 #[tokio::test]
 async fn a_late_command_has_no_effect() {
     let dir = tempfile::tempdir().unwrap();
-    let store = MemberStore::open(&dir.path().join("raft.redb"), 1).unwrap();
+    let store = MemberStore::open(&dir.path().join("raft.redb"), Some(1)).unwrap();
     let mut late = entry(10, 1);
     if let EntryPayload::Normal(LogPayload::Commands(commands)) = &mut late.payload {
         commands[0].until = Timestamp(9);
@@ -135,7 +135,7 @@ async fn a_late_command_has_no_effect() {
 #[tokio::test]
 async fn only_a_group_without_a_state_imports_one() {
     let dir = tempfile::tempdir().unwrap();
-    let store = MemberStore::open(&dir.path().join("raft.redb"), 1).unwrap();
+    let store = MemberStore::open(&dir.path().join("raft.redb"), Some(1)).unwrap();
     let import = |index, secret: u8| {
         let mut machine = Machine::default();
         machine.apply(LogEntry {
@@ -201,7 +201,7 @@ async fn no_write_is_acknowledged_after_a_full_disk() {
         inner: InMemoryBackend::new(),
         full: Arc::clone(&full),
     };
-    let store = MemberStore::on(Disk::on(backend).unwrap(), 1).unwrap();
+    let store = MemberStore::on(Disk::on(backend).unwrap(), Some(1)).unwrap();
     store.logs().blocking_append([entry(0, 1)]).await.unwrap();
     full.store(true, Ordering::Relaxed);
     assert!(store.logs().blocking_append([entry(1, 1)]).await.is_err());
@@ -215,7 +215,7 @@ async fn no_write_is_acknowledged_after_a_full_disk() {
 #[tokio::test]
 async fn messages_to_members_are_limited_and_never_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let store = MemberStore::open(&dir.path().join("raft.redb"), 1).unwrap();
+    let store = MemberStore::open(&dir.path().join("raft.redb"), Some(1)).unwrap();
     let large = |index| {
         let mut entry = entry(index, 1);
         entry.payload = EntryPayload::Normal(LogPayload::Import(vec![0; 700 << 10]));

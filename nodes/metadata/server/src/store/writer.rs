@@ -3,15 +3,17 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use openraft::storage::LogFlushed;
+use parking_lot::Mutex;
 use redb::WriteTransaction;
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
 
 use super::MemberStoreError;
 use super::disk::{Disk, LOG, META};
+use super::health::{HANGS_AFTER, WriteTimes};
 use crate::types::TypeConfig;
 
 /// Writes in one transaction at most, which bounds the time until the first of them is synced.
@@ -43,6 +45,7 @@ pub(super) struct LogWriter {
     thread: Option<JoinHandle<()>>,
     failed: watch::Receiver<Option<String>>,
     metrics: Arc<OnceLock<MemberMetrics>>,
+    pub(super) times: Arc<Mutex<WriteTimes>>,
 }
 
 impl LogWriter {
@@ -82,6 +85,7 @@ impl LogWriter {
             thread: None,
             failed: failure,
             metrics: Arc::clone(&metrics),
+            times: Arc::default(),
         };
         let writer = WriterThread {
             disk,
@@ -89,6 +93,7 @@ impl LogWriter {
             failure: None,
             failed,
             metrics,
+            times: Arc::clone(&this.times),
         };
         (this, writer)
     }
@@ -121,10 +126,16 @@ impl LogWriter {
 }
 
 impl Drop for LogWriter {
-    /// Closes the file with the last handle, so that it can be opened again.
+    /// Closes the file with the last handle, so that it can be opened again. A disk that hangs is left behind.
     fn drop(&mut self) {
         self.requests = None;
-        let thread = self.thread.take();
+        let (thread, began) = (self.thread.take(), Instant::now());
+        while thread.as_ref().is_some_and(|it| !it.is_finished()) {
+            if began.elapsed() > HANGS_AFTER {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
         if thread.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread that writes the raft log has failed");
         }
@@ -149,6 +160,7 @@ struct WriterThread {
     failure: Option<String>,
     failed: watch::Sender<Option<String>>,
     metrics: Arc<OnceLock<MemberMetrics>>,
+    times: Arc<Mutex<WriteTimes>>,
 }
 
 impl WriterThread {
@@ -156,10 +168,10 @@ impl WriterThread {
     fn write(&mut self, first: WriteRequest) {
         let more = std::iter::from_fn(|| self.queue.try_recv().ok()).take(BATCH - 1);
         let (tasks, waiting): (Vec<LogWrite>, Vec<_>) = std::iter::once(first).chain(more).unzip();
-        let begun = Instant::now();
-        if self.failure.is_none()
-            && let Err(error) = commit(&self.disk, &tasks)
-        {
+        self.times.lock().begin();
+        let committed = self.failure.is_none().then(|| commit(&self.disk, &tasks));
+        let took = self.times.lock().end();
+        if let Some(Err(error)) = committed {
             let reason = error.to_string();
             tracing::error!(error = %reason, "cannot write the raft log: this member stops");
             self.failed.send_replace(Some(reason.clone()));
@@ -167,7 +179,7 @@ impl WriterThread {
         } else if self.failure.is_none()
             && let Some(metrics) = self.metrics.get()
         {
-            metrics.synced(begun.elapsed());
+            metrics.synced(took);
         }
         for waiting in waiting.into_iter().flatten() {
             let failure = self.failure.clone().map(io::Error::other);

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::disk::Disk;
 use super::net::{Net, Process};
 use super::{Mutant, chance, truth};
+use crate::bootstrap::MemberList;
 use crate::raft_member::{MemberSettings, RaftMember};
 use crate::store::MemberStore;
 use crate::types::Vote;
@@ -93,13 +94,12 @@ impl Member {
             truth::look(|truth| truth.has_disk(self.id, store.incarnation()));
         }
         let settings = MemberSettings {
-            id: self.id,
-            // A spare member is configured with itself too.
-            peers: peers
-                .clone()
-                .into_iter()
-                .chain([(self.id, self.address.clone())])
-                .collect(),
+            list: MemberList {
+                own: self.address.clone(),
+                // A spare member is configured with itself too.
+                all: peers.values().chain([&self.address]).cloned().collect(),
+                may_found: None,
+            },
             clock: self.clock(),
             elapsed: elapsed(),
             import: self.import.clone(),

@@ -8,6 +8,7 @@ mod costs;
 mod disk;
 mod link_cache;
 mod member;
+mod moves;
 mod net;
 mod node;
 mod operator;

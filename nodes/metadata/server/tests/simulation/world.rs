@@ -112,6 +112,12 @@ impl World {
         self.members[member].start(&self.net, &self.peers).await;
     }
 
+    /// Gives a member another address, in the lists of all that start from now on.
+    pub(super) fn relocate(&mut self, member: usize, address: String) {
+        self.peers.insert(self.members[member].id, address.clone());
+        self.members[member].address = address;
+    }
+
     pub(super) fn start_nodes(&mut self, count: usize) {
         for node in &mut self.nodes[..count] {
             node.start(&self.net, &self.sessions, &self.links);

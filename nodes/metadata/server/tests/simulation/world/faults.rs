@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    fn storm(&mut self) {
+    pub(crate) fn storm(&mut self) {
         let faults = NetworkFaults {
             delay: 1..chance::within(5..400),
             lost: chance::within(0..25),

@@ -1,0 +1,34 @@
+//! A process whose cluster was lost starts again in place: all that it remembers belongs to that cluster.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::sync::OnceLock;
+
+use anyhow::{Error, Result};
+
+/// Whether the process starts again after its drain.
+static IS_REQUESTED: OnceLock<()> = OnceLock::new();
+/// An operator's signal ends the process, also during that drain.
+static IS_SIGNALLED: OnceLock<()> = OnceLock::new();
+
+/// To be called before the drain begins.
+pub(crate) fn request() {
+    tracing::warn!("this process starts again, because of `roadstead cluster recover`");
+    IS_REQUESTED.get_or_init(|| ());
+}
+
+pub(crate) fn forbid() {
+    IS_SIGNALLED.get_or_init(|| ());
+}
+
+/// Replaces the process with a new start of the same command line. Returns only if that is not wanted, or fails.
+pub fn if_requested() -> Result<()> {
+    if IS_REQUESTED.get().is_none() || IS_SIGNALLED.get().is_some() {
+        return Ok(());
+    }
+    let mut words = std::env::args_os();
+    let error = Command::new(words.next().unwrap_or_default())
+        .args(words)
+        .exec();
+    Err(Error::new(error).context("could not start again; start this process by hand"))
+}
