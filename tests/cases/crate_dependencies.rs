@@ -54,6 +54,7 @@ const ALLOWED: &str = "
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
+    fuzz: archive config content metadata-client oci replication storage-driver
     mock-http:
     models: machine oci replication
     tests: config metadata-client mock-http oci powercut

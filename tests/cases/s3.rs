@@ -10,6 +10,8 @@ mod large;
 pub(crate) mod last_known;
 mod listings;
 mod many_tags;
+mod policies;
+mod real_stores;
 mod reference;
 mod retries;
 pub(crate) mod sharing;

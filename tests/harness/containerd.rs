@@ -82,7 +82,7 @@ impl<'a> Containerd<'a> {
     }
 
     #[track_caller]
-    fn ctr(&self, args: &[&str]) -> Output {
+    pub fn ctr(&self, args: &[&str]) -> Output {
         self.host
             .run("ctr")
             .deadline(CLIENT)

@@ -18,12 +18,16 @@ pub enum ProxyFault {
     /// This many requests for images get this status and error code; others are forwarded. With `usize::MAX`, all
     /// requests of any kind are refused.
     Refused(usize, u16, &'static str),
-    /// Requests with this method (`COPY` for copies) and this text in their target get 403, as from a policy.
+    /// Requests with this method (`COPY` for copies, empty for any) and this text in their target get 403, as from a policy.
     Denied(&'static str, &'static str),
     /// From the first request with this text in its target on, those for images get 403.
     DeniedFrom(&'static str),
     /// Each `PUT` is refused, as by a bucket at its quota.
     Full,
+    /// Each `PUT` gets 503.
+    NoWrites,
+    /// As a store whose disks are gone: it lists keys and knows the missing ones, but returns and takes no object.
+    NoObjects,
     /// Another server answers all requests: with this status, content type and body.
     Foreign(u16, &'static str, &'static str),
     /// Requests get 503 `SlowDown` with a `Retry-After` of so many seconds.
@@ -186,7 +190,9 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 drop(fault);
                 return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
             }
-            ProxyFault::Denied(only, text) => denial(only == shown && target.contains(text)),
+            ProxyFault::Denied(only, text) => {
+                denial(["", shown].contains(&only) && target.contains(text))
+            }
             ProxyFault::DeniedFrom(text) => {
                 let is_denied = target.contains(text) && is_for_image(target);
                 if is_denied {
@@ -197,6 +203,9 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             ProxyFault::Full => first
                 .starts_with("PUT")
                 .then(|| refusal(400, "QuotaExceeded")),
+            ProxyFault::NoWrites | ProxyFault::NoObjects => {
+                (method == "PUT").then(|| refusal(503, ""))
+            }
             ProxyFault::Foreign(status, kind, body) => Some(page(status, kind, body)),
             ProxyFault::Throttled(seconds) => {
                 Some(refusal(503, "SlowDown").header("Retry-After", seconds))
@@ -265,7 +274,14 @@ fn forward(
         }
         forwarded
     } else {
-        server.peek(&mut [0])?;
+        let mut status = [0; 10];
+        server.peek(&mut status)?;
+        if fault == ProxyFault::NoObjects
+            && head.contains("x-id=GetObject")
+            && status == *b"HTTP/1.1 2"
+        {
+            return refuse(client, &refusal(500, "InternalError"));
+        }
         delay(fault, head.lines().next().unwrap_or_default(), shared);
         forward_all(&server, &client, shared)
     };

@@ -19,17 +19,23 @@ pub(crate) enum Executor {
     ThisProcess(Box<OpenStorage>),
 }
 
-/// Tries the socket in the storage root, then the storage itself, then the mailbox in it.
+/// For a command that changes the storage, of which the disk cache's notes would know nothing.
 pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor> {
+    let executor = executor_of_dry_run(config, instance).await?;
+    if matches!(executor, Executor::ThisProcess(_)) {
+        roadstead_last_known::discard_saved_links(config);
+    }
+    Ok(executor)
+}
+
+/// Tries the socket in the storage root, then the storage itself, then the mailbox in it.
+pub(crate) async fn executor_of_dry_run(config: &Config, instance: &str) -> Result<Executor> {
     // If no registry answers, none serves this root, or the lock will report it.
     if let Ok(client) = socket(config).await {
         return Ok(Executor::Server(client));
     }
     match Box::pin(storage::open(config, instance)).await {
-        Ok(opened) => {
-            roadstead_last_known::discard_saved_links(config);
-            Ok(Executor::ThisProcess(Box::new(opened)))
-        }
+        Ok(opened) => Ok(Executor::ThisProcess(Box::new(opened))),
         Err(refused) if full::is_full(&refused) => Err(refused),
         Err(refused) => Ok(Executor::Server(mailbox(config).await.ok_or(refused)?)),
     }

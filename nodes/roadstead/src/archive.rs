@@ -22,7 +22,7 @@ struct CommonArguments {
     /// The configuration file, as with --config.
     #[arg(value_name = "CONFIG")]
     second: Option<PathBuf>,
-    /// Only these repositories, separated by commas: `team/app` or `team/**`. A pattern may end in its tags: `team/app:v1.*`.
+    /// Only these repositories, separated by commas: `team/app` or `team/**`. A pattern may end in its tags, or in a digest: `team/app:v1.*`, `team/app@sha256:…`.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     repositories: Vec<String>,
     /// Only these tags, separated by commas: `v*`. Signatures and other referrers follow their images.

@@ -35,7 +35,7 @@ const COLLECTING: &str = "the registry collects garbage";
 const CANCEL_ACCEPTED: &str = "The registry has accepted the request. If a collection is running, it ends, \
     and the registry logs `garbage collection: cancelled`; otherwise nothing changes.";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "options of the command line")]
 pub(crate) struct CollectArguments {
     /// List content that would be removed, without removing it.
@@ -113,7 +113,12 @@ async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<E
     let mut config = Box::new(config.clone());
     config.storage.read_only &= is_dry_run;
     admin::check_storage(&config)?;
-    match admin::executor(&config, instance).await {
+    let executor = if is_dry_run {
+        admin::executor_of_dry_run(&config, instance).await
+    } else {
+        admin::executor(&config, instance).await
+    };
+    match executor {
         Err(error) if format!("{error:#}").contains(" is in use by ") => Err(error).context(
             "garbage-collect cannot use the storage while a registry serves it; stop the registry first",
         ),

@@ -78,7 +78,7 @@ fn a_bucket_that_refuses_an_operation_of_pushes_is_reported_until_it_allows_it()
 }
 
 fn a_node_reports_it(proxy: &FaultProxy) {
-    proxy.set(ProxyFault::Denied("PUT", "X-Amz-Signature"));
+    proxy.set(ProxyFault::Denied("PUT", ".signed-write"));
     let mut cluster = Cluster::start(0);
     cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "node"));
     cluster.add();

@@ -163,7 +163,7 @@ fn each_operation_that_a_bucket_refuses_is_named_with_its_permission() {
     for (method, text, name, permission) in [
         ("GET", "list-type", "list", "s3:ListBucket"),
         ("PUT", "", "write", "s3:PutObject"),
-        ("PUT", "X-Amz-Signature", "signed write", "presigned"),
+        ("PUT", ".signed-write", "signed write", "presigned"),
         (
             "POST",
             "?uploads",
@@ -172,13 +172,15 @@ fn each_operation_that_a_bucket_refuses_is_named_with_its_permission() {
         ),
         ("PUT", "partNumber", "multipart upload", "UploadPart"),
         ("COPY", "", "copy", "s3:GetObject and s3:PutObject"),
-        ("GET", "X-Amz-Signature", "signed URL", "redirect.disable"),
     ] {
         let name = format!("storage: {name}");
         without(method, text)
             .fails(&[&name])
             .has(&name, "failed", permission);
     }
+    without("", "X-Amz-Signature")
+        .passes()
+        .has("storage: signed URL", "warning", "itself");
     without("DELETE", "uploadId").passes().has(
         "storage: abort upload",
         "warning",

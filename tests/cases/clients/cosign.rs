@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use roadstead_tests::registry::command;
 use roadstead_tests::site::EVERYTHING;
-use roadstead_tests::{Content, Image, Options, Registry, Run, Site, tools, wait_for};
+use roadstead_tests::{
+    Content, FaultProxy, Image, Options, ProxyFault, Registry, Run, Seaweed, Site, seaweed, tools,
+    wait_for, wait_until,
+};
 
 use super::workstation::{CHALLENGES, LOGIN, MIRRORED, Workstation};
 use crate::retention::runs::{has_any, retention};
@@ -114,6 +117,46 @@ fn an_immutable_tag_is_signed_twice_and_verified_also_through_a_mirror() {
             signer.assert_signed(format, &mirror.image(&format!("{MIRRORED}/{name}")), 2);
         }
     }
+    signer.here.assert_no_other_host_was_asked();
+}
+
+#[test]
+fn pinned_images_are_verified_during_an_outage_of_the_bucket() {
+    let Some(signer) = Signer::new() else { return };
+    let seaweed = Seaweed::start();
+    let (proxy, cache) = (FaultProxy::to(seaweed.addr()), signer.here.path("cache"));
+    let cache = format!(
+        "  cache: {{disk: {{dir: '{}', maxsize: 100MB, pinned: [app]}}}}\n",
+        cache.display()
+    );
+    let storage = seaweed::storage(&proxy.addr().to_string(), "signed") + &cache;
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let images = ["app:bundle", "app:tag"].map(|it| registry.image(it));
+    for ((format, image), seed) in FORMATS.into_iter().zip(&images).zip(90..) {
+        signer.push(image, seed);
+        signer.sign_and_attest(format, image);
+    }
+    let last = signer.push(&registry.image("app:last"), 92);
+    let notes = signer.here.path("cache/roadstead-cache/notes/last-known");
+    wait_until("the repository is surveyed", crate::s3::SOON, || {
+        std::fs::read_to_string(&notes).is_ok_and(|it| {
+            last.documents()
+                .all(|part| it.contains(part.digest.as_str()))
+        })
+    });
+    proxy.set(ProxyFault::Down);
+    wait_until("the outage is noticed", crate::s3::SOON, || {
+        registry
+            .repository("app")
+            .manifest("unknown")
+            .header("roadstead-degraded")
+            .is_some()
+    });
+    for (format, image) in FORMATS.into_iter().zip(&images) {
+        signer.assert_signed(format, image, 1);
+    }
+    // By default, cosign looks for bundles first.
+    signer.verify(&["verify"], FORMATS[0], &images[1]).ok();
     signer.here.assert_no_other_host_was_asked();
 }
 

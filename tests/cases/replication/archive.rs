@@ -1,6 +1,7 @@
 //! `roadstead export` and `roadstead import`.
 
 mod clients;
+mod parts;
 mod protections;
 
 use std::path::{Path, PathBuf};

@@ -2,11 +2,15 @@
 //! machine's metadata service.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use roadstead_mock_http::{MockServer, Response};
 use roadstead_tests::run::Run;
 use roadstead_tests::seaweed::ADMIN;
-use roadstead_tests::{Options, Registry, Seaweed, registry, scratch};
+use roadstead_tests::{Image, Options, Registry, Seaweed, registry, scratch, wait_until};
+use roadstead_util::{TimeFormat, system_clock};
 use serde_json::json;
 
 /// A bucket of this store, without configured keys.
@@ -78,22 +82,39 @@ fn serve(directory: &Path, storage: &str) -> Run {
 
 /// The variables of Kubernetes and ECS.
 #[test]
-fn container_credentials_are_used() {
-    let server = MockServer::start(|request| {
+fn container_credentials_are_used_and_no_redirect_ends_early_with_them() {
+    let seconds = Arc::new(AtomicU64::new(12));
+    let lifetime = Arc::clone(&seconds);
+    let server = MockServer::start(move |request| {
         assert_eq!(
             (request.method.as_str(), request.target.as_str()),
             ("GET", "/keys")
         );
         let (key, secret) = ADMIN;
-        let credentials = json!({"AccessKeyId": key, "SecretAccessKey": secret, "Token": "", "Expiration": "2126-01-01T00:00:00Z"});
-        Response::json(200, credentials)
+        let end = TimeFormat::Second
+            .of(system_clock()() + Duration::from_secs(lifetime.load(Ordering::SeqCst)));
+        Response::json(
+            200,
+            json!({"AccessKeyId": key, "SecretAccessKey": secret, "Token": "", "Expiration": end}),
+        )
     });
     let url = format!("{}/keys", server.url());
     let seaweed = Seaweed::start();
-    let options = Options::default().storage(storage(&seaweed, "container"));
-    let options = options
+    let storage = storage(&seaweed, "container").replace("disable: true", "disable: false");
+    let options = Options::default()
+        .storage(storage)
         .env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url)
         .env("AWS_EC2_METADATA_DISABLED", "true");
-    let registry = Registry::roadstead(options);
-    registry.client().get("/v2/").expect_status(200);
+    let (registry, image) = (Registry::roadstead(options), Image::new(1).build());
+    let (app, blob) = (registry.repository("app"), image.config());
+    app.push_blob(&blob.bytes, &blob.digest).expect_status(201);
+    let get = || {
+        app.client()
+            .get(&app.path(&format!("blobs/{}", blob.digest)))
+    };
+    assert_eq!(get().expect_status(200).body, blob.bytes);
+    seconds.store(3600, Ordering::SeqCst);
+    wait_until("clients are redirected", super::SOON, || {
+        get().status == 307
+    });
 }

@@ -3,6 +3,7 @@
 mod access;
 mod foreign;
 mod nodes;
+mod partial;
 mod restarts;
 
 use std::fs;

@@ -52,8 +52,10 @@ pub(super) async fn check(
         Ok(None) => {
             return Finding::warning(
                 NAME,
-                "this login cannot sign URLs: the registry sends all blobs itself, and collects garbage only while it is stopped",
-                "grant it Service Account Token Creator (Google) or Storage Blob Delegator (Azure)",
+                "this login cannot sign URLs that the store takes: the registry sends all blobs itself; at Azure and Google it collects garbage only while it is stopped",
+                format!(
+                    "grant it Service Account Token Creator (Google), Storage Blob Delegator (Azure), or presigned requests and credentials for an hour (S3), {DISABLE}"
+                ),
             );
         }
         Err(error) => {

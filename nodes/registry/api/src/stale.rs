@@ -25,19 +25,19 @@ pub(crate) fn has_store_failed(api: &Api) -> bool {
     known.is_enabled() && (known.is_outage() || has_setback())
 }
 
-/// The `fresh` response, or else the last-known response that `fallback` makes. In an outage that comes first, except for the tag
-/// of a mirror whose upstream works.
+/// The `fresh` response, or else the last-known response that `fallback` makes. In an outage that comes first, except for a tag
+/// or a list, which `may_change`, of a mirror whose upstream works.
 pub(crate) async fn answer<F: Future<Output = Option<Stale<HandlerResult>>>>(
     api: &Api,
     request: &ApiRequest,
-    is_tag: bool,
+    may_change: bool,
     mut fresh: Pin<&mut impl Future<Output = HandlerResult>>,
     fallback: impl Fn() -> F,
 ) -> HandlerResult {
     let mut is_asked = false;
     let answered = 'answered: {
         if api.registry.last_known.is_outage() {
-            let mirrored = request.mirrored.as_ref().filter(|_| is_tag);
+            let mirrored = request.mirrored.as_ref().filter(|_| may_change);
             if let Some(mirrored) = mirrored.filter(|it| it.repository.may_ask_upstream()) {
                 match timeout(UPSTREAM_WITHIN, &mut fresh).await {
                     Ok(answered) => break 'answered answered,

@@ -7,18 +7,19 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
-use roadstead_config::RequiredPlatforms;
+use parking_lot::Mutex;
 use roadstead_content::{Content, History, RegistryError, RepositoryFilter, RepositoryNames};
-use roadstead_oci::{Digest, Hasher, Name, References, Tag};
+use roadstead_oci::{Descriptor, Digest, Hasher, Manifest, Name, References, Shape, Tag};
 use roadstead_repository::{read_revisions, read_tags};
 use roadstead_storage_driver::StoreError;
 
 use crate::error::{ArchiveError, found, refusal, refuse};
 use crate::image::{Image, ManifestSource, PartKind, Repository, Root, parts_of};
 use crate::import::names::EntryName;
+use crate::layout::docker::SavedImage;
 use crate::layout::index::NewIndex;
 use crate::layout::writer::LayoutWriter;
-use crate::layout::{Layout, LayoutSource, sound_manifest};
+use crate::layout::{Layout, LayoutSource, needs_all_platforms, sound_manifest};
 use crate::report::{ImageStatus, Observer, Tracker};
 use crate::selection::Selection;
 
@@ -35,8 +36,6 @@ pub struct ExportOptions {
     /// Accepts indexes of which the registry lacks some platforms.
     pub partial: bool,
     pub overwrite: bool,
-    /// Manifests that are stored only so that their deletion can be undone. They travel only with a tag or an index.
-    pub deleted: HashSet<(Name, Digest)>,
 }
 
 /// The push time of a tag, given the time of its file.
@@ -54,6 +53,7 @@ pub async fn export(
         content,
         options,
         push_time,
+        absent: Mutex::default(),
     };
     let (mut planned, mut sizes) = (Vec::new(), HashMap::new());
     let (mut names, earlier) = (
@@ -85,7 +85,11 @@ pub async fn export(
     let mut export = Export {
         source: &source,
         writer: LayoutWriter::create(path, options.overwrite)?,
-        index: NewIndex::new(options.selection.is_one_repository()),
+        index: NewIndex::new(
+            options.selection.is_one_repository(),
+            content.backend.config.http.host.as_deref(),
+        ),
+        for_docker: Vec::new(),
         omitted: HashSet::new(),
         tracker: Tracker::new(observer, images, sizes),
     };
@@ -95,7 +99,11 @@ pub async fn export(
             Box::pin(export.image(&repository, root)).await?;
         }
     }
-    export.writer.finish(&export.index.encode()?)
+    let index = export.index.encode(&source.absent.lock())?;
+    export.writer.finish(
+        &index,
+        serde_json::json!(export.for_docker).to_string().as_bytes(),
+    )
 }
 
 /// The images of earlier exports.
@@ -127,7 +135,10 @@ impl<'a> Earlier<'a> {
         let (content, mut blobs) = (self.content, HashSet::new());
         for key in [Some(name.clone()), None] {
             for &(layout, digest) in self.images.get(&key).into_iter().flatten() {
-                let source = LayoutSource { layout, content };
+                let source = EarlierSource {
+                    source: LayoutSource { layout, content },
+                    has_manifests: matches!(layout.blob(digest), Ok(Some(_))),
+                };
                 let parts = refusal(Box::pin(parts_of(&source, name, digest)).await)?;
                 let parts = parts.into_iter().flatten();
                 blobs.extend(
@@ -141,15 +152,39 @@ impl<'a> Earlier<'a> {
     }
 }
 
+/// The manifests that an earlier export had. Only for a copy of its index does the registry supply them.
+struct EarlierSource<'a> {
+    source: LayoutSource<'a>,
+    has_manifests: bool,
+}
+
+impl ManifestSource for EarlierSource<'_> {
+    async fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<Bytes>, ArchiveError> {
+        let layout = self.source.layout;
+        if layout.absent.as_ref().is_some_and(|it| it.contains(digest))
+            || (self.has_manifests && layout.blob(digest)?.is_none())
+        {
+            return Ok(None);
+        }
+        self.source.manifest(name, digest).await
+    }
+
+    fn missing(&self, _: &Name, _: &Digest, _is_platform: bool) -> Option<String> {
+        None
+    }
+}
+
 struct StoreSource<'a> {
     content: &'a Content,
     options: &'a ExportOptions,
     push_time: &'a PushTimes,
+    /// The platforms that the registry lacks.
+    absent: Mutex<BTreeSet<Digest>>,
 }
 
 impl StoreSource<'_> {
     /// The oldest tag comes first, so that an import keeps their order for retention.
-    async fn repository(&self, name: Name) -> Result<Repository, RegistryError> {
+    async fn repository(&self, name: Name) -> Result<Repository, ArchiveError> {
         let (store, selection) = (&*self.content.backend.store, &self.options.selection);
         let history = self.content.backend.journal.push_times(&name, None).await;
         let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
@@ -164,9 +199,17 @@ impl StoreSource<'_> {
         tags.sort_unstable();
         let mut repository = Repository::new(name.clone());
         for (_, tag, digest) in tags {
-            let is_selected = selection.select(Some(&name), Some(&tag));
+            let is_selected = selection.select(Some(&name), Some(&tag), &digest);
             let tag = Some(tag);
             repository.add(Root { tag, digest }, is_selected);
+        }
+        for digest in selection.digests(&name) {
+            if refusal(self.manifest(&name, digest).await)? != Ok(None) {
+                repository.add(
+                    Root::untagged(digest.clone()),
+                    selection.select(Some(&name), None, digest),
+                );
+            }
         }
         if !repository.selected.is_empty() || self.options.untagged {
             Box::pin(self.add_untagged(&mut repository)).await?;
@@ -179,11 +222,10 @@ impl StoreSource<'_> {
         let (name, reader) = (repository.name.clone(), &self.content.manifests.reader);
         let manifests = read_revisions(&*self.content.backend.store, &name).await?;
         let manifests: BTreeSet<Digest> = manifests.into_iter().map(|it| it.0).collect();
-        let is_deleted = |it: &Digest| self.options.deleted.contains(&(name.clone(), it.clone()));
-        let is_linked = |it: &Digest| manifests.contains(it) && !is_deleted(it);
+        let is_linked = |it: &Digest| manifests.contains(it);
         let (mut next, mut index, mut seen) = (Vec::new(), None, HashSet::new());
         if self.options.untagged {
-            next.extend(manifests.iter().filter(|it| is_linked(it)).cloned());
+            next.extend(manifests.iter().cloned());
         } else {
             next.extend(repository.selected.iter().map(|it| it.digest.clone()));
             index = self.content.referrers.index_of(&name).await?;
@@ -197,8 +239,7 @@ impl StoreSource<'_> {
                     next.extend(index.iter().flat_map(|it| it.referrers(digest, None)));
                     next.extend(repository.attached_to(digest).map(|it| it.digest.clone()));
                     // An index may list layers, which must not be read as manifests.
-                    let is_manifest = |it: &&Digest| manifests.contains(*it) || is_deleted(it);
-                    next.extend(read.manifests.iter().filter(is_manifest).cloned());
+                    next.extend(read.manifests.iter().filter(|it| is_linked(it)).cloned());
                     if !is_linked(digest) {
                         continue;
                     }
@@ -208,7 +249,9 @@ impl StoreSource<'_> {
                         continue;
                     }
                     repository.add_referrer(digest, read.subjects);
-                    if self.options.untagged && self.options.selection.select(Some(&name), None) {
+                    if self.options.untagged
+                        && self.options.selection.select(Some(&name), None, digest)
+                    {
                         repository.add(Root::untagged(digest.clone()), true);
                     }
                 }
@@ -268,9 +311,8 @@ impl ManifestSource for StoreSource<'_> {
         if !is_platform {
             return Some(lacks);
         }
-        let required = &self.content.backend.config.validation.indexes;
-        let is_required = *required == RequiredPlatforms::All && !self.options.partial;
-        is_required
+        self.absent.lock().insert(digest.clone());
+        (needs_all_platforms(self.content) && !self.options.partial)
             .then(|| format!("{lacks}, or export the index without this platform with --partial"))
     }
 }
@@ -279,6 +321,7 @@ struct Export<'a, 'o> {
     source: &'a StoreSource<'a>,
     writer: LayoutWriter,
     index: NewIndex,
+    for_docker: Vec<SavedImage>,
     /// Of the present repository.
     omitted: HashSet<Digest>,
     tracker: Tracker<'o>,
@@ -314,11 +357,47 @@ impl Export<'_, '_> {
         }
         for root in image.roots() {
             let bytes = self.manifest(name, &root.digest).await?;
-            let added = self.index.add(name, root, &bytes);
+            let added = self.index.add(name, root, &bytes, *root != image.root);
             if let Some((digest, bytes)) = added.map_err(RegistryError::from)?
                 && !self.writer.has(&digest)
             {
                 self.write_whole(&digest, &bytes)?;
+            }
+        }
+        Box::pin(self.list_for_docker(image)).await
+    }
+
+    /// That list has one platform for a name: this machine's, or else the first.
+    async fn list_for_docker(&mut self, image: &Image) -> Result<(), ArchiveError> {
+        let (name, mut next) = (&image.repository, Some(image.root.digest.clone()));
+        let architecture = if cfg!(target_arch = "aarch64") {
+            "arm64"
+        } else {
+            "amd64"
+        };
+        let is_native = |it: &Descriptor| {
+            it.platform
+                .as_ref()
+                .is_some_and(|it| it.os == "linux" && it.architecture == architecture)
+        };
+        while let Some(digest) = next.take() {
+            let manifest = Manifest::parse(&self.manifest(name, &digest).await?, None);
+            match manifest.map_err(RegistryError::from)?.shape {
+                Shape::Index { manifests } => {
+                    let present = manifests
+                        .into_iter()
+                        .filter(|it| image.manifests().any(|part| part.digest == it.digest));
+                    next = present.min_by_key(|it| !is_native(it)).map(|it| it.digest);
+                }
+                Shape::Image { config, layers } => {
+                    let full_name = image
+                        .root
+                        .tag
+                        .as_ref()
+                        .map(|_| self.index.full_name(name, &image.root));
+                    self.for_docker
+                        .extend(SavedImage::of(full_name, &config, &layers));
+                }
             }
         }
         Ok(())

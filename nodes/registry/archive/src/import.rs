@@ -52,14 +52,23 @@ pub async fn import(
     observer: &mut dyn Observer,
 ) -> Result<(), ArchiveError> {
     let source = LayoutSource { layout, content };
-    let assigning = names::assign(&source, &options.selection, &options.renaming);
-    let (repositories, unnamed) = Box::pin(assigning).await?;
+    let assigning = names::assign(&source, &options.selection, &options.renaming, observer);
+    let names::Assignment {
+        repositories,
+        mut failed,
+        nameless,
+    } = Box::pin(assigning).await?;
     options.selection.refuse_unmatched("the layout")?;
     let (mut images, mut sizes) = (Vec::new(), HashMap::new());
     for repository in &repositories {
         let roots = Box::pin(repository.images(&source, &mut sizes)).await?;
         images.extend(roots.into_iter().map(|root| (repository, root)));
     }
+    failed.extend(
+        nameless
+            .into_iter()
+            .filter(|it| !sizes.contains_key(&it.digest)),
+    );
     if let Some(tag) = options.renaming.to.as_ref().and_then(|it| it.tag.as_ref()) {
         let digests: HashSet<_> = images.iter().map(|(_, root)| &root.digest).collect();
         if digests.len() > 1 {
@@ -74,7 +83,7 @@ pub async fn import(
         }
     }
     let mut import = Import {
-        tracker: Tracker::new(observer, images.len() + unnamed.len(), sizes),
+        tracker: Tracker::new(observer, images.len() + failed.len(), sizes),
         source: &source,
         overwrite: options.overwrite,
         receiver,
@@ -84,7 +93,7 @@ pub async fn import(
         repeated: HashSet::new(),
         to_repeat: VecDeque::new(),
     };
-    for outcome in unnamed {
+    for outcome in failed {
         import.tracker.report(outcome);
     }
     for (repository, root) in &images {

@@ -1,20 +1,23 @@
 //! Reading an OCI image layout, or an archive of `docker save`. All of it is untrusted.
 
-mod docker;
+pub(crate) mod docker;
 mod files;
 pub(crate) mod index;
+pub(crate) mod platforms;
 mod tar_members;
 pub(crate) mod writer;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use roadstead_config::RequiredPlatforms;
 use roadstead_content::{Content, RegistryError, StoredManifest};
-use roadstead_oci::{Digest, Name, Reference};
+use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_util::format_size;
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::error::{ArchiveError, found, refuse};
 use crate::image::ManifestSource;
@@ -31,8 +34,11 @@ const MARKER_LIMIT: usize = 1 << 16;
 pub struct Layout {
     files: Files,
     pub(crate) entries: Vec<IndexEntry>,
-    /// An archive of `docker save` has no manifests, and other names for its blobs.
-    manifests: HashMap<Digest, Bytes>,
+    /// The platforms that were left out of its indexes, if it says so, as our exports do.
+    pub(crate) absent: Option<BTreeSet<Digest>>,
+    /// Manifests that the import makes: for an archive of `docker save`, and for the platforms that a layout has of an index.
+    manifests: Mutex<HashMap<Digest, Bytes>>,
+    /// Such an archive has other names for its blobs.
     blob_names: HashMap<Digest, String>,
 }
 
@@ -50,17 +56,23 @@ impl Layout {
         if let Some(marker) = &marker {
             check_version(&marker.whole(MARKER_LIMIT)?)?;
         }
+        let (entries, absent) = index
+            .as_ref()
+            .map(index::read)
+            .transpose()?
+            .unwrap_or_default();
         let mut layout = Self {
-            entries: index
-                .as_ref()
-                .map(index::read)
-                .transpose()?
-                .unwrap_or_default(),
+            entries,
+            absent,
             files,
-            manifests: HashMap::new(),
+            manifests: Mutex::default(),
             blob_names: HashMap::new(),
         };
-        if layout.entries.is_empty() && !layout.read_docker_archive()? && index.is_none() {
+        // An interrupted export may have its list for docker already.
+        let is_interrupted = marker.is_some() && index.is_none();
+        if is_interrupted
+            || (layout.entries.is_empty() && !layout.read_docker_archive()? && index.is_none())
+        {
             return refuse(match marker {
                 Some(_) => {
                     "the layout has no index.json: its export or its copy was interrupted; repeat that"
@@ -71,6 +83,14 @@ impl Layout {
             });
         }
         Ok(layout)
+    }
+
+    /// Returns the digest of a manifest that the import has made.
+    fn add_manifest(&self, manifest: &Value) -> Digest {
+        let bytes = Bytes::from(manifest.to_string());
+        let digest = Digest::of(Algorithm::CANONICAL, &bytes);
+        self.manifests.lock().insert(digest.clone(), bytes);
+        digest
     }
 
     /// Its bytes are not checked yet.
@@ -112,7 +132,7 @@ pub(crate) struct LayoutSource<'a> {
 
 impl ManifestSource for LayoutSource<'_> {
     async fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<Bytes>, ArchiveError> {
-        if let Some(made) = self.layout.manifests.get(digest) {
+        if let Some(made) = self.layout.manifests.lock().get(digest) {
             return Ok(Some(made.clone()));
         }
         let Some(file) = self.layout.blob(digest)? else {
@@ -137,11 +157,15 @@ impl ManifestSource for LayoutSource<'_> {
             return Some(format!("{lacks}; copy or export the layout again"));
         }
         // With other settings, the push decides.
-        let required = &self.content.backend.config.validation.indexes;
-        (*required == RequiredPlatforms::All).then(|| format!(
-            "{lacks}, a platform of the index; export all platforms or a single one, or allow partial indexes with validation.manifests.indexes.platforms"
+        needs_all_platforms(self.content).then(|| format!(
+            "{lacks}, a platform of the index; export all platforms, or allow partial indexes with validation.manifests.indexes.platforms"
         ))
     }
+}
+
+pub(crate) fn needs_all_platforms(content: &Content) -> bool {
+    let validation = &content.backend.config.validation;
+    !validation.disabled && validation.indexes == RequiredPlatforms::All
 }
 
 pub(crate) async fn stored_manifest(

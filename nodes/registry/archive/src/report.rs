@@ -47,6 +47,8 @@ pub struct Progress {
 pub trait Observer {
     fn image(&mut self, outcome: ImageOutcome);
 
+    fn warning(&mut self, _text: &str) {}
+
     /// Called for each piece of a blob.
     fn progress(&mut self, progress: Progress);
 }

@@ -143,7 +143,7 @@ fn decode_entry(line: &str) -> Option<(Link, KnownLink)> {
         confirmed,
         used,
         needs_lookup: confirmed == 0,
-        children: None,
+        ..KnownLink::default()
     };
     Some((Link::parse(fields.next()?)?, entry))
 }

@@ -46,11 +46,17 @@ impl Flapping {
         *self.0.lock() = Some(outage);
     }
 
-    /// The outage in which this process has started, if any, began at this time.
-    pub(crate) fn backdate(&self, began: u64) {
-        if let Some(outage) = &mut *self.0.lock() {
-            outage.began = began;
-        }
+    /// The outage in which this process has started began at this time. Some of its requests may have been answered.
+    pub(crate) fn backdate(&self, began: u64, now: u64) {
+        let (worked, returned) = (0, Some(now));
+        self.0
+            .lock()
+            .get_or_insert(Outage {
+                began,
+                worked,
+                returned,
+            })
+            .began = began;
     }
 
     pub(crate) fn returned(&self, now: u64) {

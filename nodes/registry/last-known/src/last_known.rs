@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use roadstead_content::{Content, FoundBlob, StoredManifest};
-use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_content::{Content, FoundBlob, Page, ReferrersQuery, StoredManifest};
+use roadstead_oci::{Descriptor, Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::Supervisor;
 
 use crate::link::Link;
 use crate::saver::StartListings;
 use crate::saving::discard_saved_links;
-use crate::state::LastKnownState;
+use crate::state::{LastKnownState, MANIFEST_BYTES};
 use crate::table::{Finding, ReadStamp};
 
 /// The last-known content of a server. The default records nothing and serves nothing, at no cost.
@@ -214,6 +214,52 @@ impl LastKnown {
         let confirmed = state.servable(name, &link)?.confirmed;
         let found = FoundBlob::not_stored(digest, opened.size, Some(opened.object));
         Some(stale(state, found, confirmed))
+    }
+
+    /// The last-known referrers of a manifest in a pinned repository: of no other are all manifests known. Call it only when
+    /// the store has failed.
+    pub async fn referrers(
+        &self,
+        name: &Name,
+        query: ReferrersQuery<'_>,
+    ) -> Option<Stale<Page<Descriptor>>> {
+        let state = self.state.as_ref().filter(|it| it.pinned.contains(name))?;
+        let names = std::slice::from_ref(name);
+        state.read_references(names).await;
+        state.catch_up().await.then_some(())?;
+        let confirmed = state
+            .servable(name, &Link::Manifest(query.subject.clone()))?
+            .confirmed;
+        // A manifest whose bytes are not here may be a referrer: then there is no answer.
+        let mut candidates = state.select(names, |link, entry| {
+            matches!(link, Link::Manifest(it) if Some(it.as_str()) > query.last)
+                && (entry.children.is_none() || entry.subject.as_ref() == Some(query.subject))
+        });
+        candidates.retain(|(_, link)| state.servable(name, link).is_some());
+        candidates.sort_unstable();
+        let (mut page, mut size) = (Page::<Descriptor>::default(), 0);
+        for digest in candidates.iter().filter_map(|(_, link)| link.digest()) {
+            let bytes = state.cached_manifest(digest).await?;
+            let manifest = Manifest::parse(&bytes, None).ok()?;
+            if manifest
+                .subject
+                .as_ref()
+                .is_some_and(|it| it.digest == *query.subject)
+                && query
+                    .artifact_type
+                    .is_none_or(|it| manifest.artifact_type() == Some(it))
+            {
+                size += bytes.len();
+                page.more = page.items.len() >= query.limit
+                    || (size > MANIFEST_BYTES && !page.items.is_empty());
+                if page.more {
+                    break;
+                }
+                page.items
+                    .push(manifest.as_referrer(digest.clone(), bytes.len() as u64));
+            }
+        }
+        Some(stale(state, page, confirmed))
     }
 
     /// Whether a repository of a mirror was last known to be public.

@@ -28,20 +28,16 @@ impl Link {
         })
     }
 
-    /// The links that a pull of this manifest needs, with the sizes that it states.
-    pub(crate) fn children_of(manifest: &[u8]) -> Vec<(Self, u64)> {
+    /// The links that a pull of this manifest needs, and its subject.
+    pub(crate) fn references_of(manifest: &[u8]) -> (Vec<Self>, Option<Digest>) {
         let Ok(manifest) = Manifest::parse(manifest, None) else {
-            return Vec::new();
+            return (Vec::new(), None);
         };
-        let children = manifest.children().into_iter();
-        let links = children.map(|child| {
-            let (digest, size) = (child.descriptor().digest.clone(), child.descriptor().size);
-            match child {
-                Child::Manifest(_) => (Self::Manifest(digest), size),
-                Child::Blob(_) | Child::Foreign(_) => (Self::Blob(digest), size),
-            }
+        let links = manifest.children().into_iter().map(|child| match child {
+            Child::Manifest(it) => Self::Manifest(it.digest.clone()),
+            Child::Blob(it) | Child::Foreign(it) => Self::Blob(it.digest.clone()),
         });
-        links.collect()
+        (links.collect(), manifest.subject.map(|it| it.digest))
     }
 
     /// The content that the link admits to its repository.

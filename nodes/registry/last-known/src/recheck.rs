@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -82,7 +81,7 @@ impl LastKnownState {
         }
     }
 
-    fn select(
+    pub(crate) fn select(
         &self,
         names: &[Name],
         is_selected: impl Fn(&Link, &KnownLink) -> bool,
@@ -98,7 +97,7 @@ impl LastKnownState {
     }
 
     /// Reads the references of new manifests, where that needs no request.
-    async fn read_references(&self, names: &[Name]) {
+    pub(crate) async fn read_references(&self, names: &[Name]) {
         let is_unread = |link: &Link, entry: &KnownLink| {
             matches!(link, Link::Manifest(_)) && entry.children.is_none()
         };
@@ -109,11 +108,10 @@ impl LastKnownState {
             let Some(bytes) = self.cached_manifest(digest).await else {
                 continue;
             };
-            let children = Link::children_of(&bytes).into_iter();
-            let children: Arc<[Link]> = children.map(|(child, _)| child).collect();
+            let (children, subject) = Link::references_of(&bytes);
             self.table.edit(&name, |entries| {
                 if let Some(entry) = entries.get_mut(&link) {
-                    entry.children = Some(children);
+                    (entry.children, entry.subject) = (Some(children.into()), subject);
                 }
             });
             tokio::task::coop::consume_budget().await;

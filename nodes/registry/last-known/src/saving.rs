@@ -81,7 +81,7 @@ impl LastKnownState {
         }
         drop(position);
         self.recheck_all();
-        if self.health.is_failing() {
+        if self.health.is_degraded() {
             self.report_start(&header, is_continued);
         }
         true

@@ -29,7 +29,7 @@ pub(crate) const WINDOW: u64 = 5 * 60;
 const STALE: Duration = Duration::from_hours(12);
 
 /// A larger manifest does not fit into the cache of manifests.
-const MANIFEST_BYTES: usize = 4 << 20;
+pub(crate) const MANIFEST_BYTES: usize = 4 << 20;
 
 /// Bounds of memory and of requests to the store.
 #[derive(Debug, Clone, Copy)]
@@ -153,7 +153,9 @@ impl LastKnownState {
     /// Continues the outage of an earlier process, whose store has last answered at this time.
     pub(crate) fn continue_from(&self, worked: u64) {
         self.worked_before.store(worked, Ordering::SeqCst);
-        self.flapping.backdate(worked);
+        if self.health.is_degraded() {
+            self.flapping.backdate(worked, self.now());
+        }
     }
 
     /// The entry of a link, if it may be served.

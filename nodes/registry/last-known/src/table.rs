@@ -31,8 +31,9 @@ pub(crate) struct KnownLink {
     pub(crate) used: u64,
     /// Only the link's own file can confirm it, and not an image that references it.
     pub(crate) needs_lookup: bool,
-    /// The references of a manifest, once they are read.
+    /// The references of a manifest and its subject, once they are read.
     pub(crate) children: Option<Arc<[Link]>>,
+    pub(crate) subject: Option<Digest>,
 }
 
 /// The moment before the store is read or written. The default proves nothing.

@@ -124,6 +124,10 @@ impl Observer for Printer {
         let _then_the_summary_fails = output::line(line);
     }
 
+    fn warning(&mut self, text: &str) {
+        crate::log::warn(text);
+    }
+
     fn progress(&mut self, now: Progress) {
         let before = std::mem::replace(&mut self.progress, now);
         let text = || {

@@ -1,9 +1,10 @@
-//! The start of a server on a bucket. If the bucket fails, a server with a disk cache postpones the checks and the claim.
+//! The start of a server on a bucket. If the bucket fails, the server postpones the checks and the claim, and serves pulls.
 //!
-//! Only the record of an earlier start tells an outage from a mistake in the configuration: it shows that these settings
-//! have worked. It lies beside the disk cache, without which the server would have nothing to serve.
+//! An outage differs from a mistake in the configuration in that the settings are known to work: the store has listed the
+//! bucket and then fails by its own fault, or a record shows an earlier start. The record lies beside the disk cache, without
+//! which the server would have nothing to serve.
 
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 use roadstead_storage_driver::claim::ClaimError;
 use roadstead_storage_driver::{Driver, FileStore as _, StoreError, StoreHealth, StorePath};
+use roadstead_util::FailureStreak;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::NO_DRIVER;
+use super::{NO_DRIVER, full};
 use crate::cluster;
 use crate::wiring::bucket::{self, Writers};
 
@@ -27,8 +29,6 @@ use crate::wiring::bucket::{self, Writers};
 const RECORD: &str = "last-start.json";
 /// Leaves time to listen within 5 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// Errors of a store that has returned end the process after this time: longer than it takes to notice another outage.
-const FAILS_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The findings of a complete start.
@@ -70,11 +70,12 @@ impl LastStart {
 #[derive(Debug, Clone)]
 pub(crate) struct BucketStart {
     pub(crate) driver: ObjectDriver,
-    kind: DriverKind,
+    pub(super) kind: DriverKind,
     writers: Writers,
     /// `None` without a disk cache.
     file: Option<PathBuf>,
     found: LastStart,
+    has_record: bool,
     health: StoreHealth,
 }
 
@@ -89,19 +90,20 @@ impl BucketStart {
         let settings = fingerprint(config, writers);
         let last = file.as_ref().and_then(|file| std::fs::read(file).ok());
         let last = last.and_then(|bytes| LastStart::decode(&bytes));
-        let (driver, last) = match last.filter(|last| last.settings == settings) {
-            None => (bucket::checked(kind, writers).await?, None),
+        let last = last.filter(|last| last.settings == settings);
+        let driver = match &last {
+            None => bucket::checked(kind, writers).await?,
             Some(last) => match checked_in_time(kind, writers).await {
-                Ok(driver) => (driver, None),
+                Ok(driver) => driver,
                 Err(error) => {
                     let driver = bucket::unchecked(kind, writers, &last.key_prefix).await?;
-                    driver.health().postpone_start(&format!("{error:#}"));
-                    (Some(driver), Some(last))
+                    driver.postpone_start(&format!("{error:#}"));
+                    Some(driver)
                 }
             },
         };
         let driver = driver.context(NO_DRIVER)?;
-        if last.is_none() {
+        if !driver.health().is_start_postponed() {
             bucket::vet(config, &driver, writers).await?;
         }
         if is_server {
@@ -112,6 +114,7 @@ impl BucketStart {
             kind: kind.clone(),
             writers,
             file,
+            has_record: last.is_some(),
             found: LastStart {
                 settings,
                 key_prefix: key_prefix(&driver),
@@ -127,15 +130,20 @@ impl BucketStart {
         self.health.is_start_postponed().then_some(&self.found)
     }
 
-    /// Runs the claim. In a postponed start it waits for the store, checks it first, and outlasts further outages.
+    /// Runs the claim. If that meets an outage, it fails and postpones the start. In a postponed start it waits for the store,
+    /// checks it first, and outlasts all its failures.
     pub(crate) async fn claim<T, F>(&self, claim: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
         if self.postponed().is_none() {
-            return claim().await;
+            let claimed = claim().await;
+            if let Some(error) = claimed.as_ref().err().filter(|it| self.is_outage(it)) {
+                self.driver.postpone_start(&format!("{error:#}"));
+            }
+            return claimed;
         }
-        let mut failing_since = None;
+        let failures = FailureStreak::default();
         let refusal = loop {
             self.health.until_working().await;
             let attempt = Box::pin(async {
@@ -146,33 +154,50 @@ impl BucketStart {
                     )));
                 }
                 match claim().await {
-                    Err(error) if store_error(&error).is_some() => Err(error),
+                    Err(error) if store_error(&error).is_some_and(|it| !it.is_full()) => Err(error),
                     decided => Ok(decided),
                 }
             });
             let outcome = tokio::select! {
                 outcome = attempt => outcome,
-                _outage = self.health.until_failing() => {
-                    failing_since = None;
-                    continue;
-                }
+                _outage = self.health.until_failing() => continue,
             };
             match outcome {
                 Ok(Ok(claimed)) => return Ok(claimed),
-                Ok(Err(refusal)) => break refusal,
-                Err(error)
-                    if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILS_FOR =>
-                {
-                    break error;
+                // That is no outage: the caller lets operators free it.
+                Ok(Err(error)) if full::is_full(&error) => {
+                    self.health.complete_start();
+                    return Err(error);
                 }
-                Err(_repeated) => sleep(RETRY_PAUSE).await,
+                Ok(Err(refusal)) => break refusal,
+                Err(error) if failures.begin() => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "could not claim the storage: serving pulls, and refusing pushes until that succeeds"
+                ),
+                Err(_repeated) => {}
             }
+            sleep(RETRY_PAUSE).await;
         };
         // The next start must not serve what this one was refused.
         if let Some(file) = &self.file {
             let _or_refused_again = std::fs::remove_file(file);
         }
         Err(refusal)
+    }
+
+    /// Whether a failed claim shows an outage. A command does not outlast one.
+    fn is_outage(&self, error: &anyhow::Error) -> bool {
+        use ErrorKind::{NotConnected, TimedOut, UnexpectedEof};
+        self.writers != Writers::Command
+            && match store_error(error) {
+                Some(StoreError::Io { source, .. })
+                    if matches!(source.kind(), NotConnected | TimedOut | UnexpectedEof) =>
+                {
+                    true
+                }
+                Some(StoreError::Io { .. } | StoreError::ReadOnly(_)) => self.has_record,
+                _ => false,
+            }
     }
 
     /// Admits writes, and keeps the record for the next start.

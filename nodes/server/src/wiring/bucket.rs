@@ -48,6 +48,9 @@ pub async fn checked(driver: &DriverKind, writers: Writers) -> Result<Option<Obj
         DriverKind::S3(settings) => {
             let driver = roadstead_s3::connect(settings, aws_ca_bundle().as_deref()).await?;
             roadstead_s3::probe(&driver, &settings.bucket).await?;
+            if writers == Writers::Several {
+                roadstead_objects::fence::require(driver.service());
+            }
             driver
         }
         DriverKind::Azure(settings) => {
@@ -89,9 +92,7 @@ pub async fn unchecked(
     key_prefix: &str,
 ) -> Result<ObjectDriver> {
     let driver = match kind {
-        DriverKind::S3(it) => {
-            return Ok(roadstead_s3::connect(it, aws_ca_bundle().as_deref()).await?);
-        }
+        DriverKind::S3(it) => roadstead_s3::connect(it, aws_ca_bundle().as_deref()).await?,
         DriverKind::Azure(it) => connect_azure_unchecked(it, &azure_variables(), key_prefix)?,
         DriverKind::Gcs(it) => connect_gcs_unchecked(it, &google_variables())?,
         DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {

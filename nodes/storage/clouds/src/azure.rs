@@ -13,11 +13,11 @@ use http::header::{AUTHORIZATION, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use object_store::azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider};
 use object_store::client::HttpRequest;
+use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, PutCondition, escaped_path};
 
 use crate::call::{Call, bearer, no_credentials, value};
 use crate::client::{Answer, RequestTimeout, StoreClient, refusal};
-use crate::signing::SigningRight;
 
 pub use connect::{connect_azure, connect_azure_unchecked, validate_azure};
 

@@ -21,7 +21,7 @@ use roadstead_objects::{
 use roadstead_util::Backoff;
 use tokio::sync::Semaphore;
 
-pub(crate) use answer::{Answer, decode_md5, encoded_md5, error_of, refusal};
+pub(crate) use answer::{Answer, decode_md5, encoded_md5, refusal};
 
 /// Shorter than the stores keep idle connections.
 const IDLE: Duration = Duration::from_secs(30);

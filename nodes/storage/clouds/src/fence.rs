@@ -6,14 +6,13 @@ use bytes::Bytes;
 use roadstead_objects::fence::{
     self, CLOCK_SKEW, LIFETIME, is_accepted, may_retry, send_for_proof, unfit,
 };
+use roadstead_objects::signing::UrlSigner;
 use roadstead_objects::{
     Failure, ObjectInfo, ObjectService, ObjectWrite, PutCondition, SignedRequest, all_ordered,
     all_unordered, list,
 };
 use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
 use tokio::time::Instant;
-
-use crate::signing::UrlSigner;
 
 /// For a signature that has to expire. The store's time is known up to a second.
 const SHORT: Duration = Duration::from_secs(3);

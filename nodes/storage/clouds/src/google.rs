@@ -16,11 +16,11 @@ use http::header::AUTHORIZATION;
 use object_store::client::HttpRequest;
 use object_store::gcp::GoogleCloudStorage;
 use parking_lot::Mutex;
+use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, RunningMd5, escaped};
 
 use crate::call::{Call, bearer, no_credentials};
 use crate::client::{Answer, RequestTimeout, StoreClient};
-use crate::signing::SigningRight;
 
 pub use connect::{connect_gcs, connect_gcs_unchecked, validate_gcs};
 pub use login::LoginFault;

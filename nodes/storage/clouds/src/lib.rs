@@ -8,7 +8,6 @@ mod client;
 mod connect;
 mod fence;
 mod google;
-mod signing;
 mod start;
 
 pub use azure::{connect_azure, connect_azure_unchecked, validate_azure};

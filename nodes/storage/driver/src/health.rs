@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -9,7 +10,7 @@ use roadstead_util::system_clock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A time in which a store answers no request.
+/// A time in which a store returns no object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreOutage {
     /// The store's last answer. `None` if it has not answered since the process started.
@@ -33,7 +34,8 @@ pub struct StoreHealth(Option<Arc<SharedHealth>>);
 struct SharedHealth {
     answered_at: Mutex<Option<Instant>>,
     outage: watch::Sender<Option<StoreOutage>>,
-    is_start_postponed: watch::Sender<bool>,
+    is_start_postponed: AtomicBool,
+    takes_no_write: AtomicBool,
 }
 
 impl StoreHealth {
@@ -42,7 +44,8 @@ impl StoreHealth {
         Self(Some(Arc::new(SharedHealth {
             answered_at: Mutex::new(None),
             outage: watch::Sender::new(None),
-            is_start_postponed: watch::Sender::new(false),
+            is_start_postponed: AtomicBool::new(false),
+            takes_no_write: AtomicBool::new(false),
         })))
     }
 
@@ -89,25 +92,34 @@ impl StoreHealth {
     /// Whether the server has started during an outage, and has not checked and claimed the store yet.
     pub fn is_start_postponed(&self) -> bool {
         let shared = self.0.as_ref();
-        shared.is_some_and(|shared| *shared.is_start_postponed.borrow())
+        shared.is_some_and(|shared| shared.is_start_postponed.load(Ordering::SeqCst))
     }
 
     /// Whether the server takes no writes because of an outage.
     pub fn is_degraded(&self) -> bool {
-        self.is_failing() || self.is_start_postponed()
+        let takes_no_write = |it: &SharedHealth| it.takes_no_write.load(Ordering::SeqCst);
+        self.is_failing()
+            || self.is_start_postponed()
+            || self.0.as_deref().is_some_and(takes_no_write)
+    }
+
+    /// Records whether the store fails all writes. Reads go on meanwhile. Returns whether that is a change.
+    pub fn set_takes_no_write(&self, is_so: bool) -> bool {
+        let shared = self.0.as_ref();
+        shared.is_some_and(|it| it.takes_no_write.swap(is_so, Ordering::SeqCst) != is_so)
     }
 
     /// Begins an outage at the start of a server, which refuses writes until [`Self::complete_start`].
     pub fn postpone_start(&self, cause: &str) {
         if let Some(shared) = &self.0 {
-            shared.is_start_postponed.send_replace(true);
+            shared.is_start_postponed.store(true, Ordering::SeqCst);
         }
         self.begin_outage(cause);
     }
 
     pub fn complete_start(&self) {
         let shared = self.0.as_ref();
-        if shared.is_some_and(|shared| shared.is_start_postponed.send_replace(false)) {
+        if shared.is_some_and(|shared| shared.is_start_postponed.swap(false, Ordering::SeqCst)) {
             tracing::info!(
                 "the start during the storage outage is complete: the storage has passed its checks"
             );

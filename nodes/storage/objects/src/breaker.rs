@@ -1,7 +1,7 @@
 //! The circuit breaker of a store: while the store fails or hangs as a whole, reads fail at once.
 //!
-//! A failed or slow request only makes the store suspect, since it may be about one key. Probes of another key decide, and any
-//! answer of the store ends both suspicion and outage.
+//! A failed or slow request only makes the store suspect, since it may be about one key. Probes of other keys decide. An
+//! answer of the store ends both suspicion and outage; after a failed read of an object, only an object does.
 
 use std::io;
 use std::pin::pin;
@@ -21,7 +21,7 @@ use crate::retries::is_recent;
 /// A read that has waited this long triggers probes, unless the store has answered another request meanwhile.
 const QUIET: Duration = Duration::from_secs(1);
 /// From one probe to the next; half of it while the first run of refusals is being counted.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// A store hangs if no probe ends within three times its recent latency, kept within these limits.
 const LEAST_PATIENCE: Duration = Duration::from_secs(3);
 const MOST_PATIENCE: Duration = Duration::from_secs(10);
@@ -48,12 +48,18 @@ pub(crate) struct CircuitBreaker {
     pub(crate) health: StoreHealth,
     record: Mutex<StoreRecord>,
     probe_wanted: Notify,
+    /// Notified after each write without an answer, or with an error of the server.
+    pub(crate) write_failed: Notify,
 }
 
 /// The recent requests to a store.
 #[derive(Debug, Default)]
 struct StoreRecord {
     answers: u64,
+    /// The last read of an object has failed. A store that has lost its disks still lists keys, and finds some missing.
+    owes_object: bool,
+    /// The key of the last object that the store has returned.
+    returned: Option<String>,
     /// The highest recent latency of a small request.
     latency: Duration,
     /// Since the last answer.
@@ -111,21 +117,49 @@ impl CircuitBreaker {
             health: StoreHealth::with_breaker(),
             record: Mutex::default(),
             probe_wanted: Notify::new(),
+            write_failed: Notify::new(),
         }
     }
 
     /// Records an answer, and its latency if the request was small.
     pub(crate) fn answered(&self, latency: Option<Duration>) {
         let mut record = self.record.lock();
-        if record.failures > 0 {
-            record.flaky_at = (!self.health.is_failing()).then(Instant::now);
-        }
         if let Some(latency) = latency {
             record.latency = latency.max(record.latency / 2);
+        }
+        if record.owes_object {
+            return;
+        }
+        if record.failures > 0 {
+            record.flaky_at = (!self.health.is_failing()).then(Instant::now);
         }
         record.answers += 1;
         (record.failures, record.is_throttled) = (0, false);
         self.health.record_success();
+    }
+
+    /// Records that the store has returned this object, or has none to return.
+    pub(crate) fn returned(&self, key: Option<&str>) {
+        let mut record = self.record.lock();
+        record.returned = key.map(str::to_owned);
+        if std::mem::take(&mut record.owes_object) {
+            drop(record);
+            self.answered(None);
+        }
+    }
+
+    /// From now on, the store counts as working only when it returns an object.
+    pub(crate) fn demand_object(&self) {
+        self.record.lock().owes_object = true;
+        self.probe_wanted.notify_one();
+    }
+
+    pub(crate) fn owes_object(&self) -> bool {
+        self.record.lock().owes_object
+    }
+
+    pub(crate) fn last_returned(&self) -> Option<String> {
+        self.record.lock().returned.clone()
     }
 
     /// The number of answers so far.
@@ -187,7 +221,7 @@ impl CircuitBreaker {
                 let record = self.record.lock();
                 (
                     record.answers,
-                    record.failures > 0,
+                    record.failures > 0 || record.owes_object,
                     is_recent(record.flaky_at),
                 )
             };

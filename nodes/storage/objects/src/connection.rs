@@ -2,12 +2,12 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{DATE, USER_AGENT};
-use http::{HeaderValue, Request, Response};
+use http::header::{DATE, SERVER, USER_AGENT};
+use http::{HeaderValue, Method, Request, Response};
 use http_body::Body;
 use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, Incoming, TlsTrust};
@@ -36,6 +36,8 @@ pub struct StoreConnection {
     responded_at: Arc<Mutex<Option<Instant>>>,
     /// `None` for servers that give credentials.
     marks: Option<Arc<Mutex<StoreMarks>>>,
+    /// The store keeps versions, and may list directories whose objects are all deleted, as `MinIO` does and Amazon does not.
+    pub(crate) lists_deleted_directories: Arc<AtomicBool>,
     pub(crate) ledger: Arc<Mutex<RetryLedger>>,
     pub(crate) breaker: Arc<CircuitBreaker>,
     /// Held during a probe of the store.
@@ -63,6 +65,7 @@ impl StoreConnection {
             server_time: Arc::default(),
             responded_at: Arc::default(),
             marks: Some(Arc::default()),
+            lists_deleted_directories: Arc::default(),
             ledger: RetryLedger::shared(),
             breaker: Arc::new(CircuitBreaker::new()),
             probing: Arc::default(),
@@ -99,7 +102,21 @@ impl StoreConnection {
         request.headers_mut().insert(USER_AGENT, agent);
         self.requests.fetch_add(1, Ordering::Relaxed);
         let kind = RequestKind::of(&request);
-        let response = self.client.send(request).await?;
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let response = self.client.send(request).await;
+        let has_failed = !response.as_ref().is_ok_and(|it| it.status().as_u16() < 500);
+        if has_failed && !is_read && self.marks.is_some() {
+            self.breaker.write_failed.notify_one();
+        }
+        let response = response?;
+        let is_amazon = response
+            .headers()
+            .get(SERVER)
+            .is_some_and(|it| it == "AmazonS3");
+        if is_read && !is_amazon && response.headers().contains_key("x-amz-version-id") {
+            self.lists_deleted_directories
+                .store(true, Ordering::Relaxed);
+        }
         let (status, is_failing) = (response.status(), self.breaker.health.is_failing());
         if let Some(marks) = &self.marks
             && !marks

@@ -16,7 +16,8 @@ use roadstead_storage_driver::{
 use roadstead_util::spawn_worker;
 
 use crate::failure::optional;
-use crate::retries::{guarded, probe};
+use crate::probe::{probe, watch_writes};
+use crate::retries::guarded;
 use crate::stage::ObjectStage;
 use crate::{
     Failure, FailureCause, ObjectInfo, ObjectKeys, ObjectService, PutCondition, all_ordered,
@@ -53,8 +54,17 @@ impl ObjectDriver {
         let service = Arc::clone(&self.service);
         spawn_worker("circuit breaker", async move {
             let breaker = &service.connection().breaker;
-            breaker.watch(|| probe(&*service)).await;
+            tokio::join!(
+                breaker.watch(|| probe(&*service)),
+                Box::pin(watch_writes(&*service))
+            );
         });
+    }
+
+    /// See [`StoreHealth::postpone_start`]. The outage lasts until the store has returned an object.
+    pub fn postpone_start(&self, cause: &str) {
+        self.service.connection().breaker.demand_object();
+        self.health().postpone_start(cause);
     }
 
     /// Runs a read, unless the store is failing.

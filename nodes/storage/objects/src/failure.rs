@@ -58,7 +58,7 @@ impl Failure {
     pub fn refused(what: &str, status: u16, code: &str, message: &str) -> Self {
         let kind = match status {
             401 | 403 => io::ErrorKind::PermissionDenied,
-            503 | 504 => io::ErrorKind::TimedOut,
+            408 | 429 | 500 | 502..=504 => io::ErrorKind::TimedOut,
             _ => io::ErrorKind::Other,
         };
         Self {

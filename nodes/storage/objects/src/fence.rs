@@ -27,6 +27,9 @@ pub const EXPIRY: Duration = LIFETIME.saturating_add(CLOCK_SKEW);
 /// The timeout of one signed request.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The refusal of a signature in a header whose date is too far from the store's time.
+pub const TOO_SKEWED: &str = "RequestTimeTooSkewed";
+
 /// The retries of a signed request: the pauses add up to about four seconds.
 pub const RETRIES: RetryPolicy = RetryPolicy {
     retries: 5,
@@ -162,7 +165,7 @@ where
 pub fn may_retry(failure: &Failure) -> bool {
     let is_about_signature = failure.cause == FailureCause::Unsigned
         || failure.message.to_ascii_lowercase().contains(" expired")
-        || failure.code == "ExpiredToken";
+        || matches!(failure.code.as_str(), "ExpiredToken" | TOO_SKEWED);
     failure.is_transient() || (matches!(failure.status, Some(400..=403)) && is_about_signature)
 }
 

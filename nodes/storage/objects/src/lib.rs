@@ -16,6 +16,7 @@ pub mod list;
 mod locks;
 mod marks;
 mod names;
+mod probe;
 mod publish;
 pub mod read;
 mod remove;
@@ -24,6 +25,7 @@ mod retries;
 mod rewrites;
 mod scan;
 mod service;
+pub mod signing;
 mod stage;
 
 pub use bucket::{AT_ONCE, Bucket, ServiceProfile, all_ordered, all_unordered};
@@ -33,8 +35,9 @@ pub use driver::ObjectDriver;
 pub use failure::{Failure, FailureCause, xml_element};
 pub use keys::{ObjectKeys, escaped, escaped_path};
 pub use locks::{ObjectLock, ObjectLocks};
+pub use probe::{learn_marks, probe_key};
 pub use read::ObjectBody;
-pub use retries::{RetryPolicy, StoreAttempts, learn_marks, probe_key};
+pub use retries::{RetryPolicy, StoreAttempts, without_retries};
 pub use rewrites::RepeatedWrite;
 pub use service::{
     CONTENT_TYPE, LargeUpload, ListPage, ObjectInfo, ObjectListing, ObjectService, ObjectWrite,

@@ -1,6 +1,7 @@
 //! Listing keys: page by page, and as directories in the order of names.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use roadstead_storage_driver::{DirectoryEntry, StoreError, StorePath, layout};
@@ -194,27 +195,58 @@ async fn entries(
     after: Option<&str>,
     limit: usize,
 ) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
+    let doubts = service
+        .connection()
+        .lists_deleted_directories
+        .load(Ordering::Relaxed);
+    if doubts && prefix.ends_with("/_manifests/tags/") {
+        // Tags are many and small: their keys cost less than a question about each.
+        let tags = holding(service, prefix, layout::CURRENT_LINK, after, limit)
+            .await?
+            .into_iter();
+        return Ok(Some(
+            tags.map(|(name, is_directory)| DirectoryEntry { name, is_directory })
+                .collect(),
+        ));
+    }
     let mut names = ListedNames::new(prefix, after);
     let mut pages = ListPages::below(service, prefix.to_owned()).after(after);
     pages.listing.delimited = true;
     pages.listing.page_size = Some(limit.saturating_add(MARGIN));
     let mut is_absent = after.is_none();
     while names.len() < limit
-        && let Some(page) = pages.next_page().await?
+        && let Some(mut page) = pages.next_page().await?
     {
+        if doubts {
+            page.directories = with_objects(service, page.directories, str::to_owned).await?;
+        }
         is_absent &= page.objects.is_empty() && page.directories.is_empty();
         let files = page.objects.iter().map(|object| object.key.as_str());
         names.add(files, page.directories.iter().map(String::as_str));
     }
     if !pages.is_complete {
-        let checks = names.missed().into_iter().map(|name| async move {
-            let exists = is_directory(service, format!("{prefix}{name}/")).await;
-            exists.map(|exists| exists.then_some(name))
-        });
-        let missed = all_unordered(checks.collect()).await?;
-        names.add_directories(missed.into_iter().flatten());
+        let missed = with_objects(service, names.missed(), |name| format!("{prefix}{name}/"));
+        names.add_directories(missed.await?.into_iter());
     }
     Ok((!(is_absent && pages.is_complete)).then(|| names.entries(limit)))
+}
+
+/// Those of the directories that have an object.
+async fn with_objects(
+    service: &dyn ObjectService,
+    directories: Vec<String>,
+    key_of: impl Fn(&str) -> String,
+) -> Result<Vec<String>, Failure> {
+    let checks = directories.into_iter().map(|directory| {
+        let exists = is_directory(service, key_of(&directory));
+        async move { Ok(exists.await?.then_some(directory)) }
+    });
+    let checks: Vec<_> = checks.collect();
+    Ok(all_unordered::<_, Failure>(checks)
+        .await?
+        .into_iter()
+        .flatten()
+        .collect())
 }
 
 /// The first directories that have this file. A listing without a delimiter shows the files themselves.

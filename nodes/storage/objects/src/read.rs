@@ -173,13 +173,14 @@ pub(crate) async fn whole(
     Ok(content)
 }
 
-/// The content of an object, and its version if the response tells it. `None` if it is longer than the limit.
+/// The content of an object, and its version if the response tells it. `None` if it is longer than the limit. Each pull
+/// begins with such a read, so its outcome tells the circuit breaker whether the store returns objects.
 pub(crate) async fn small(
     service: &dyn ObjectService,
     key: &str,
     limit: usize,
 ) -> Result<Option<(Bytes, Option<String>)>, Failure> {
-    retried(|| async {
+    let read = retried(|| async {
         let mut body = service.get(key, None).await?;
         let length = body.length.ok_or_else(|| body.invalid("has no length"))?;
         let version = body.version.take();
@@ -187,8 +188,20 @@ pub(crate) async fn small(
             Ok(length) if length <= limit => Ok(Some((body.bytes(length).await?, version))),
             _ => Ok(None),
         }
-    })
-    .await
+    });
+    let (read, breaker) = (read.await, &service.connection().breaker);
+    match &read {
+        Ok(_) => breaker.returned(Some(key)),
+        Err(failure) if failure.is_answer() || failure.kind == io::ErrorKind::Interrupted => {}
+        Err(failure) => {
+            breaker.demand_object();
+            // The attempt itself has counted only up to the headers.
+            if failure.kind == io::ErrorKind::UnexpectedEof {
+                breaker.failed(failure);
+            }
+        }
+    }
+    read
 }
 
 /// The version of an object, if it exists and has this content.

@@ -10,14 +10,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roadstead_storage_driver::StorePath;
 use roadstead_storage_driver::budget::{
     BudgetOptions, PROBE_INTERVAL, RequestBudget, StoreSetback,
 };
 use roadstead_util::{Backoff, jitter};
 use tokio::time::Instant;
 
-use crate::{Failure, FailureCause, ObjectListing, ObjectService, StoreConnection};
+use crate::probe::probe;
+use crate::{Failure, FailureCause, ObjectService, StoreConnection};
 
 /// The most saved retries, beside one for each request under way: enough for the runs of failures of a store that fails
 /// every second request.
@@ -289,37 +289,8 @@ async fn is_alive(service: &dyn ObjectService) -> bool {
     connection.has_responded_within(PROBE_INTERVAL)
 }
 
-/// An object that does not exist. It lies among the images, which every login may read.
-pub fn probe_key(service: &dyn ObjectService) -> String {
-    let root = service.bucket().keys.directory(&StorePath::root());
-    format!("{root}docker/registry/v2/probe")
-}
-
-/// Asks once for that object. If the answer may be another server's, a listing decides.
-pub(crate) async fn probe(service: &dyn ObjectService) {
-    let key = probe_key(service);
-    let _any_response = without_retries(service.head(&key)).await;
-    if service.connection().is_displaced() {
-        let listing = ObjectListing {
-            prefix: key,
-            after: None,
-            delimited: false,
-            page_size: Some(1),
-        };
-        if without_retries(service.list(&listing, None)).await.is_ok() {
-            learn_marks(service).await;
-        }
-    }
-}
-
-/// Learns how a store that has just answered a listing says that an object is missing.
-pub async fn learn_marks(service: &dyn ObjectService) {
-    let key = probe_key(service);
-    let _absent = without_retries(service.head(&key)).await;
-    let _absent = without_retries(service.get(&key, None)).await;
-}
-
-pub(crate) fn without_retries<F: Future>(work: F) -> impl Future<Output = F::Output> {
+/// For a request whose failure is of no use to repeat.
+pub fn without_retries<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let budget = RequestBudget::new(BudgetOptions {
         limit: PROBE_TIMEOUT,
         has_closed: Arc::new(AtomicBool::new(true)),

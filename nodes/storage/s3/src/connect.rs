@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_config::{BehaviorVersion, Region, SdkConfig};
+use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::{ReconnectMode, RetryConfig};
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::config::{
-    Builder, RequestChecksumCalculation, ResponseChecksumValidation, StalledStreamProtectionConfig,
+    Builder, IdentityCache, RequestChecksumCalculation, ResponseChecksumValidation,
+    StalledStreamProtectionConfig,
 };
 use aws_types::service_config::ServiceConfigKey;
 use http::HeaderValue;
@@ -18,7 +20,7 @@ use roadstead_http_client::{NoSystemCertificates, TlsTrust};
 use roadstead_objects::{ObjectDriver, StoreConnection};
 use roadstead_pem::FileError;
 
-use crate::credentials::Trimmed;
+use crate::credentials::RenewedCredentials;
 use crate::http::Http;
 use crate::service::S3Service;
 
@@ -69,6 +71,7 @@ pub(crate) struct Clients {
     pub(crate) copying: Client,
     /// Signs URLs for clients; sends nothing.
     pub(crate) signer: Client,
+    pub(crate) credentials: Arc<RenewedCredentials>,
     pub(crate) connection: StoreConnection,
 }
 
@@ -100,7 +103,10 @@ impl Clients {
         let agent = agent.transpose();
         let agent = agent.map_err(|_invalid| S3ConnectError::UserAgent)?;
         let connection = StoreConnection::new(trust(secure, settings, ca_bundle)?, agent, IDLE);
-        let config = config(settings, &connection).await;
+        let (config, source) = config(settings, &connection).await;
+        let credentials = Arc::new(RenewedCredentials::new(source));
+        let provider: Arc<dyn ProvideCredentials> = Arc::<RenewedCredentials>::clone(&credentials);
+        let config = config.credentials_provider(provider);
         let client = |attempt| {
             let timeouts = TimeoutConfig::builder().operation_attempt_timeout(attempt);
             Client::from_conf(config.clone().timeout_config(timeouts.build()).build())
@@ -114,16 +120,21 @@ impl Clients {
             bulk: client(BULK + Duration::from_secs(settings.parts.chunk / BULK_RATE)),
             copying: client(COPYING),
             signer: Client::from_conf(signer.build()),
+            credentials,
             connection,
         })
     }
 }
 
-async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder {
+/// Returns the source of credentials, too.
+async fn config(
+    settings: &S3Settings,
+    connection: &StoreConnection,
+) -> (Builder, Option<SharedCredentialsProvider>) {
     let region = settings.region.clone();
     let region = Region::new(region.unwrap_or_else(|| "us-east-1".to_owned()));
     let mut endpoint = settings.endpoint.clone();
-    let config = if let Some(keys) = &settings.credentials {
+    let (config, source) = if let Some(keys) = &settings.credentials {
         let given = aws_credential_types::Credentials::new(
             keys.access_key.expose(),
             keys.secret_key.expose(),
@@ -134,24 +145,24 @@ async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder 
             "configuration",
         );
         let config = Builder::new().behavior_version(BehaviorVersion::latest());
-        config.region(region).credentials_provider(Trimmed(given))
+        (
+            config.region(region),
+            Some(SharedCredentialsProvider::new(given)),
+        )
     } else {
         let found = aws_config::defaults(BehaviorVersion::latest())
             .region(region)
             .http_client(Http::new(connection.for_credentials()));
         let found = found.load().await;
         endpoint = endpoint.or_else(|| inherited_endpoint(&found, settings));
-        let config = Builder::from(&found);
-        match found.credentials_provider() {
-            Some(provider) => config.credentials_provider(Trimmed(provider)),
-            None => config,
-        }
+        (Builder::from(&found), found.credentials_provider())
     };
     // The connection pool itself closes broken connections.
     let retries = RetryConfig::disabled().with_reconnect_mode(ReconnectMode::ReuseAllConnections);
     let config = config
         .http_client(Http::new(connection.clone()))
         .retry_config(retries)
+        .identity_cache(IdentityCache::no_cache())
         .interceptor(crate::listing::WholeListings)
         .force_path_style(settings.force_path_style)
         .use_dual_stack(settings.variants.dual_stack)
@@ -166,7 +177,10 @@ async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder 
                 .download_enabled(false)
                 .build(),
         );
-    endpoint.as_deref().into_iter().fold(config, at_endpoint)
+    (
+        endpoint.as_deref().into_iter().fold(config, at_endpoint),
+        source,
+    )
 }
 
 /// The SDK refuses an endpoint beside a variant of Amazon's own.

@@ -1,22 +1,93 @@
-//! Credentials with white space around them, as files often have it.
+//! The credentials of all requests: renewed long before their end, since a signed URL ends with them.
+
+use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
 use aws_credential_types::provider::error::CredentialsError;
-use aws_credential_types::provider::{ProvideCredentials, Result, future};
+use aws_credential_types::provider::{
+    ProvideCredentials, Result, SharedCredentialsProvider, future,
+};
+use parking_lot::Mutex;
+use roadstead_util::system_clock;
 
-/// Trims the credentials of another provider. The SDK panics on characters that are invalid in a header.
+/// Longer than a redirect is valid.
+const RENEWED_BEFORE: Duration = Duration::from_mins(25);
+/// A source may give the same credentials until shortly before their end. It is asked at least this often by then.
+const ASKED_EVERY: Duration = Duration::from_mins(1);
+/// The longest pause: credentials without an end may change in their file.
+const READ_EVERY: Duration = Duration::from_mins(15);
+/// The time that a request may take to reach the store.
+const MARGIN: Duration = Duration::from_secs(5);
+/// Less than the timeout of the request that waits.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
 #[derive(Debug)]
-pub(crate) struct Trimmed<P>(pub(crate) P);
+pub(crate) struct RenewedCredentials {
+    source: Option<SharedCredentialsProvider>,
+    /// With the time of their renewal.
+    known: Mutex<Option<(Credentials, SystemTime)>>,
+    loading: tokio::sync::Mutex<()>,
+}
 
-impl<P: ProvideCredentials> ProvideCredentials for Trimmed<P> {
+impl RenewedCredentials {
+    pub(crate) fn new(source: Option<SharedCredentialsProvider>) -> Self {
+        Self {
+            source,
+            known: Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// One request renews them, while the others go on. If that fails, they serve until their end.
+    pub(crate) async fn current(&self) -> Result {
+        let usable = || {
+            self.known
+                .lock()
+                .clone()
+                .filter(|it| time_left(&it.0) > MARGIN)
+        };
+        let _one_at_a_time = match (usable(), self.loading.try_lock()) {
+            (Some((known, _)), Err(_busy)) => return Ok(known),
+            (None, Err(_busy)) => self.loading.lock().await,
+            (_, Ok(turn)) => turn,
+        };
+        let known = usable();
+        if let Some((known, _)) = known.clone().filter(|it| system_clock()() < it.1) {
+            return Ok(known);
+        }
+        let source = self
+            .source
+            .as_ref()
+            .ok_or_else(CredentialsError::not_loaded_no_source)?;
+        let loaded = tokio::time::timeout(TIMEOUT, source.provide_credentials()).await;
+        let loaded =
+            loaded.unwrap_or_else(|_late| Err(CredentialsError::provider_timed_out(TIMEOUT)));
+        let current = loaded.and_then(|it| trimmed(&it));
+        let current = current.or_else(|error| known.map(|it| it.0).ok_or(error))?;
+        let left = time_left(&current);
+        let pause = left
+            .saturating_sub(RENEWED_BEFORE)
+            .max(ASKED_EVERY.min(left / 2));
+        *self.known.lock() = Some((current.clone(), system_clock()() + pause.min(READ_EVERY)));
+        Ok(current)
+    }
+}
+
+impl ProvideCredentials for RenewedCredentials {
     fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
     where
         Self: 'a,
     {
-        future::ProvideCredentials::new(async { trimmed(&self.0.provide_credentials().await?) })
+        future::ProvideCredentials::new(self.current())
     }
 }
 
+pub(crate) fn time_left(credentials: &Credentials) -> Duration {
+    let left = |end: SystemTime| end.duration_since(system_clock()()).unwrap_or_default();
+    credentials.expiry().map_or(Duration::MAX, left)
+}
+
+/// Files often have white space around credentials, and the SDK panics on characters that are invalid in a header.
 fn trimmed(given: &Credentials) -> Result {
     let token = given.session_token().map(str::trim);
     let (key, secret) = (

@@ -1,30 +1,31 @@
-//! Presigned requests, which [expire](roadstead_objects::fence): fenced writes, and fenced removals, since S3 cannot be relied
+//! Requests that [expire](roadstead_objects::fence): fenced writes, and fenced removals, since S3 cannot be relied
 //! on to delete on a condition.
 
 use std::error::Error;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use aws_sdk_s3::presigning::PresigningConfig;
-use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::Method;
 use http::header::RETRY_AFTER;
 use http_body_util::{BodyExt as _, Full, Limited};
 use roadstead_objects::fence::{
-    EXPIRY, LIFETIME, RETRIES, TIMEOUT, is_accepted, may_retry, send_for_proof, unfit, validity,
+    EXPIRY, LIFETIME, RETRIES, TIMEOUT, TOO_SKEWED, is_accepted, is_required, may_retry, require,
+    send_for_proof, unfit, validity,
 };
+use roadstead_objects::signing::unsigned;
 use roadstead_objects::{
-    AT_ONCE, Failure, FailureCause, ObjectWrite, PutCondition, SignatureValidity, SignedRequest,
-    StoreAttempts, all_unordered, list, xml_element,
+    AT_ONCE, Failure, FailureCause, ObjectWrite, PutCondition, SignedRequest, StoreAttempts,
+    all_unordered, list, probe_key, xml_element,
 };
 use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
 use roadstead_util::{error_chain, scaled};
 use tokio::time::Instant;
 
-use crate::failure::{classified, describe, failed, invalid};
-use crate::objects::put_request;
+use crate::failure::{classified, describe};
 use crate::service::S3Service;
+use crate::sign;
 
 /// Keys removed per check of the fence.
 const REMOVED_AT_ONCE: usize = 256;
@@ -32,43 +33,52 @@ const REMOVED_AT_ONCE: usize = 256;
 /// The maximum size of a response to a signed request: its body is an error, or empty.
 const RESPONSE_LIMIT: usize = 64 << 10;
 
-const SIGN: &str = "sign";
-
-fn config(key: &str, validity: SignatureValidity) -> Result<PresigningConfig, Failure> {
-    let config = PresigningConfig::builder().start_time(validity.since);
-    let config = config.expires_in(validity.lifetime).build();
-    config.map_err(|error| invalid(SIGN, key, error.to_string()))
-}
-
-pub(crate) async fn sign_put(
-    store: &S3Service,
-    write: &ObjectWrite<'_>,
-    validity: SignatureValidity,
-) -> Result<SignedRequest, Failure> {
-    let (client, key) = (&store.clients.quick, write.key);
-    let put = put_request(store, client, key, &write.content, &write.condition).await;
-    match put.presigned(config(key, validity)?).await {
-        Ok(signed) => Ok(signed.into_http_1x_request(write.content.clone())),
-        Err(error) => Err(failed(SIGN, key, &error).with_cause(FailureCause::Credentials)),
-    }
-}
-
-async fn sign_delete(
-    store: &S3Service,
-    key: &str,
-    validity: SignatureValidity,
-) -> Result<SignedRequest, Failure> {
-    let delete = store.clients.quick.delete_object().bucket(&store.name);
-    let signed = delete.key(key).presigned(config(key, validity)?).await;
-    let signed = signed.map_err(|error| failed(SIGN, key, &error))?;
-    Ok(signed.into_http_1x_request(Bytes::new()))
-}
-
-/// Sends a signed request, without retries.
+/// Sends a request that is signed in its URL, without retries. If a policy denies that, it is signed in a header instead, with
+/// the same expiry. The form that has worked last comes first.
 pub(crate) async fn send(
     store: &S3Service,
     key: &str,
     request: SignedRequest,
+) -> Result<(), Failure> {
+    let is_denied =
+        |it: &Failure| it.lacks_permission() && it.cause != FailureCause::Full && !may_retry(it);
+    let in_header = store.signs_in_header.load(Ordering::Relaxed);
+    let denial = match Box::pin(send_once(store, key, request.clone(), in_header)).await {
+        Err(failure) if is_denied(&failure) => failure,
+        sent => return sent,
+    };
+    if in_header || Box::pin(headers_expire(store)).await? {
+        match Box::pin(send_once(store, key, request, !in_header)).await {
+            Err(failure) if is_denied(&failure) => {}
+            sent => {
+                return sent
+                    .inspect(|()| store.signs_in_header.store(!in_header, Ordering::Relaxed));
+            }
+        }
+    }
+    Err(if is_required(store) {
+        denial
+    } else {
+        unsigned(&denial.what, denial.details())
+    })
+}
+
+/// Whether the store refuses a late removal, of a missing object, for the date in its header. Some allow a day.
+async fn headers_expire(store: &S3Service) -> Result<bool, Failure> {
+    let (key, mut valid) = (probe_key(store), validity(store, LIFETIME).await?);
+    valid.since -= EXPIRY;
+    let sent = send_once(store, &key, sign::delete(store, &key, valid).await?, true).await;
+    match sent {
+        Err(failure) if failure.is_transient() => Err(failure),
+        sent => Ok(sent.is_err_and(|it| it.code == TOO_SKEWED)),
+    }
+}
+
+async fn send_once(
+    store: &S3Service,
+    key: &str,
+    mut request: SignedRequest,
+    in_header: bool,
 ) -> Result<(), Failure> {
     let is_delete = request.method() == Method::DELETE;
     let what = describe(
@@ -80,6 +90,9 @@ pub(crate) async fn send(
         key,
     );
     let exchange = tokio::time::timeout(TIMEOUT, async {
+        if in_header {
+            request = sign::in_header(store, request).await?;
+        }
         let request = request.map(Full::new);
         let response = store.clients.connection.send(request).await?;
         let (head, body) = response.into_parts();
@@ -136,7 +149,7 @@ async fn remove_keys(
         let validity = validity.map_err(Failure::writing)?;
         let mut requests = Vec::with_capacity(keys.len());
         for (key, mut attempts) in std::mem::take(&mut keys) {
-            let signed = sign_delete(store, &key, validity).await;
+            let signed = sign::delete(store, &key, validity).await;
             let signed = signed.map_err(Failure::writing)?;
             requests.push(async move {
                 let what = describe("DeleteObject", &key);
@@ -179,16 +192,16 @@ async fn remove_keys(
 /// Tests whether the store accepts signed requests, and refuses expired ones.
 pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError> {
     // Without content, a removal.
-    let sign = |content: Option<&'static str>, age: Duration| async move {
+    let signed = |content: Option<&'static str>, age: Duration| async move {
         let mut valid = validity(store, LIFETIME).await?;
         valid.since -= age;
         let Some(content) = content else {
-            return sign_delete(store, key, valid).await;
+            return sign::delete(store, key, valid).await;
         };
         let write = ObjectWrite::new(key, content.into(), PutCondition::None);
-        sign_put(store, &write, valid).await
+        sign::put(store, &write, valid).await
     };
-    let put = || sign(Some("in time"), Duration::ZERO);
+    let put = || signed(Some("in time"), Duration::ZERO);
     let sent = send_for_proof(store, key, Failure::is_transient, put).await;
     let reason = "refuses requests that are signed in their URL";
     let contents: &[_] = match sent {
@@ -197,13 +210,15 @@ pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError
         Err(failure) if failure.cause == FailureCause::Full => &[None],
         Err(failure) => return Err(unfit(reason, Some(failure))),
     };
+    // From now on a collection may run, beside which no link may be written without an expiry.
+    require(store);
     for &content in contents {
-        let late = || sign(content, EXPIRY);
+        let late = || signed(content, EXPIRY);
         if is_accepted(send_for_proof(store, key, Failure::is_transient, late).await)? {
             return Err(unfit("takes requests that have expired", None));
         }
     }
-    let delete = || sign(None, Duration::ZERO);
+    let delete = || signed(None, Duration::ZERO);
     let sent = send_for_proof(store, key, Failure::is_transient, delete).await;
     let reason = "refuses removals that are signed in their URL";
     sent.map_err(|failure| unfit(reason, Some(failure)))

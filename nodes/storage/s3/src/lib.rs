@@ -21,6 +21,7 @@ mod probe;
 mod publish;
 mod remove;
 mod service;
+mod sign;
 mod unfinished;
 
 pub use connect::{S3ConnectError, connect};

@@ -1,24 +1,20 @@
 //! Requests on single objects.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
-use aws_sdk_s3::presigning::PresigningConfig;
 use aws_sdk_s3::types::{ObjectCannedAcl, ServerSideEncryption, StorageClass};
 use bytes::Bytes;
 use futures::stream;
 use roadstead_config::{S3Encryption, S3Settings};
-use roadstead_objects::fence::store_time;
 use roadstead_objects::{
     CONTENT_TYPE, Failure, ObjectBody, ObjectInfo, PutCondition, range_header,
 };
-use roadstead_storage_driver::UrlMethod;
 
 use crate::attempts::Pace;
 use crate::checksum;
-use crate::failure::{describe, failed, invalid};
+use crate::failure::{describe, invalid};
 use crate::service::S3Service;
 
 /// The most keys in one response, and in one deletion.
@@ -143,35 +139,4 @@ pub(crate) async fn put(
     let pace = Pace::of(content.len() as u64);
     let put = store.send(pace, "PutObject", key, put).await?;
     Ok(put.e_tag.unwrap_or_default())
-}
-
-/// A URL for a client that reads from the store directly.
-pub(crate) async fn presign(
-    store: &S3Service,
-    key: &str,
-    method: UrlMethod,
-    lifetime: Duration,
-) -> Result<String, Failure> {
-    const SIGN: &str = "presign";
-    let mut config = PresigningConfig::builder().expires_in(lifetime);
-    // The store checks the expiry by its own clock. If its responses have no date, this machine's clock has to do.
-    if let Ok(time) = store_time(store).await {
-        config = config.start_time(time);
-    }
-    let config = config.build();
-    let config = config.map_err(|error| invalid(SIGN, key, error.to_string()))?;
-    let signer = &store.clients.signer;
-    let signed = match method {
-        UrlMethod::Get => {
-            let get = signer.get_object().bucket(&store.name).key(key);
-            let signed = get.presigned(config).await;
-            signed.map_err(|error| failed(SIGN, key, &error))?
-        }
-        UrlMethod::Head => {
-            let head = signer.head_object().bucket(&store.name).key(key);
-            let signed = head.presigned(config).await;
-            signed.map_err(|error| failed(SIGN, key, &error))?
-        }
-    };
-    Ok(signed.uri().to_owned())
 }

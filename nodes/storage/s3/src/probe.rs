@@ -1,7 +1,8 @@
 //! Checks the bucket at the start, and explains failures by setting.
 
-use roadstead_objects::{Failure, ObjectDriver, list};
+use roadstead_objects::{Failure, ObjectDriver, list, without_retries};
 use roadstead_storage_driver::StorePath;
+use roadstead_storage_driver::layout::own;
 
 /// Why the bucket cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -16,11 +17,12 @@ pub struct ProbeError {
 
 /// Lists the driver's bucket, which has this name. An error names the setting that is most likely wrong.
 pub async fn probe(driver: &ObjectDriver, bucket: &str) -> Result<(), ProbeError> {
-    let root = driver.service().bucket().keys.directory(&StorePath::root());
-    let listed = list::first_key(driver.service(), &root).await;
-    listed
-        .map(drop)
-        .map_err(|failure| explained(bucket, failure))
+    let (service, keys) = (driver.service(), &driver.service().bucket().keys);
+    let listed = list::first_key(service, &keys.directory(&StorePath::root())).await;
+    listed.map_err(|failure| explained(bucket, failure))?;
+    // Each server writes or deletes the claim, so the answer shows whether the bucket keeps versions.
+    let _any_answer = without_retries(service.head(&keys.file(&own::SERVER))).await;
+    Ok(())
 }
 
 fn explained(bucket: &str, failure: Failure) -> ProbeError {

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roadstead_config::{S3Parts, S3Settings};
+use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{
     Bucket, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectKeys, ObjectListing,
     ObjectService, ObjectWrite, Part, PutCondition, SentPart, ServiceProfile, SignatureValidity,
@@ -18,12 +19,14 @@ use roadstead_objects::{
 use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
 };
+use roadstead_util::FailureStreak;
 
 use crate::connect::Clients;
 use crate::discards::Discards;
 use crate::objects::ObjectAttributes;
 use crate::{
-    completion, discards, failure, fence, listing, multipart, objects, publish, remove, unfinished,
+    completion, discards, failure, fence, listing, multipart, objects, publish, remove, sign,
+    unfinished,
 };
 
 /// Parts of one upload in flight, besides the part in memory: with the reference's part size, 30 MiB.
@@ -45,6 +48,10 @@ pub(crate) struct S3Service {
     pub(crate) copies_unconditionally: AtomicBool,
     /// Whether the store has sent a truncated listing without a token.
     pub(crate) lists_by_marker: AtomicBool,
+    /// Whether the store takes fenced requests only with the signature in a header.
+    pub(crate) signs_in_header: AtomicBool,
+    pub(crate) signing: SigningRight,
+    pub(crate) short_credentials: FailureStreak,
 }
 
 impl S3Service {
@@ -67,6 +74,9 @@ impl S3Service {
             incomplete: Mutex::default(),
             copies_unconditionally: AtomicBool::new(false),
             lists_by_marker: AtomicBool::new(false),
+            signs_in_header: AtomicBool::new(false),
+            signing: SigningRight::new("presigned requests"),
+            short_credentials: FailureStreak::default(),
         }
     }
 }
@@ -121,7 +131,7 @@ impl ObjectService for S3Service {
         method: UrlMethod,
         lifetime: Duration,
     ) -> Result<String, Failure> {
-        objects::presign(self, key, method, lifetime).await
+        sign::redirect(self, key, method, lifetime).await
     }
 
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure> {
@@ -137,7 +147,7 @@ impl ObjectService for S3Service {
         write: &ObjectWrite<'_>,
         validity: SignatureValidity,
     ) -> Result<SignedRequest, Failure> {
-        fence::sign_put(self, write, validity).await
+        sign::put(self, write, validity).await
     }
 
     async fn send_signed(&self, key: &str, request: SignedRequest) -> Result<(), Failure> {

@@ -196,10 +196,16 @@ fn an_index_without_some_platforms_crosses_only_on_request() {
     assert_fails(run(&["--repositories", "hub/app"]), "--partial");
     run(&["--repositories", "hub/app", "--partial"]).ok();
 
-    assert_fails(
-        import(&registry().config(), home.path(), &[]),
-        "validation.manifests.indexes.platforms",
+    let strict = registry();
+    let reduced = import(&strict.config(), home.path(), &[]).ok();
+    assert!(
+        reduced
+            .stderr
+            .contains("validation.manifests.indexes.platforms")
     );
+    strict
+        .repository("hub/app")
+        .assert_serves("v1", &platforms[0]);
     let lenient = "validation: {manifests: {indexes: {platforms: none}}}";
     let target = Registry::roadstead(Options::default().yaml(lenient));
     import(&target.config(), home.path(), &[]).ok();

@@ -8,9 +8,12 @@ use roadstead_oci::{Digest, Name, References, Tag};
 use crate::error::{ArchiveError, refusal};
 use crate::image::{ManifestSource as _, Repository, Root, may_be_manifest};
 use crate::layout::LayoutSource;
-use crate::layout::index::{EntryNames, IndexEntry};
-use crate::report::ImageOutcome;
-use crate::selection::Selection;
+use crate::layout::index::{EntryNames, IndexEntry, without_host};
+use crate::report::{ImageOutcome, Observer};
+use crate::selection::{Selection, split_tag};
+
+/// The tag that crane writes for an image that it has pulled by digest.
+const NO_TAG: &str = "i-was-a-digest";
 
 const COSIGN_KIND: &str = "dev.cosignproject.cosign/";
 
@@ -86,11 +89,17 @@ impl EntryName {
                 .split_once('@')
                 .map_or((text, None), |(name, it)| (name, Some(it)));
             let (name, own_tag) = split_tag(name);
+            // containerd keeps our annotation when an image gets another name.
+            let path = name.split_once('/').map_or(name, |it| it.1);
+            let spellings = [name, path, path.trim_start_matches("library/")];
+            repository = repository.filter(|it| !is_full || spellings.contains(it));
             repository = repository.or_else(|| Some(without_host(name)));
             tag = own_tag.or(tag);
             has_name_alone |= digest.is_none();
         }
         let tag = tag.or_else(|| has_name_alone.then_some("latest"));
+        let tag = tag.filter(|it| *it != NO_TAG);
+        let repository = repository.or_else(|| names.source.as_deref().filter(|_| tag.is_none()));
         let repository = match repository.map(str::parse::<Name>).transpose() {
             Err(error) if needs_repository => {
                 return Err(format!("{error}; name another one with --to"));
@@ -103,55 +112,88 @@ impl EntryName {
     }
 }
 
-/// A colon before the last slash belongs to a port.
-fn split_tag(text: &str) -> (&str, Option<&str>) {
-    match text.rsplit_once(':') {
-        Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
-        _ => (text, None),
-    }
+/// The entries of a layout, by their names in the registry.
+#[derive(Default)]
+pub(super) struct Assignment {
+    pub(super) repositories: Vec<Repository>,
+    /// Selected entries whose names are refused.
+    pub(super) failed: Vec<ImageOutcome>,
+    /// Selected entries without any name. They fail unless they travel with an image: tools do not name its platforms and
+    /// referrers.
+    pub(super) nameless: Vec<ImageOutcome>,
 }
 
-/// As for docker, the first component is a host if it has a period or a port, or is `localhost`.
-fn without_host(name: &str) -> &str {
-    match name.split_once('/') {
-        Some((host, rest)) if host.contains(['.', ':']) || host == "localhost" => rest,
-        _ => name,
-    }
-}
-
-/// The repositories of the registry that get images, and the selected entries that cannot be given a name.
 pub(super) async fn assign(
     source: &LayoutSource<'_>,
     selection: &Selection,
     renaming: &Renaming,
-) -> Result<(Vec<Repository>, Vec<ImageOutcome>), ArchiveError> {
-    let (mut assigned, mut failed, mut nameless) = (Vec::new(), Vec::new(), Vec::new());
+    observer: &mut dyn Observer,
+) -> Result<Assignment, ArchiveError> {
+    let (mut assigned, mut all, mut nameless) = (Vec::new(), Assignment::default(), Vec::new());
     for (entry, name) in entry_names(&source.layout.entries, renaming.to.is_none()) {
-        let own = name.as_ref().ok();
+        let (own, digest) = (name.as_ref().ok(), &entry.digest);
         let (repository, tag) =
             own.map_or((None, None), |it| (it.repository.as_ref(), it.tag.as_ref()));
-        let is_selected = selection.select(repository, tag);
+        let is_selected =
+            selection.select(repository, tag, digest) | selection.select(repository, None, digest);
+        let is_nameless = own == Some(&EntryName::default());
         match name.and_then(|it| Ok((renaming.apply(it.repository.as_ref())?, it.tag))) {
             Ok((name, tag)) => {
-                let digest = entry.digest.clone();
-                assigned.push((name, Root { tag, digest }, is_selected));
+                let mut root = Root {
+                    tag,
+                    digest: digest.clone(),
+                };
+                if is_selected
+                    && let Some(present) = source.present_platforms(&name, digest).await?
+                {
+                    observer.warning(&format!(
+                        "{} has only some of its platforms in the layout, so its digest becomes {present}; to keep {digest}, export all platforms, or allow partial indexes with validation.manifests.indexes.platforms",
+                        root.name_in(&name)
+                    ));
+                    root.digest = present;
+                }
+                assigned.push((name, root, is_selected));
             }
-            Err(why) if is_selected => {
-                failed.push(ImageOutcome::failed(shown(entry), &entry.digest, why));
-                nameless.push(Root::untagged(entry.digest.clone()));
+            Err(why) => {
+                let outcomes = if is_nameless {
+                    &mut all.nameless
+                } else {
+                    &mut all.failed
+                };
+                outcomes
+                    .extend(is_selected.then(|| ImageOutcome::failed(shown(entry), digest, why)));
+                nameless.extend(is_nameless.then_some(digest));
             }
-            Err(_unselected) => {}
         }
     }
+    all.repositories = repositories(source, &assigned, &mut all.failed).await?;
+    if let [only] = all.repositories.as_mut_slice() {
+        let refused = all
+            .failed
+            .iter()
+            .map(|it| Root::untagged(it.digest.clone()));
+        only.refused.extend(refused);
+        for digest in nameless {
+            add_referrer(source, only, digest).await?;
+        }
+    }
+    Ok(all)
+}
+
+async fn repositories(
+    source: &LayoutSource<'_>,
+    assigned: &[(Name, Root, bool)],
+    failed: &mut Vec<ImageOutcome>,
+) -> Result<Vec<Repository>, ArchiveError> {
     let mut images: HashMap<_, HashSet<_>> = HashMap::new();
-    for (name, root, is_selected) in &assigned {
+    for (name, root, is_selected) in assigned {
         if *is_selected && root.tag.is_some() {
             let digests = images.entry((name, &root.tag)).or_default();
             digests.insert(&root.digest);
         }
     }
     let (mut repositories, mut known) = (BTreeMap::new(), HashSet::new());
-    for entry @ (name, root, is_selected) in &assigned {
+    for entry @ (name, root, is_selected) in assigned {
         if !known.insert(entry) {
             continue;
         }
@@ -167,15 +209,20 @@ pub(super) async fn assign(
             continue;
         }
         repository.add(root.clone(), *is_selected);
-        if let Ok(Some(bytes)) = refusal(source.manifest(name, &root.digest).await)? {
-            repository.add_referrer(&root.digest, References::of(&bytes).subjects);
-        }
+        add_referrer(source, repository, &root.digest).await?;
     }
-    let mut repositories: Vec<_> = repositories.into_values().collect();
-    if let [only] = repositories.as_mut_slice() {
-        only.refused.append(&mut nameless);
+    Ok(repositories.into_values().collect())
+}
+
+async fn add_referrer(
+    source: &LayoutSource<'_>,
+    repository: &mut Repository,
+    digest: &Digest,
+) -> Result<(), ArchiveError> {
+    if let Ok(Some(bytes)) = refusal(source.manifest(&repository.name, digest).await)? {
+        repository.add_referrer(digest, References::of(&bytes).subjects);
     }
-    Ok((repositories, failed))
+    Ok(())
 }
 
 /// Leaves out nameless entries of unknown types, as the specification requires.
@@ -194,35 +241,25 @@ fn entry_names(
             named.push((entry, name));
         }
     }
-    let repositories = named
-        .iter()
-        .filter_map(|(_, it)| it.as_ref().ok()?.repository.clone());
-    let repositories: HashSet<Name> = repositories.collect();
-    let only_repository = repositories
-        .iter()
-        .next()
-        .filter(|_| repositories.len() == 1);
     // `cosign save` writes one image, and tells its signatures by their kind.
-    let mut signed = entries
+    let mut signed = named
         .iter()
-        .filter(|it| matches!(cosign_kind(it), Some("image" | "imageIndex")));
-    let signed = signed.next().filter(|_| signed.next().is_none());
+        .filter(|it| matches!(cosign_kind(it.0), Some("image" | "imageIndex")));
+    let Some((signed, Ok(name))) = signed.next().filter(|_| signed.next().is_none()) else {
+        return named;
+    };
+    let (signed, repository) = (Tag::of_referrers(&signed.digest), name.repository.clone());
     for (entry, name) in &mut named {
-        let Ok(name) = name else { continue };
         let ending = match cosign_kind(entry) {
-            Some("sigs") => Some("sig"),
-            Some("atts") => Some("att"),
-            _ => None,
+            Some("sigs") => "sig",
+            Some("atts") => "att",
+            _ => continue,
         };
-        // Tools name only the image, and not its platforms and referrers.
-        if name.tag.is_none() && name.repository.is_none() {
-            name.repository = only_repository.cloned();
-        }
-        if let (Some(ending), Some(signed)) = (ending, signed) {
-            name.tag = format!("{}.{ending}", Tag::of_referrers(&signed.digest))
-                .parse()
-                .ok();
-        }
+        let (repository, tag) = (
+            repository.clone(),
+            format!("{signed}.{ending}").parse().ok(),
+        );
+        *name = Ok(EntryName { repository, tag });
     }
     named
 }

@@ -1,27 +1,48 @@
 //! The archive of `docker save` before Docker 25, `crane pull` and skopeo's `docker-archive`.
 //!
-//! It lists a configuration and layers for each image, but has no manifest: so one is made, the same at each import.
+//! It lists a configuration and layers for each image, but has no manifest: so one is made, the same at each import. An export
+//! has that list, too.
 
-use roadstead_oci::{Algorithm, Digest, MediaType};
-use serde::Deserialize;
+use roadstead_oci::{Algorithm, Descriptor, Digest, MediaType};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::files::{GZIP, ZSTD};
 use super::index::{EntryNames, IndexEntry};
-use super::{Extent, Layout};
+use super::{Extent, Layout, blob_path};
 use crate::error::{ArchiveError, refuse};
 
-const LIST: &str = "manifest.json";
+pub(super) const LIST: &str = "manifest.json";
+
+const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 
 /// Bytes of the list, and of a configuration: thousands of images, or of steps of a build.
 const JSON_LIMIT: usize = 4 << 20;
 
-#[derive(Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct SavedImage {
+pub(crate) struct SavedImage {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Option<Vec<String>>,
+}
+
+impl SavedImage {
+    /// `None` for an artifact, which docker cannot run.
+    pub(crate) fn of(
+        name: Option<String>,
+        config: &Descriptor,
+        layers: &[Descriptor],
+    ) -> Option<Self> {
+        [OCI_CONFIG, DOCKER_CONFIG]
+            .contains(&&*config.media_type)
+            .then(|| Self {
+                config: blob_path(&config.digest),
+                repo_tags: Some(Vec::from_iter(name)),
+                layers: Some(layers.iter().map(|it| blob_path(&it.digest)).collect()),
+            })
+    }
 }
 
 #[derive(Deserialize)]
@@ -50,8 +71,8 @@ impl Layout {
             }
         };
         for image in images {
-            let manifest = self.manifest_of(&image)?.to_string();
-            let digest = Digest::of(Algorithm::CANONICAL, manifest.as_bytes());
+            let manifest = self.manifest_of(&image)?;
+            let digest = self.add_manifest(&manifest);
             let names = image.repo_tags.unwrap_or_default();
             let unnamed = names.is_empty().then_some(None);
             let names = names.into_iter().map(Some).chain(unnamed);
@@ -63,7 +84,6 @@ impl Layout {
                     ..EntryNames::default()
                 }),
             }));
-            self.manifests.insert(digest, manifest.into());
         }
         Ok(true)
     }
@@ -76,8 +96,7 @@ impl Layout {
         if let Some(named) = digest_in(&image.config) {
             file.check(&digest, &named)?;
         }
-        let media_type = "application/vnd.oci.image.config.v1+json";
-        let config = self.describe(&image.config, media_type, digest, &file);
+        let config = self.describe(&image.config, OCI_CONFIG, digest, &file);
         let parsed = serde_json::from_slice::<ImageConfig>(&bytes).ok();
         let diff_ids = parsed.map(|it| it.rootfs.and_then(|it| it.diff_ids).unwrap_or_default());
         let names = image.layers.as_deref().unwrap_or_default();

@@ -1,14 +1,17 @@
 //! The files of a layout, in a directory or in a tar file. No name leads outside.
 
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Seek as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use flate2::bufread::MultiGzDecoder;
 use roadstead_oci::{Algorithm, Digest, Hasher};
 use roadstead_util::format_size;
+use ruzstd::decoding::StreamingDecoder;
+use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 
 use super::tar_members::TarMembers;
 use crate::error::{ArchiveError, refuse};
@@ -19,10 +22,11 @@ const PIECE: u64 = 1 << 20;
 pub(super) const GZIP: &[u8] = b"\x1f\x8b";
 pub(super) const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 
-/// The first bytes of compressed files, and the program that unpacks each.
-const COMPRESSED: [(&[u8], &str); 5] = [
-    (GZIP, "gunzip"),
-    (ZSTD, "unzstd"),
+/// The frame without content with which `pzstd` begins.
+const ZSTD_SKIPPED: &[u8] = b"\x50\x2a\x4d\x18";
+
+/// The first bytes of files with other compressions, and the program that unpacks each.
+const COMPRESSED: [(&[u8], &str); 3] = [
     (b"\xfd7zXZ", "unxz"),
     (b"BZh", "bunzip2"),
     (b"PK\x03\x04", "unzip"),
@@ -75,8 +79,19 @@ impl Files {
         if let (Some(b'{'), Some(directory)) = (start.trim_ascii_start().first(), path.parent()) {
             return Ok((Self::Directory(directory.to_owned()), Some(whole)));
         }
-        let members = TarMembers::read(&whole.file, whole.size)?;
-        Ok((Self::Tar(whole.file, members), None))
+        let is_compressed = [GZIP, ZSTD, ZSTD_SKIPPED]
+            .iter()
+            .any(|it| start.starts_with(it));
+        let (file, size) = if is_compressed {
+            decompressed(&whole.file, start.starts_with(GZIP)).or_else(|error| refuse(format!(
+                "could not decompress the file into {} ({error}); if that lacks room, name another directory in TMPDIR, otherwise copy the file again",
+                std::env::temp_dir().display()
+            )))?
+        } else {
+            (whole.file, whole.size)
+        };
+        let members = TarMembers::read(&file, size)?;
+        Ok((Self::Tar(file, members), None))
     }
 
     pub(super) fn find(&self, name: &str) -> Result<Option<Extent>, ArchiveError> {
@@ -90,6 +105,30 @@ impl Files {
             })),
         }
     }
+}
+
+/// A temporary file without a name, and its size: the members of a tar file are read in any order.
+fn decompressed(file: &File, is_gzip: bool) -> io::Result<(Arc<File>, u64)> {
+    let (mut source, mut plain) = (BufReader::new(file), tempfile::tempfile()?);
+    if is_gzip {
+        io::copy(&mut MultiGzDecoder::new(&mut source), &mut plain)?;
+    }
+    while !is_gzip && !source.fill_buf()?.is_empty() {
+        let frame = StreamingDecoder::new(&mut source);
+        match frame.map(|mut frame| io::copy(&mut frame, &mut plain)) {
+            Ok(copied) => copied.map(drop)?,
+            Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
+                length,
+                ..
+            })) => {
+                source.seek_relative(length.into())?;
+            }
+            Err(error) => return Err(io::Error::other(error)),
+        }
+    }
+    let size = plain.stream_position()?;
+    plain.rewind()?;
+    Ok((Arc::new(plain), size))
 }
 
 fn in_directory(root: &Path, name: &str) -> Result<Option<Extent>, ArchiveError> {

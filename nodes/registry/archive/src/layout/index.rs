@@ -1,9 +1,9 @@
 //! `index.json`: the manifests of a layout, and the annotations that name them.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, ManifestError, MediaType, Name};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use super::Extent;
@@ -40,13 +40,43 @@ pub(crate) struct EntryNames {
     pub(super) substitutes: Option<String>,
     /// From `cosign save`: whether this is the image, its signatures or its attestations.
     pub(crate) kind: Option<String>,
+    /// The repository from which containerd has pulled the image. Docker gives no other name to one that it saves by digest.
+    #[serde(flatten, deserialize_with = "only_source")]
+    pub(crate) source: Option<String>,
 }
 
-pub(super) fn read(file: &Extent) -> Result<Vec<IndexEntry>, ArchiveError> {
+fn only_source<'de, D: Deserializer<'de>>(others: D) -> Result<Option<String>, D::Error> {
+    let others = BTreeMap::<String, Value>::deserialize(others)?;
+    let sources = others
+        .iter()
+        .filter(|it| it.0.starts_with("containerd.io/distribution.source."));
+    let sources: BTreeSet<&str> = sources
+        .filter_map(|it| it.1.as_str())
+        .flat_map(|it| it.split(','))
+        .collect();
+    Ok(sources
+        .first()
+        .filter(|_| sources.len() == 1)
+        .map(|it| (*it).to_owned()))
+}
+
+/// The annotations of the index itself.
+#[derive(Debug, Serialize, Deserialize)]
+struct IndexNotes {
+    /// Ours: the digests of the platforms that were left out, with commas between them.
+    #[serde(rename = "roadstead.absent")]
+    absent: Option<String>,
+}
+
+/// The entries, and the platforms that were left out.
+pub(super) fn read(
+    file: &Extent,
+) -> Result<(Vec<IndexEntry>, Option<BTreeSet<Digest>>), ArchiveError> {
     #[derive(Deserialize)]
     struct Index {
         /// Go writes `null` for an empty list.
         manifests: Option<Vec<IndexEntry>>,
+        annotations: Option<IndexNotes>,
     }
     match serde_json::from_slice::<Index>(&file.whole(INDEX_LIMIT)?) {
         Ok(index) => {
@@ -56,11 +86,23 @@ pub(super) fn read(file: &Extent) -> Result<Vec<IndexEntry>, ArchiveError> {
                     .as_ref()
                     .is_none_or(|it| it.substitutes.is_none())
             });
-            Ok(entries)
+            let absent = index.annotations.and_then(|it| it.absent);
+            Ok((
+                entries,
+                absent.map(|it| it.split(',').flat_map(str::parse).collect()),
+            ))
         }
         Err(error) => refuse(format!(
             "{INDEX} is not an image index ({error}); copy or export the layout again"
         )),
+    }
+}
+
+/// As for docker, the first component is a host if it has a period or a port, or is `localhost`.
+pub(crate) fn without_host(name: &str) -> &str {
+    match name.split_once('/') {
+        Some((host, rest)) if host.contains(['.', ':']) || host == "localhost" => rest,
+        _ => name,
     }
 }
 
@@ -69,24 +111,39 @@ pub(super) fn read(file: &Extent) -> Result<Vec<IndexEntry>, ArchiveError> {
 pub(crate) struct NewIndex {
     /// The names are plain tags, which every tool can address.
     is_one_repository: bool,
+    /// The registry's address for clients, if it is configured.
+    host: Option<String>,
     known: HashSet<(Name, Root)>,
     entries: Vec<Descriptor>,
 }
 
 impl NewIndex {
-    pub(crate) fn new(is_one_repository: bool) -> Self {
+    pub(crate) fn new(is_one_repository: bool, url: Option<&str>) -> Self {
         Self {
             is_one_repository,
+            host: url.and_then(|it| it.split('/').nth(2)).map(str::to_owned),
             ..Self::default()
         }
     }
 
-    /// Returns a further blob, if the entry needs one.
+    /// The name for container engines, which find an image only under a name with a host. They add Docker Hub's to others.
+    pub(crate) fn full_name(&self, repository: &Name, root: &Root) -> String {
+        let name = root.name_in(repository);
+        match &self.host {
+            Some(host) => format!("{host}/{name}"),
+            None if without_host(&name) != name => name,
+            None if name.contains('/') => format!("docker.io/{name}"),
+            None => format!("docker.io/library/{name}"),
+        }
+    }
+
+    /// Returns a further blob, if the entry needs one. An attachment gets no name for container engines.
     pub(crate) fn add(
         &mut self,
         repository: &Name,
         root: &Root,
         bytes: &[u8],
+        is_attachment: bool,
     ) -> Result<Option<(Digest, Vec<u8>)>, ManifestError> {
         if !self.known.insert((repository.clone(), root.clone())) {
             return Ok(None);
@@ -102,6 +159,12 @@ impl NewIndex {
                 root.name_in(repository)
             };
             names.insert("org.opencontainers.image.ref.name".to_owned(), name);
+        }
+        if !is_attachment {
+            names.insert(
+                "io.containerd.image.name".to_owned(),
+                self.full_name(repository, root),
+            );
         }
         entry.annotations = Some(names.clone());
         self.entries.push(entry.clone());
@@ -133,18 +196,27 @@ impl NewIndex {
         Ok(Some((digest, index.into_bytes())))
     }
 
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, ArchiveError> {
+    pub(crate) fn encode(&self, absent: &BTreeSet<Digest>) -> Result<Vec<u8>, ArchiveError> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Index<'a> {
             schema_version: u8,
             media_type: &'a str,
             manifests: &'a [Descriptor],
+            annotations: IndexNotes,
         }
+        let absent = absent
+            .iter()
+            .map(Digest::as_str)
+            .collect::<Vec<_>>()
+            .join(",");
         let index = Index {
             schema_version: 2,
             media_type: MediaType::OciIndex.as_str(),
             manifests: &self.entries,
+            annotations: IndexNotes {
+                absent: Some(absent),
+            },
         };
         match serde_json::to_vec(&index) {
             Ok(bytes) if bytes.len() <= INDEX_LIMIT => Ok(bytes),

@@ -62,18 +62,23 @@ fn other_files_are_refused_with_a_remedy() {
     );
     assert_refused(Layout::open(path), "neither an OCI image layout");
     assert_refused(Layout::open(Path::new("-")), "save it as a file");
-    assert_refused(open_file(b"\x1f\x8b\x08 and more"), "gunzip");
+    assert_refused(open_file(b"BZh and more"), "bunzip2");
+    for damaged in [&b"\x1f\x8b\x08 and more"[..], b"\x28\xb5\x2f\xfd and more"] {
+        assert_refused(open_file(damaged), "could not decompress");
+    }
     assert_refused(open_file(&[b'x'; 2000]), "not a tar file");
     assert_refused(open_file(b""), "neither an OCI image layout");
+    let list = tar_of(&[(
+        "manifest.json",
+        EntryType::Regular,
+        br#"{"schemaVersion":2}"#,
+    )]);
+    assert_refused(open_file(&list), "not that of docker save");
     for (name, content, words) in [
         (MARKER, r#"{"imageLayoutVersion":"2.0.0"}"#, "upgrade"),
         (MARKER, "", "oci-layout is damaged"),
         (MARKER, r#"{"imageLayoutVersion":"1.0.0"}"#, "interrupted"),
-        (
-            "manifest.json",
-            r#"{"schemaVersion":2}"#,
-            "not that of docker save",
-        ),
+        ("manifest.json", "[]", "interrupted"),
         (
             INDEX,
             r#"{"manifests":[{"digest":"sha256:../../x"}]}"#,
@@ -180,7 +185,7 @@ fn a_docker_archive_names_the_digests_of_its_files() {
         ]))
     };
     let layout = open(config.as_bytes(), &["1/layer.tar", "2.tar.gz"]).unwrap();
-    let manifest = &layout.manifests[&layout.entries[0].digest];
+    let manifest = &layout.manifests.lock()[&layout.entries[0].digest];
     let manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap();
     assert_eq!(manifest["layers"][0]["digest"], json!(digest(plain)));
     assert_eq!(manifest["layers"][1]["digest"], json!(digest(packed)));
@@ -213,7 +218,7 @@ fn only_committed_blobs_are_written() {
         file.write(b"kept").unwrap();
         file.commit_blob(&kept).unwrap();
         assert!(Layout::open(&path).is_err());
-        writer.finish(NO_IMAGES).unwrap();
+        writer.finish(NO_IMAGES, b"[]").unwrap();
         let layout = Layout::open(&path).unwrap();
         assert_eq!(bytes_of(&layout, &kept).unwrap(), "kept");
         assert_eq!(bytes_of(&layout, &dropped), None);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use roadstead_oci::Digest;
 
+use super::docker::LIST;
 use super::index::INDEX;
 use super::{Extent, MARKER, blob_path};
 use crate::error::{ArchiveError, refuse};
@@ -151,7 +152,8 @@ impl LayoutWriter {
     }
 
     /// When this returns, the medium may be removed.
-    pub(crate) fn finish(mut self, index: &[u8]) -> Result<(), ArchiveError> {
+    pub(crate) fn finish(mut self, index: &[u8], docker_list: &[u8]) -> Result<(), ArchiveError> {
+        self.add(LIST, docker_list)?;
         let path = self.path.clone();
         if !self.is_tar {
             for directory in BLOB_DIRECTORIES {

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::RegistryError;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::{TagEntry, read_revisions, read_tags};
-use roadstead_storage_driver::{ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Optional as _, ScanContent, StoreError, layout};
 
 use crate::link::Link;
 use crate::state::LastKnownState;
@@ -21,7 +21,7 @@ const AT_ONCE: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The size and the references of each manifest.
-    pub(super) manifests: HashMap<Digest, (u64, Vec<(Link, u64)>)>,
+    pub(super) manifests: HashMap<Digest, (u64, Vec<Link>)>,
     /// The referenced blobs that the repository has, with their sizes.
     pub(super) blobs: HashMap<Digest, u64>,
     pub(super) links: usize,
@@ -52,7 +52,7 @@ impl LastKnownState {
             .buffer_unordered(AT_ONCE);
         while let Some((digest, read)) = reads.try_next().await? {
             if let Some(bytes) = read {
-                let found = (bytes.len() as u64, Link::children_of(&bytes));
+                let found = (bytes.len() as u64, Link::references_of(&bytes).0);
                 survey.manifests.insert(digest, found);
             }
         }
@@ -88,7 +88,7 @@ impl LastKnownState {
         }
         // Other programs delete without a word. A link that came during the survey has a later entry.
         let references = survey.manifests.values().flat_map(|(_, children)| children);
-        let referenced: HashSet<&Link> = references.map(|(link, _)| link).collect();
+        let referenced: HashSet<&Link> = references.collect();
         let is_surveyed = |link: &Link| {
             matches!(link, Link::Tag(_) | Link::Manifest(_)) || referenced.contains(link)
         };
@@ -116,14 +116,11 @@ impl LastKnownState {
         survey: &Survey,
     ) -> Result<HashMap<Digest, u64>, StoreError> {
         let references = survey.manifests.values().flat_map(|(_, children)| children);
-        let blobs = references.filter_map(|(link, size)| match link {
-            Link::Blob(digest) => Some((digest, *size)),
-            _ => None,
-        });
-        let referenced: HashMap<&Digest, u64> = blobs.collect();
-        let mut linked = HashMap::<Digest, u64>::new();
+        let blobs = references.filter(|it| matches!(it, Link::Blob(_)));
+        let referenced: HashSet<&Digest> = blobs.filter_map(Link::digest).collect();
+        let mut linked = Vec::new();
         for algorithm in Algorithm::ALL {
-            if !referenced.keys().any(|it| it.algorithm() == algorithm) {
+            if !referenced.iter().any(|it| it.algorithm() == algorithm) {
                 continue;
             }
             let directory = layout::layers(name).join(algorithm.as_str())?;
@@ -131,11 +128,29 @@ impl LastKnownState {
             let entries = store.scan(&directory, "link", ScanContent::Nothing).await?;
             linked.extend(entries.into_iter().filter_map(|entry| {
                 let digest = Digest::from_parts(algorithm, &entry.name).ok()?;
-                let size = *referenced.get(&digest)?;
-                (entry.file?.size > 0).then_some((digest, size))
+                (entry.file?.size > 0 && referenced.contains(&digest)).then_some(digest)
             }));
         }
-        Ok(linked)
+        let sizes = stream::iter(linked).map(|digest| self.with_size(digest, survey));
+        let sizes: Vec<_> = sizes.buffer_unordered(AT_ONCE).try_collect().await?;
+        Ok(sizes.into_iter().flatten().collect())
+    }
+
+    /// `None` if the store lacks the blob. Manifests may state any size.
+    async fn with_size(
+        &self,
+        digest: Digest,
+        survey: &Survey,
+    ) -> Result<Option<(Digest, u64)>, StoreError> {
+        let mut size = self
+            .disk
+            .size_of(&digest)
+            .or_else(|| survey.blobs.get(&digest).copied());
+        if size.is_none() {
+            let opened = self.backend().store.open(&layout::blob_data(&digest)).await;
+            size = opened.optional()?.map(|it| it.size);
+        }
+        Ok(size.map(|size| (digest, size)))
     }
 
     /// `None` for a manifest that is missing or damaged.

@@ -12,6 +12,7 @@ use object_store::azure::{
 };
 use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables};
 use roadstead_http_client::TlsTrust;
+use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, ObjectDriver, ObjectKeys, ServiceProfile};
 use roadstead_storage_driver::StorePath;
 use tokio::sync::Mutex;
@@ -20,7 +21,6 @@ use super::AzureService;
 use super::sas::SasSigner;
 use crate::client::{CredentialsClient, StoreClient, StoreClientOptions, credentials_retries};
 use crate::connect::{CloudConnectError, has_objects, unanswered};
-use crate::signing::SigningRight;
 
 const PROFILE: ServiceProfile = ServiceProfile {
     name: "azure",

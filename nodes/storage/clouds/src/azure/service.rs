@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{IF_MATCH, RANGE};
 use http::{HeaderValue, Method};
+use roadstead_objects::signing::{self, UrlSigner as _};
 use roadstead_objects::{
     Bucket, Failure, FailureCause, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectListing,
     ObjectService, ObjectWrite, Part, PutCondition, SentPart, SignatureValidity, SignedRequest,
@@ -25,8 +26,7 @@ use super::{
 };
 use crate::call::{Call, OCTETS, value};
 use crate::client::RequestTimeout;
-use crate::signing::UrlSigner as _;
-use crate::{fence, signing};
+use crate::fence;
 
 /// The most keys in one answer.
 const PAGE: usize = 5000;

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use http::{HeaderValue, Method};
+use roadstead_objects::signing::{SigningRight, UrlSigner};
 use roadstead_objects::{Failure, SignatureValidity};
 use roadstead_storage_driver::UrlMethod;
 use roadstead_util::TimeFormat;
@@ -10,7 +11,6 @@ use super::AzureService;
 use super::sas::{self, DelegationKey, Permission, SasSigner, SignedResource};
 use crate::call::Call;
 use crate::client::RequestTimeout;
-use crate::signing::{SigningRight, UrlSigner};
 
 /// More than the answer with a key has.
 const ANSWER: usize = 64 << 10;

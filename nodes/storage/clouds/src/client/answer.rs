@@ -168,7 +168,7 @@ pub(crate) fn refusal(what: &str, status: u16, code: &str, message: &str) -> Fai
 }
 
 /// Code and message of an error: in XML, in Google's JSON, or in the plain text of Google's downloads.
-pub(crate) fn error_of(body: &str) -> (String, String) {
+fn error_of(body: &str) -> (String, String) {
     let error: Value = serde_json::from_str(body).unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     if error.is_object() {

@@ -10,6 +10,7 @@ use object_store::gcp::{GcpCredentialProvider, GcpSigningCredential, GoogleCloud
 use parking_lot::Mutex;
 use roadstead_config::{GcsCredentials, GcsSettings, GoogleVariables, Secret};
 use roadstead_http_client::TlsTrust;
+use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, ObjectDriver, ObjectKeys, ServiceProfile};
 use roadstead_storage_driver::StorePath;
 
@@ -18,7 +19,6 @@ use super::login::{FileLogin, LoginFile, account_key};
 use super::{GoogleService, LoginRights};
 use crate::client::{StoreClient, StoreClientOptions, credentials_retries};
 use crate::connect::{CloudConnectError, has_objects, unanswered};
-use crate::signing::SigningRight;
 
 const URL: &str = "https://storage.googleapis.com";
 /// Retries of a request, and the delay before the first: about five seconds in all.

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, LOCATION, RANGE};
 use http::{HeaderName, Method};
+use roadstead_objects::signing;
 use roadstead_objects::{
     Bucket, Failure, FailureCause, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectListing,
     ObjectService, ObjectWrite, Part, PutCondition, SentPart, SignatureValidity, SignedRequest,
@@ -23,7 +24,7 @@ use super::sign::IF_GENERATION;
 use super::upload::required_generation;
 use crate::call::{Call, OCTETS, value};
 use crate::client::RequestTimeout;
-use crate::{fence, signing};
+use crate::fence;
 
 /// The most keys in one answer.
 const PAGE: usize = 1000;

@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use http::{HeaderName, HeaderValue, Method};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
+use roadstead_objects::signing::{SigningRight, UrlSigner};
 use roadstead_objects::{Failure, SignatureValidity, escaped_path};
 use roadstead_storage_driver::UrlMethod;
 
 use super::{GoogleService, LoginRights};
-use crate::signing::{SigningRight, UrlSigner};
 
 /// For Google's signature. A firewall may drop the request, and the client's deadline must leave time to do without.
 const TIMEOUT: Duration = Duration::from_secs(5);

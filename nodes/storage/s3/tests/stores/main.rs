@@ -1,4 +1,4 @@
-//! The driver against two stores: a strict one in this process, and a real `SeaweedFS`. Runs the contract of all drivers,
+//! The driver against a strict store in this process and a real `SeaweedFS`; in long runs also `MinIO` and Garage. Runs the contract of all drivers,
 //! and cases that only object stores have.
 
 mod cases;
@@ -6,6 +6,7 @@ mod faults;
 mod late;
 mod names;
 mod profiles;
+mod real_stores;
 mod server;
 mod strict;
 mod strict_cases;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use roadstead_objects::fence::{self, LIFETIME, validity};
-use roadstead_objects::{Failure, FailureCause, ObjectService, SignatureValidity, probe_key};
 use roadstead_storage_driver::UrlMethod;
+use roadstead_util::system_clock;
 use tokio::time::Instant;
 
-use crate::client::error_of;
+use crate::fence::{self, LIFETIME};
+use crate::{Failure, FailureCause, ObjectService, SignatureValidity, probe_key, xml_element};
 
 /// After a failure, no signature is requested until this time is over: an operator may have allowed it since.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
@@ -24,7 +24,7 @@ const CHECK_SIZE: usize = 64 << 10;
 
 /// A store whose URLs can be signed.
 #[async_trait]
-pub(crate) trait UrlSigner: ObjectService + Sized {
+pub trait UrlSigner: ObjectService + Sized {
     fn signing(&self) -> &SigningRight;
 
     /// A URL that permits reading, unchecked.
@@ -43,7 +43,7 @@ pub(crate) trait UrlSigner: ObjectService + Sized {
 
 /// Whether signatures work, as far as known.
 #[derive(Debug)]
-pub(crate) struct SigningRight {
+pub struct SigningRight {
     /// The role that a login without the right needs.
     role: &'static str,
     state: Mutex<SigningState>,
@@ -57,7 +57,7 @@ struct SigningState {
 }
 
 impl SigningRight {
-    pub(crate) fn new(role: &'static str) -> Self {
+    pub fn new(role: &'static str) -> Self {
         Self {
             role,
             state: Mutex::default(),
@@ -65,14 +65,14 @@ impl SigningRight {
     }
 
     /// The failure of a login without the right.
-    pub(crate) fn missing(&self, what: &str, error: &str) -> Failure {
+    pub fn missing(&self, what: &str, error: &str) -> Failure {
         let role = self.role;
         let message = format!("this login cannot sign requests ({error}): grant it {role}");
         unsigned(what, message)
     }
 
     /// Ends the pause after a failure.
-    pub(crate) fn retry_now(&self) {
+    pub fn retry_now(&self) {
         if let Some((retry_at, _)) = &mut self.state.lock().suspended {
             *retry_at = Instant::now();
         }
@@ -112,7 +112,7 @@ impl SigningRight {
         } else if is_first {
             tracing::warn!(
                 error,
-                "signed URLs of the storage do not work: this process sends all blobs itself, and garbage collection needs \
+                "signed URLs of the storage do not work: this process sends all blobs itself, and garbage collection may need \
                  the registry to be stopped; it tries again every minute"
             );
         }
@@ -126,23 +126,32 @@ impl SigningRight {
     }
 }
 
-fn unsigned(what: &str, message: String) -> Failure {
+/// A request that has to do without a signature in its URL.
+pub fn unsigned(what: &str, message: String) -> Failure {
     Failure::lost(what, io::ErrorKind::PermissionDenied, message).with_cause(FailureCause::Unsigned)
 }
 
 /// The URL of a redirect. After [`FailureCause::Unsigned`], the registry sends the blob itself.
-pub(crate) async fn redirect(
+pub async fn redirect(
     service: &impl UrlSigner,
     key: &str,
     method: UrlMethod,
     lifetime: Duration,
 ) -> Result<String, Failure> {
-    let valid = validity(service, lifetime).await?;
+    let valid = validity(service, lifetime).await;
     optional(service, key, true, service.read_url(key, method, valid)).await
 }
 
+/// By the store's clock. If its responses have no date, this machine's clock has to do.
+async fn validity(service: &impl UrlSigner, lifetime: Duration) -> SignatureValidity {
+    let since = fence::store_time(service)
+        .await
+        .unwrap_or_else(|_| system_clock()());
+    SignatureValidity { since, lifetime }
+}
+
 /// Signs the write of a link. After [`FailureCause::Unsigned`], a single registry writes it without a fence.
-pub(crate) async fn link<T>(
+pub async fn link<T>(
     service: &impl UrlSigner,
     key: &str,
     signing: impl Future<Output = Result<T, Failure>>,
@@ -181,7 +190,7 @@ async fn optional<T>(
 
 /// Reads an object that does not exist by a signed URL. Only a refusal counts: an outage says nothing about signatures.
 async fn check(service: &impl UrlSigner) -> Result<(), Failure> {
-    let (key, valid) = (probe_key(service), validity(service, LIFETIME).await?);
+    let (key, valid) = (probe_key(service), validity(service, LIFETIME).await);
     let url = service.read_url(&key, UrlMethod::Get, valid).await?;
     let what = service.describe("get", &key);
     let request = http::Request::get(url).body(String::new());
@@ -189,12 +198,13 @@ async fn check(service: &impl UrlSigner) -> Result<(), Failure> {
     let client = service.connection().client();
     match client.fetch(request, CHECK_TIMEOUT, CHECK_SIZE).await {
         Ok(answer) if matches!(answer.status().as_u16(), 400..=403) => {
-            let (code, _may_repeat_the_url) = error_of(&String::from_utf8_lossy(answer.body()));
+            // Its message may repeat the URL.
+            let body = String::from_utf8_lossy(answer.body());
             let message = "the store refuses signed URLs: allow them in its policies, and check this machine's clock";
             Err(Failure::refused(
                 &what,
                 answer.status().as_u16(),
-                &code,
+                xml_element(&body, "Code"),
                 message,
             ))
         }

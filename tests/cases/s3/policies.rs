@@ -1,0 +1,52 @@
+//! A bucket whose policy denies requests that are signed in their URL.
+
+use roadstead_tests::{
+    FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, registry,
+    shorten_protocol_times,
+};
+
+use crate::cluster::nodes::Cluster;
+
+const POLICY: ProxyFault = ProxyFault::Denied("", "X-Amz-Signature");
+
+/// For a store that refuses old signatures in headers.
+pub(super) fn work_without_presigned_requests(store: &dyn ObjectStore) {
+    let (proxy, mut cluster) = (FaultProxy::to(store.addr()), Cluster::start(0));
+    proxy.set(POLICY);
+    let storage = |root| {
+        let storage = store
+            .storage(root)
+            .replace("disable: true", "disable: false");
+        storage.replace(&store.addr().to_string(), &proxy.addr().to_string())
+    };
+    cluster.store_in(storage("node"));
+    cluster.add();
+    let (kept, deleted) = (Image::new(1).build(), Image::new(2).build());
+    cluster.node(0).repository("app").push("v1", &kept);
+    cluster.node(0).repository("app").assert_serves("v1", &kept);
+
+    let single = Registry::roadstead(
+        Options::default()
+            .storage(storage("single"))
+            .yaml("history: {undo: 0s}"),
+    );
+    let app = single.repository("app");
+    app.push("v1", &kept);
+    app.push("v2", &deleted);
+    app.delete_manifest(deleted.root().digest.as_str())
+        .expect_status(202);
+    // It proves first that the store refuses late requests.
+    let collect = registry::command()
+        .deadline(super::SOON)
+        .args(["garbage-collect", "--now"]);
+    collect.arg(single.config()).ok();
+    app.blob(&deleted.config().digest).expect_status(404);
+    app.blob(&kept.config().digest).expect_status(200);
+    app.assert_serves("v1", &kept);
+}
+
+#[test]
+fn nodes_push_and_a_running_registry_collects_without_presigned_requests() {
+    shorten_protocol_times();
+    work_without_presigned_requests(&Seaweed::start());
+}
