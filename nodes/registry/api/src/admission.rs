@@ -10,6 +10,8 @@ use roadstead_admission::{Arrival, CLIENT, Client, IDENTIFY, Refusal, RequestKin
 use crate::error::ErrorResponse;
 use crate::list_response::ListKey;
 use crate::request::{ApiRequest, RequestFacts};
+use crate::route::ApiEndpoint::Repository;
+use crate::route::Resource::{Blob, Referrers, Tags, Upload, Uploads};
 use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::Api;
 
@@ -23,13 +25,13 @@ pub(crate) async fn enter_endpoint(
     let (kind, is_blob) = match endpoint {
         // The web UI enters by itself, when it knows its visitor.
         _ if is_health_check(request, endpoint) || endpoint.admits_itself() => return Ok(None),
-        ApiEndpoint::Blob { .. } if request.method != Method::GET => (RequestKind::Other, true),
-        ApiEndpoint::Blob { .. } | ApiEndpoint::Uploads { .. } => (RequestKind::Transfer, true),
-        ApiEndpoint::Upload { .. } => (RequestKind::BegunUpload, true),
+        Repository(_, Blob(_)) if request.method != Method::GET => (RequestKind::Other, true),
+        Repository(_, Blob(_) | Uploads) => (RequestKind::Transfer, true),
+        Repository(_, Upload(_)) => (RequestKind::BegunUpload, true),
         ApiEndpoint::Catalog if api.lists.are_shared() => {
             return Box::pin(enter_list(api, request, ListKey::of_catalog(request))).await;
         }
-        ApiEndpoint::Tags { .. } | ApiEndpoint::Referrers { .. } if api.lists.are_shared() => {
+        Repository(_, Tags | Referrers(_)) if api.lists.are_shared() => {
             return Box::pin(enter_list(api, request, ListKey::of_repository(request))).await;
         }
         _ if endpoint.is_list() => (RequestKind::List, false),

@@ -15,7 +15,7 @@ use tracing::Span;
 use crate::error::ErrorResponse;
 use crate::location;
 use crate::request::ApiRequest;
-use crate::route::{ApiEndpoint, PathMatch};
+use crate::route::{ApiEndpoint, PathMatch, Resource};
 use crate::state::Api;
 
 /// The beginnings of `User-Agent` of clients that send their login only after a challenge, and can get an anonymous token.
@@ -195,18 +195,11 @@ fn required_access(path: &PathMatch, request: &ApiRequest) -> Option<RequiredAcc
         ApiEndpoint::Root
         | ApiEndpoint::Live
         | ApiEndpoint::Ready
-        | ApiEndpoint::Page { .. }
-        | ApiEndpoint::Replication { .. }
-        | ApiEndpoint::Base => return Some(RequiredAccess::nothing()),
-        ApiEndpoint::Tags { name }
-        | ApiEndpoint::Referrers { name, .. }
-        | ApiEndpoint::Manifest { name, .. }
-        | ApiEndpoint::Blob { name, .. }
-        | ApiEndpoint::Uploads { name }
-        | ApiEndpoint::Upload { name, .. } => match name {
-            Ok(name) => name,
-            Err(_malformed) => return Some(RequiredAccess::nothing()),
-        },
+        | ApiEndpoint::Page(_)
+        | ApiEndpoint::Replication(_)
+        | ApiEndpoint::Base
+        | ApiEndpoint::Repository(Err(_), _) => return Some(RequiredAccess::nothing()),
+        ApiEndpoint::Repository(Ok(name), _) => name,
     };
     Some(match request.method {
         Method::GET | Method::HEAD | Method::OPTIONS => RequiredAccess::pull(name),
@@ -217,7 +210,7 @@ fn required_access(path: &PathMatch, request: &ApiRequest) -> Option<RequiredAcc
 
 /// Target and source of a mount.
 fn mount_repositories(path: &PathMatch, request: &ApiRequest) -> Option<(Name, Name)> {
-    let PathMatch::Endpoint(ApiEndpoint::Uploads { name: Ok(target) }) = path else {
+    let PathMatch::Endpoint(ApiEndpoint::Repository(Ok(target), Resource::Uploads)) = path else {
         return None;
     };
     if request.method != Method::POST {

@@ -11,11 +11,10 @@ use roadstead_mirror::MirrorError;
 use roadstead_oci::{ByteRange, Digest, ErrorCode, Name};
 use roadstead_storage_driver::{OpenFile, UrlMethod};
 
-use crate::error::{self, ErrorResponse, HandlerResult, valid_digest, valid_name};
+use crate::error::{self, ErrorResponse, HandlerResult, valid_digest};
 use crate::multipart_ranges::MultipartRanges;
 use crate::request::{ApiRequest, etag_matches};
 use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, set_shared, with_content};
-use crate::route::RawName;
 use crate::state::Api;
 use crate::{read_through, stale};
 
@@ -27,10 +26,10 @@ const BLOB_TYPE: &str = "application/octet-stream";
 pub(crate) async fn answer(
     api: &Api,
     request: &ApiRequest,
-    name: &RawName,
+    name: &Name,
     digest: &str,
 ) -> HandlerResult {
-    let (name, digest) = (valid_name(name)?, valid_digest(digest)?);
+    let digest = valid_digest(digest)?;
     if request.method == Method::DELETE {
         let content = &api.registry.content;
         Box::pin(content.manifests.check_deletable(name, &digest)).await?;
@@ -203,12 +202,9 @@ pub fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> Handler
     };
     *response.status_mut() = status;
     if status == StatusCode::PARTIAL_CONTENT {
-        let last = range.end.saturating_sub(1);
-        set(
-            &mut response,
-            header::CONTENT_RANGE,
-            format!("bytes {}-{last}/{size}", range.start),
-        );
+        let (first, last) = (range.start, range.end.saturating_sub(1));
+        let part = format!("bytes {first}-{last}/{size}");
+        set(&mut response, header::CONTENT_RANGE, part);
     }
     set_shared(&mut response, header::ACCEPT_RANGES, "bytes");
     Ok(response)

@@ -20,7 +20,7 @@ use crate::budget::PendingRequest;
 use crate::error::ErrorResponse;
 use crate::request::ApiRequest;
 use crate::request_log::RequestLog;
-use crate::route::{ApiEndpoint, PathMatch};
+use crate::route::{ApiEndpoint, PathMatch, Resource};
 use crate::state::{Api, HttpOptions};
 use crate::{
     acme_state, authorize, blobs, error, listings, login, manifests, mirror, probes, referrers,
@@ -182,7 +182,8 @@ fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Res
         return Some(error::start_postponed());
     }
     // Only the metadata service knows the offset of an upload.
-    let needs_lease = !request.is_read() || matches!(endpoint, ApiEndpoint::Upload { .. });
+    let needs_lease =
+        !request.is_read() || matches!(endpoint, ApiEndpoint::Repository(_, Resource::Upload(_)));
     (needs_lease && !api.backend().lease.is_held()).then(error::no_lease)
 }
 
@@ -211,8 +212,7 @@ fn spawn_write(
     left: CancellationToken,
 ) -> JoinHandle<Response<Body>> {
     let tracker = api.backend().background.clone();
-    let may_delete =
-        request.method == Method::DELETE || matches!(endpoint, ApiEndpoint::Page { .. });
+    let may_delete = request.method == Method::DELETE || matches!(endpoint, ApiEndpoint::Page(_));
     let work = async move {
         let response = handle(&api, request, endpoint, body).await;
         if may_delete {
@@ -238,29 +238,28 @@ async fn handle(
         ApiEndpoint::Root => Ok(probes::root(api, &request)),
         ApiEndpoint::Live => Ok(live()),
         ApiEndpoint::Ready => Ok(probes::ready(api, &request).await),
-        ApiEndpoint::Page { path } => Ok(match &api.pages {
+        ApiEndpoint::Page(path) => Ok(match &api.pages {
             Some(pages) => pages.answer(api, request, &path, body).await,
             None => responses::page_not_found(),
         }),
         ApiEndpoint::Base => Ok(probes::base()),
         ApiEndpoint::Catalog => Box::pin(listings::catalog(api, &request)).await,
-        ApiEndpoint::Replication { part } => {
-            Box::pin(replication::answer(api, &request, &part)).await
-        }
-        ApiEndpoint::Tags { name } => Box::pin(listings::tags(api, &request, &name)).await,
-        ApiEndpoint::Referrers { name, digest } => {
-            Box::pin(referrers::list(api, &request, &name, &digest)).await
-        }
-        ApiEndpoint::Manifest { name, reference } => {
-            Box::pin(manifests::answer(api, &request, &name, &reference, body)).await
-        }
-        ApiEndpoint::Blob { name, digest } => {
-            Box::pin(blobs::answer(api, &request, &name, &digest)).await
-        }
-        ApiEndpoint::Uploads { name } => Box::pin(uploads::open(api, &request, &name, body)).await,
-        ApiEndpoint::Upload { name, id } => {
-            Box::pin(uploads::answer(api, &request, &name, &id, body)).await
-        }
+        ApiEndpoint::Replication(part) => Box::pin(replication::answer(api, &request, &part)).await,
+        ApiEndpoint::Repository(Err(name), _) => Err(error::invalid_name(&name)),
+        ApiEndpoint::Repository(Ok(name), resource) => match resource {
+            Resource::Tags => Box::pin(listings::tags(api, &request, &name)).await,
+            Resource::Referrers(digest) => {
+                Box::pin(referrers::list(api, &request, &name, &digest)).await
+            }
+            Resource::Manifest(reference) => {
+                Box::pin(manifests::answer(api, &request, &name, &reference, body)).await
+            }
+            Resource::Blob(digest) => Box::pin(blobs::answer(api, &request, &name, &digest)).await,
+            Resource::Uploads => Box::pin(uploads::open(api, &request, &name, body)).await,
+            Resource::Upload(id) => {
+                Box::pin(uploads::answer(api, &request, &name, &id, body)).await
+            }
+        },
     };
     answered.unwrap_or_else(ErrorResponse::into_response)
 }

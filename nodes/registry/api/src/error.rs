@@ -8,14 +8,13 @@ use roadstead_content::{Missing, RegistryError};
 use roadstead_http_server::body::BodyError;
 use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_mirror::{MirrorError, PullError};
-use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
+use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry};
 use roadstead_sharing::SharedError;
 use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::budget::{RequestBudget, StoreSetback};
 use serde_json::{Value, json};
 
 use crate::responses::{json as json_answer, method_list, set};
-use crate::route::RawName;
 
 /// The time after which a client may repeat a request that failed through no fault of its own.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -333,7 +332,7 @@ impl ErrorResponse {
     }
 }
 
-fn unavailable(detail: impl Into<Value>) -> ErrorResponse {
+pub(crate) fn unavailable(detail: impl Into<Value>) -> ErrorResponse {
     ErrorResponse::new(ErrorCode::Unavailable, detail)
         .with_header(header::RETRY_AFTER, RETRY_AFTER.as_secs().to_string())
 }
@@ -341,10 +340,8 @@ fn unavailable(detail: impl Into<Value>) -> ErrorResponse {
 /// An error becomes a response with its status and code.
 pub(crate) type HandlerResult = Result<Response<Body>, ErrorResponse>;
 
-pub(crate) fn valid_name(name: &RawName) -> Result<&Name, ErrorResponse> {
-    name.as_ref().map_err(|text| {
-        ErrorResponse::new(ErrorCode::NameInvalid, serde_json::json!({ "name": text }))
-    })
+pub(crate) fn invalid_name(text: &str) -> ErrorResponse {
+    ErrorResponse::new(ErrorCode::NameInvalid, json!({ "name": text }))
 }
 
 pub(crate) fn valid_digest(text: &str) -> Result<Digest, ErrorResponse> {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::{Response, header};
 use parking_lot::Mutex;
 use roadstead_auth::ListedRepositories;
 use roadstead_content::{MemoryBudget, Page, RegistryError, SMALL};
@@ -18,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::error::ErrorResponse;
 use crate::request::{ApiRequest, RequestFacts};
-use crate::responses::{json_line, set};
+use crate::responses::json_line;
 
 /// KiB of long lists that are being sent.
 const SENT_AT_ONCE: u32 = 16 * 1024;
@@ -61,18 +60,9 @@ impl ListKey {
 /// A page as JSON.
 #[derive(Debug, Clone)]
 pub(crate) struct ListBody {
-    json: Bytes,
+    pub(crate) json: Bytes,
     /// The last item, if there are more.
     pub(crate) last: Option<String>,
-}
-
-impl ListBody {
-    /// 200 with this document.
-    pub(crate) fn response(&self, media_type: &'static str) -> Response<Body> {
-        let mut response = Response::new(Body::from(self.json.clone()));
-        set(&mut response, header::CONTENT_TYPE, media_type);
-        response
-    }
 }
 
 /// Bounds the memory of lists that are being sent, and shares equal ones.

@@ -10,11 +10,10 @@ use roadstead_oci::{ErrorCode, Name, Tag};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::error::{ErrorResponse, HandlerResult, valid_name};
-use crate::list_response::ListKey;
+use crate::error::{ErrorResponse, HandlerResult};
+use crate::list_response::{ListBody, ListKey};
 use crate::request::ApiRequest;
 use crate::responses::set;
-use crate::route::RawName;
 use crate::state::Api;
 use crate::visibility::Viewer;
 
@@ -78,19 +77,10 @@ pub(crate) async fn catalog(api: &Api, request: &ApiRequest) -> HandlerResult {
         .lists
         .shared(|| ListKey::of_catalog(request), make)
         .await?;
-    let mut response = body.response(JSON);
-    if let Some(last) = body.last {
-        link(
-            &mut response,
-            request,
-            &[("last", &last), ("n", &limit.to_string())],
-        );
-    }
-    Ok(response)
+    Ok(page(request, body, JSON, Some(limit), None))
 }
 
-pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> HandlerResult {
-    let name = valid_name(name)?;
+pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &Name) -> HandlerResult {
     let maximum = api.registry.config().tags_max;
     let requested = number(request)?;
     let limit = requested.map_or(ALL_TAGS, |requested| requested.min(maximum));
@@ -113,15 +103,7 @@ pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> Han
         .lists
         .shared(|| ListKey::of_repository(request), make)
         .await?;
-    let mut response = body.response(JSON);
-    if let Some(last) = body.last {
-        let n = requested.map(|_| limit.to_string());
-        let pairs: Vec<(&str, &str)> = std::iter::once(("last", last.as_str()))
-            .chain(n.as_deref().map(|n| ("n", n)))
-            .collect();
-        link(&mut response, request, &pairs);
-    }
-    Ok(response)
+    Ok(page(request, body, JSON, requested.and(Some(limit)), None))
 }
 
 /// The `n` parameter.
@@ -136,20 +118,37 @@ pub(crate) fn number(request: &ApiRequest) -> Result<Option<usize>, ErrorRespons
         .ok_or_else(|| ErrorResponse::new(ErrorCode::PaginationNumberInvalid, json!({ "n": text })))
 }
 
-/// Links to the next page (RFC 8288), relative to the registry's host.
-pub(crate) fn link(response: &mut Response<Body>, request: &ApiRequest, query: &[(&str, &str)]) {
-    let prefix = request.prefix.trim_end_matches('/');
-    let namespace = request.query.get("ns").map(|namespace| ("ns", namespace));
-    let pairs: Vec<String> = query
-        .iter()
-        .copied()
-        .chain(namespace)
-        .map(|(key, value)| format!("{key}={}", utf8_percent_encode(value, VALUE)))
-        .collect();
-    let value = format!(
-        "<{prefix}{}?{}>; rel=\"next\"",
-        request.path,
-        pairs.join("&")
-    );
-    set(response, header::LINK, value);
+/// A page of a list. It links to the next one (RFC 8288), relative to the registry's host, and repeats `n` and the filter
+/// there.
+pub(crate) fn page(
+    request: &ApiRequest,
+    body: ListBody,
+    media_type: &'static str,
+    n: Option<usize>,
+    artifact_type: Option<&str>,
+) -> Response<Body> {
+    let mut response = Response::new(Body::from(body.json));
+    set(&mut response, header::CONTENT_TYPE, media_type);
+    let Some(last) = body.last else {
+        return response;
+    };
+    let n = n.map(|it| it.to_string());
+    let query = [
+        ("last", Some(last.as_str())),
+        ("n", n.as_deref()),
+        ("artifactType", artifact_type),
+        ("ns", request.query.get("ns")),
+    ];
+    let pair = |(key, value): (&str, Option<&str>)| {
+        Some(format!("{key}={}", utf8_percent_encode(value?, VALUE)))
+    };
+    let query = query
+        .into_iter()
+        .filter_map(pair)
+        .collect::<Vec<_>>()
+        .join("&");
+    let (prefix, path) = (request.prefix.trim_end_matches('/'), &request.path);
+    let link = format!("<{prefix}{path}?{query}>; rel=\"next\"");
+    set(&mut response, header::LINK, link);
+    response
 }

@@ -1,18 +1,26 @@
 //! URLs of blobs, manifests and uploads.
 
+use axum::body::Body;
+use http::header::LOCATION;
+use http::{Response, StatusCode};
 use roadstead_content::UploadSession;
 use roadstead_oci::{Digest, Name};
 
 use crate::request::ApiRequest;
+use crate::responses::{CONTENT_DIGEST, with_headers};
 use crate::route::TOKEN_PATH;
 use crate::state::Api;
 
-pub(crate) fn of_blob(request: &ApiRequest, name: &Name, digest: &Digest) -> String {
-    at(request, &format!("{name}/blobs/{digest}"))
-}
-
-pub(crate) fn of_manifest(request: &ApiRequest, name: &Name, reference: &str) -> String {
-    at(request, &format!("{name}/manifests/{reference}"))
+/// 201 with the URL of new content. `kind` is `blobs` or `manifests`.
+pub(crate) fn created(
+    request: &ApiRequest,
+    name: &Name,
+    kind: &str,
+    digest: &Digest,
+) -> Response<Body> {
+    let url = at(request, &format!("{name}/{kind}/{digest}"));
+    let headers = [(LOCATION, url), (CONTENT_DIGEST, digest.to_string())];
+    with_headers(StatusCode::CREATED, headers)
 }
 
 /// The URL at which the client continues an upload, with its signed state.

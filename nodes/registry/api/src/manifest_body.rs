@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use http::header;
 use roadstead_content::{RegistryError, stage_up_to};
 use roadstead_http_server::body::Body;
 use roadstead_oci::ErrorCode;
@@ -15,7 +14,7 @@ use roadstead_storage_driver::{Driver, StagedUpload, StoreError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use crate::error::ErrorResponse;
+use crate::error::{ErrorResponse, unavailable};
 
 /// Smaller manifests, nearly all, need no permit.
 const SMALL: usize = 256 * 1024;
@@ -119,11 +118,7 @@ impl ManifestBodies {
         if let Ok(Ok(permit)) = timeout(MEMORY_WITHIN, permit).await {
             return Ok(permit);
         }
-        let busy = ErrorResponse::new(
-            ErrorCode::Unavailable,
-            "too many large manifests are being pushed",
-        );
-        Err(busy.with_header(header::RETRY_AFTER, "5"))
+        Err(unavailable("too many large manifests are being pushed"))
     }
 }
 

@@ -16,10 +16,9 @@ use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage_driver::OpenFile;
 
 use crate::accept::{Substitute, substitute_for};
-use crate::error::{ErrorResponse, HandlerResult, valid_name};
+use crate::error::{ErrorResponse, HandlerResult};
 use crate::request::{ApiRequest, etag_matches};
-use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, with_content};
-use crate::route::RawName;
+use crate::responses::{empty, set, set_digest, with_content};
 use crate::state::Api;
 use crate::{location, quota, read_through, stale};
 
@@ -29,11 +28,10 @@ const OCI_TAG: HeaderName = HeaderName::from_static("oci-tag");
 pub(crate) async fn answer(
     api: &Api,
     request: &ApiRequest,
-    name: &RawName,
+    name: &Name,
     reference: &str,
     body: Incoming,
 ) -> HandlerResult {
-    let name = valid_name(name)?;
     let reference: Reference = reference.parse().map_err(|error| match error {
         ReferenceError::Digest(why) => {
             ErrorResponse::new(ErrorCode::DigestInvalid, why.to_string())
@@ -62,13 +60,13 @@ async fn delete(
     let (content, origin) = (&api.registry.content, &request.origin(Cause::Deletion));
     refuse_abandoned(&content.backend, origin.client).await?;
     match reference {
-        Reference::Digest(digest) => content
-            .manifests
-            .delete(name, digest, origin)
-            .await
-            .map(drop),
-        Reference::Tag(tag) => content.tags.delete(name, tag, None, origin).await.map(drop),
-    }?;
+        Reference::Digest(digest) => {
+            content.manifests.delete(name, digest, origin).await?;
+        }
+        Reference::Tag(tag) => {
+            content.tags.delete(name, tag, None, origin).await?;
+        }
+    }
     Ok(empty(StatusCode::ACCEPTED))
 }
 
@@ -246,13 +244,7 @@ async fn put(
         bytes,
     };
     let pushed = store_manifest(api, request, push, &all_tags).await?;
-    let mut response = empty(StatusCode::CREATED);
-    set(
-        &mut response,
-        header::LOCATION,
-        location::of_manifest(request, name, &pushed.digest.to_string()),
-    );
-    set(&mut response, CONTENT_DIGEST, pushed.digest.to_string());
+    let mut response = location::created(request, name, "manifests", &pushed.digest);
     if let Some(subject) = pushed.subject {
         set(&mut response, OCI_SUBJECT, subject.to_string());
     }

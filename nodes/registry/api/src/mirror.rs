@@ -8,13 +8,13 @@ use http::{HeaderName, Method, Response, StatusCode};
 use roadstead_auth::Restriction;
 use roadstead_content::Missing;
 use roadstead_mirror::{RepositoryRoute, RequestedContent};
-use roadstead_oci::{Digest, ErrorCode, Name, Reference};
+use roadstead_oci::{ErrorCode, Name, Reference};
 
 use crate::authorize::login_needed;
 use crate::error::ErrorResponse;
 use crate::request::{ApiRequest, MirrorRequest};
 use crate::responses::set;
-use crate::route::{ApiEndpoint, PathMatch};
+use crate::route::{ApiEndpoint, PathMatch, Resource};
 use crate::stale::{has_store_failed, never_missing};
 use crate::state::Api;
 use crate::visibility::restriction;
@@ -34,7 +34,7 @@ pub(crate) fn route(api: &Api, request: &mut ApiRequest, path: PathMatch) -> Pat
     let named = request.query.get("ns").filter(|named| !named.is_empty());
     let namespace = named.filter(|named| !is_own(api, request, named));
     let namespace = namespace.map(str::to_owned);
-    if let Some(Ok(name)) = endpoint.repository() {
+    if let ApiEndpoint::Repository(Ok(name), _) = &mut endpoint {
         match mirrors.route(name, namespace.as_deref()) {
             RepositoryRoute::Own => {}
             RepositoryRoute::Mirrored(repository) => {
@@ -91,13 +91,13 @@ pub(crate) async fn refuse(
     request: &ApiRequest,
     endpoint: &ApiEndpoint,
 ) -> Option<ErrorResponse> {
-    let Some(MirrorRequest { repository, .. }) = &request.mirrored else {
-        return refuse_left(api, request, endpoint);
+    let ApiEndpoint::Repository(Ok(name), resource) = endpoint else {
+        return None;
     };
-    let is_upload = matches!(
-        endpoint,
-        ApiEndpoint::Uploads { .. } | ApiEndpoint::Upload { .. }
-    );
+    let Some(MirrorRequest { repository, .. }) = &request.mirrored else {
+        return refuse_left(api, request, name, resource);
+    };
+    let is_upload = matches!(resource, Resource::Uploads | Resource::Upload(_));
     // Deletions free the space of cached images.
     let is_deletion = request.method == Method::DELETE && !repository.is_proxy();
     if is_upload || !(request.is_read() || is_deletion) {
@@ -111,8 +111,8 @@ pub(crate) async fn refuse(
         let why = "this repository mirrors another registry, and is not replicated";
         return Some(ErrorResponse::new(ErrorCode::NameUnknown, why));
     }
-    let content = requested_content(endpoint)?;
-    let (known, name) = (&api.registry.last_known, &repository.name);
+    let content = requested_content(resource)?;
+    let known = &api.registry.last_known;
     if hidden_by(api, request, name)? == Restriction::Excluded {
         return Some(content.unknown(name, Missing::NotMirrored).into());
     }
@@ -130,18 +130,16 @@ pub(crate) async fn refuse(
 }
 
 /// Refuses the private content that a removed mirror has left to clients without a login.
-fn refuse_left(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<ErrorResponse> {
-    let (ApiEndpoint::Manifest { name: Ok(name), .. }
-    | ApiEndpoint::Blob { name: Ok(name), .. }
-    | ApiEndpoint::Referrers { name: Ok(name), .. }
-    | ApiEndpoint::Tags { name: Ok(name) }) = endpoint
-    else {
-        return None;
-    };
+fn refuse_left(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    resource: &Resource,
+) -> Option<ErrorResponse> {
     if !request.is_read() || hidden_by(api, request, name).is_none() {
         return None;
     }
-    Some(closed(api, request, name, &requested_content(endpoint)?))
+    Some(closed(api, request, name, &requested_content(resource)?))
 }
 
 /// The restriction that hides the repository of an authorized pull from its client.
@@ -173,20 +171,14 @@ fn closed(
 }
 
 /// `None` if the reference is malformed, which has an error of its own.
-fn requested_content(endpoint: &ApiEndpoint) -> Option<RequestedContent> {
-    match endpoint {
-        ApiEndpoint::Manifest { reference, .. } => {
-            let reference = reference.parse::<Reference>().ok()?;
-            Some(RequestedContent::Manifest(reference))
+fn requested_content(resource: &Resource) -> Option<RequestedContent> {
+    Some(match resource {
+        Resource::Manifest(reference) => RequestedContent::Manifest(reference.parse().ok()?),
+        Resource::Blob(digest) => RequestedContent::Blob(digest.parse().ok()?),
+        Resource::Referrers(subject) => {
+            RequestedContent::Manifest(Reference::Digest(subject.parse().ok()?))
         }
-        ApiEndpoint::Blob { digest, .. } => {
-            Some(RequestedContent::Blob(digest.parse::<Digest>().ok()?))
-        }
-        ApiEndpoint::Referrers { digest, .. } => {
-            let subject = digest.parse::<Digest>().ok()?;
-            Some(RequestedContent::Manifest(Reference::Digest(subject)))
-        }
-        ApiEndpoint::Tags { .. } => Some(RequestedContent::Tags),
-        _without_content => None,
-    }
+        Resource::Tags => RequestedContent::Tags,
+        Resource::Uploads | Resource::Upload(_) => return None,
+    })
 }

@@ -58,7 +58,7 @@ pub struct ApiRequest {
 }
 
 /// Facts about a request that become known while it is answered.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RequestFacts {
     /// The authenticated user.
     pub user: OnceLock<String>,
@@ -115,12 +115,8 @@ impl ApiRequest {
         };
         let received_at = receipts.and_then(|key| received_at(key, telemetry.now(), &parts));
         let facts = Arc::new(RequestFacts {
-            user: OnceLock::new(),
-            is_challenged: AtomicBool::new(false),
-            received: AtomicU64::new(0),
             handle: parts.extensions.remove().unwrap_or_default(),
-            client: OnceLock::new(),
-            permit: OnceLock::new(),
+            ..RequestFacts::default()
         });
         let request = Self {
             method: parts.method,

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::error::LoggedError;
 use crate::request::{ApiRequest, RequestFacts};
-use crate::route::{ApiEndpoint, PathMatch};
+use crate::route::{ApiEndpoint, PathMatch, Resource};
 use crate::state::Api;
 
 /// The log of one request. It is written when this is dropped.
@@ -235,51 +235,34 @@ pub(crate) fn handler(path: &PathMatch) -> Option<Handler> {
     let PathMatch::Endpoint(endpoint) = path else {
         return None;
     };
-    match endpoint {
+    Some(match endpoint {
         ApiEndpoint::Root
         | ApiEndpoint::Live
         | ApiEndpoint::Ready
-        | ApiEndpoint::Replication { .. } => None,
-        ApiEndpoint::Page { .. } => Some(Handler::Page),
-        ApiEndpoint::Base => Some(Handler::Base),
-        ApiEndpoint::Catalog => Some(Handler::Catalog),
-        ApiEndpoint::Tags { .. } => Some(Handler::Tags),
-        ApiEndpoint::Manifest { .. } => Some(Handler::Manifest),
-        ApiEndpoint::Blob { .. } => Some(Handler::Blob),
-        ApiEndpoint::Uploads { .. } => Some(Handler::BlobUpload),
-        ApiEndpoint::Upload { .. } => Some(Handler::BlobUploadChunk),
-        ApiEndpoint::Referrers { .. } => Some(Handler::Referrers),
-    }
+        | ApiEndpoint::Replication(_) => return None,
+        ApiEndpoint::Page(_) => Handler::Page,
+        ApiEndpoint::Base => Handler::Base,
+        ApiEndpoint::Catalog => Handler::Catalog,
+        ApiEndpoint::Repository(_, Resource::Tags) => Handler::Tags,
+        ApiEndpoint::Repository(_, Resource::Manifest(_)) => Handler::Manifest,
+        ApiEndpoint::Repository(_, Resource::Blob(_)) => Handler::Blob,
+        ApiEndpoint::Repository(_, Resource::Uploads) => Handler::BlobUpload,
+        ApiEndpoint::Repository(_, Resource::Upload(_)) => Handler::BlobUploadChunk,
+        ApiEndpoint::Repository(_, Resource::Referrers(_)) => Handler::Referrers,
+    })
 }
 
 fn vars(path: &PathMatch) -> RouteFields<'_> {
     let mut vars = RouteFields::default();
-    let PathMatch::Endpoint(endpoint) = path else {
-        return vars;
-    };
-    let name = match endpoint {
-        ApiEndpoint::Root
-        | ApiEndpoint::Live
-        | ApiEndpoint::Ready
-        | ApiEndpoint::Page { .. }
-        | ApiEndpoint::Base
-        | ApiEndpoint::Replication { .. }
-        | ApiEndpoint::Catalog => return vars,
-        ApiEndpoint::Tags { name } | ApiEndpoint::Uploads { name } => name,
-        ApiEndpoint::Manifest { name, reference } => {
-            vars.reference = Some(reference);
-            name
+    if let PathMatch::Endpoint(ApiEndpoint::Repository(name, resource)) = path {
+        vars.name = name.as_ref().ok().map(roadstead_oci::Name::as_str);
+        match resource {
+            Resource::Tags | Resource::Uploads => {}
+            Resource::Manifest(reference) => vars.reference = Some(reference),
+            Resource::Blob(digest) | Resource::Referrers(digest) => vars.digest = Some(digest),
+            Resource::Upload(id) => vars.uuid = Some(id),
         }
-        ApiEndpoint::Blob { name, digest } | ApiEndpoint::Referrers { name, digest } => {
-            vars.digest = Some(digest);
-            name
-        }
-        ApiEndpoint::Upload { name, id } => {
-            vars.uuid = Some(id);
-            name
-        }
-    };
-    vars.name = name.as_ref().ok().map(roadstead_oci::Name::as_str);
+    }
     vars
 }
 

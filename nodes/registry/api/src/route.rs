@@ -36,44 +36,31 @@ pub(crate) enum PathMatch {
     NotFound,
 }
 
-/// An endpoint of the API. References, digests and ids are not parsed yet: the response to a malformed one depends on
-/// the method.
+/// An endpoint of the API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ApiEndpoint {
     Root,
     Live,
     Ready,
     /// A path below the page's own.
-    Page {
-        path: String,
-    },
+    Page(String),
     Base,
     Catalog,
-    Replication {
-        part: String,
-    },
-    Tags {
-        name: RawName,
-    },
-    Manifest {
-        name: RawName,
-        reference: String,
-    },
-    Blob {
-        name: RawName,
-        digest: String,
-    },
-    Uploads {
-        name: RawName,
-    },
-    Upload {
-        name: RawName,
-        id: String,
-    },
-    Referrers {
-        name: RawName,
-        digest: String,
-    },
+    /// The name of a document for other sites.
+    Replication(String),
+    Repository(RawName, Resource),
+}
+
+/// A part of a repository. References, digests and ids are not parsed yet: the response to a malformed one depends on
+/// the method.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Tags,
+    Manifest(String),
+    Blob(String),
+    Uploads,
+    Upload(String),
+    Referrers(String),
 }
 
 /// A repository name, or the text that is none.
@@ -108,45 +95,31 @@ impl PathMatch {
             return Self::outside_api(path);
         };
         let segments: Vec<&str> = rest.split('/').collect();
-        let name = |of: &[&str]| {
-            let text = of.join("/");
-            text.parse().map_err(|_malformed| text)
+        let of_repository = |name: &[&str], resource| {
+            let name = name.join("/");
+            ApiEndpoint::Repository(name.parse().map_err(|_malformed| name), resource)
         };
-        let to_text = |text: &str| text.to_owned();
-        Self::Endpoint(match segments.as_slice() {
+        Self::Endpoint(match *segments {
             [""] => ApiEndpoint::Base,
             ["_catalog"] => ApiEndpoint::Catalog,
-            ["_roadstead", "replication", part] if !part.is_empty() => ApiEndpoint::Replication {
-                part: to_text(part),
-            },
-            [of @ .., "tags", "list"] if !of.is_empty() => ApiEndpoint::Tags { name: name(of) },
-            [of @ .., "manifests", reference] if !of.is_empty() && !reference.is_empty() => {
-                ApiEndpoint::Manifest {
-                    name: name(of),
-                    reference: to_text(reference),
-                }
-            }
-            [of @ .., "referrers", digest] if !of.is_empty() && !digest.is_empty() => {
-                ApiEndpoint::Referrers {
-                    name: name(of),
-                    digest: to_text(digest),
-                }
-            }
             // Also without the slash at the end: a redirect would turn a POST into a GET.
-            [of @ .., "blobs", "uploads"] | [of @ .., "blobs", "uploads", ""] if !of.is_empty() => {
-                ApiEndpoint::Uploads { name: name(of) }
-            }
-            [of @ .., "blobs", "uploads", id] if !of.is_empty() => ApiEndpoint::Upload {
-                name: name(of),
-                id: to_text(id),
-            },
-            [of @ .., "blobs", digest] if !of.is_empty() && !digest.is_empty() => {
-                ApiEndpoint::Blob {
-                    name: name(of),
-                    digest: to_text(digest),
-                }
+            [ref name @ .., "blobs", "uploads"] | [ref name @ .., "blobs", "uploads", ""]
+                if !name.is_empty() =>
+            {
+                of_repository(name, Resource::Uploads)
             }
             [.., ""] => return Self::without_slash(path),
+            ["_roadstead", "replication", part] => ApiEndpoint::Replication(part.to_owned()),
+            [ref name @ .., kind, last] if !name.is_empty() => match (name, kind, last) {
+                (_, "tags", "list") => of_repository(name, Resource::Tags),
+                (_, "manifests", _) => of_repository(name, Resource::Manifest(last.to_owned())),
+                (_, "referrers", _) => of_repository(name, Resource::Referrers(last.to_owned())),
+                (_, "blobs", _) => of_repository(name, Resource::Blob(last.to_owned())),
+                ([name @ .., "blobs"], "uploads", _) if !name.is_empty() => {
+                    of_repository(name, Resource::Upload(last.to_owned()))
+                }
+                _ => return Self::NotFound,
+            },
             _ => return Self::NotFound,
         })
     }
@@ -158,9 +131,9 @@ impl PathMatch {
             "/readyz" => ApiEndpoint::Ready,
             "/v2" => return Self::SlashRedirect("/v2/".to_owned()),
             _ => match path.strip_prefix(UI_PATH) {
-                Some(path) if path.is_empty() || path.starts_with('/') => ApiEndpoint::Page {
-                    path: path.to_owned(),
-                },
+                Some(path) if path.is_empty() || path.starts_with('/') => {
+                    ApiEndpoint::Page(path.to_owned())
+                }
                 _ => return Self::NotFound,
             },
         })
@@ -176,25 +149,6 @@ impl PathMatch {
 }
 
 impl ApiEndpoint {
-    /// The name of the repository, if the endpoint belongs to one.
-    pub(crate) fn repository(&mut self) -> Option<&mut RawName> {
-        match self {
-            Self::Root
-            | Self::Live
-            | Self::Ready
-            | Self::Page { .. }
-            | Self::Base
-            | Self::Catalog
-            | Self::Replication { .. } => None,
-            Self::Tags { name }
-            | Self::Manifest { name, .. }
-            | Self::Blob { name, .. }
-            | Self::Uploads { name }
-            | Self::Upload { name, .. }
-            | Self::Referrers { name, .. } => Some(name),
-        }
-    }
-
     /// Whether all methods get the same response, as in the CNCF registry.
     pub(crate) fn answers_every_method(&self) -> bool {
         matches!(self, Self::Root | Self::Live | Self::Ready | Self::Base)
@@ -207,15 +161,15 @@ impl ApiEndpoint {
 
     /// Whether the response may take long to make.
     pub(crate) fn is_list(&self) -> bool {
-        matches!(
-            self,
-            Self::Catalog | Self::Tags { .. } | Self::Referrers { .. } | Self::Page { .. }
-        )
+        match self {
+            Self::Repository(_, it) => matches!(it, Resource::Tags | Resource::Referrers(_)),
+            _ => matches!(self, Self::Catalog | Self::Page(_)),
+        }
     }
 
     /// Whether the endpoint checks by itself what a request may do: a login changes nothing in the registry.
     pub(crate) fn admits_itself(&self) -> bool {
-        matches!(self, Self::Page { .. })
+        matches!(self, Self::Page(_))
     }
 
     /// The methods in the order of the CNCF registry's `Allow` header.
@@ -227,14 +181,15 @@ impl ApiEndpoint {
             | Self::Ready
             | Self::Base
             | Self::Catalog
-            | Self::Replication { .. }
-            | Self::Tags { .. }
-            | Self::Referrers { .. } => READ,
-            Self::Page { .. } => &[Method::GET, Method::HEAD, Method::POST],
-            Self::Manifest { .. } => &[Method::DELETE, Method::GET, Method::HEAD, Method::PUT],
-            Self::Blob { .. } => &[Method::DELETE, Method::GET, Method::HEAD],
-            Self::Uploads { .. } => &[Method::POST],
-            Self::Upload { .. } => &[
+            | Self::Replication(_)
+            | Self::Repository(_, Resource::Tags | Resource::Referrers(_)) => READ,
+            Self::Page(_) => &[Method::GET, Method::HEAD, Method::POST],
+            Self::Repository(_, Resource::Manifest(_)) => {
+                &[Method::DELETE, Method::GET, Method::HEAD, Method::PUT]
+            }
+            Self::Repository(_, Resource::Blob(_)) => &[Method::DELETE, Method::GET, Method::HEAD],
+            Self::Repository(_, Resource::Uploads) => &[Method::POST],
+            Self::Repository(_, Resource::Upload(_)) => &[
                 Method::DELETE,
                 Method::GET,
                 Method::HEAD,
@@ -269,63 +224,37 @@ mod tests {
 
     #[test]
     fn paths_are_matched_from_their_end() {
-        let manifest = |of: &str, reference: &str| ApiEndpoint::Manifest {
-            name: name(of),
-            reference: reference.to_owned(),
-        };
-        let blob = |name: RawName, digest: &str| ApiEndpoint::Blob {
-            name,
-            digest: digest.to_owned(),
-        };
         leads_to("/", ApiEndpoint::Root);
         leads_to("/v2/", ApiEndpoint::Base);
         for path in ["", "/", "/a/b:1"] {
-            let endpoint = ApiEndpoint::Page {
-                path: path.to_owned(),
-            };
+            let endpoint = ApiEndpoint::Page(path.to_owned());
             leads_to(&format!("/ui{path}"), endpoint);
         }
         leads_to("/v2/_catalog", ApiEndpoint::Catalog);
-        leads_to("/v2/a/b/tags/list", ApiEndpoint::Tags { name: name("a/b") });
-        leads_to(
-            "/v2/a/manifests/tags/list",
-            ApiEndpoint::Tags {
-                name: name("a/manifests"),
-            },
-        );
-        leads_to("/v2/a/manifests/list", manifest("a", "list"));
-        leads_to("/v2/blobs/blobs/x", blob(name("blobs"), "x"));
-        leads_to(
-            "/v2/a/blobs/uploads",
-            ApiEndpoint::Uploads { name: name("a") },
-        );
-        leads_to(
-            "/v2/a/blobs/uploads/",
-            ApiEndpoint::Uploads { name: name("a") },
-        );
-        leads_to(
-            "/v2/a/blobs/uploads/x",
-            ApiEndpoint::Upload {
-                name: name("a"),
-                id: "x".to_owned(),
-            },
-        );
-        leads_to(
-            "/v2/a/referrers/x",
-            ApiEndpoint::Referrers {
-                name: name("a"),
-                digest: "x".to_owned(),
-            },
-        );
+        let x = || "x".to_owned();
+        for (path, of, resource) in [
+            ("/v2/a/b/tags/list", "a/b", Resource::Tags),
+            ("/v2/a/manifests/tags/list", "a/manifests", Resource::Tags),
+            (
+                "/v2/a/manifests/list",
+                "a",
+                Resource::Manifest("list".to_owned()),
+            ),
+            ("/v2/blobs/blobs/x", "blobs", Resource::Blob(x())),
+            ("/v2/a/blobs/uploads", "a", Resource::Uploads),
+            ("/v2/a/blobs/uploads/", "a", Resource::Uploads),
+            ("/v2/a/blobs/uploads/x", "a", Resource::Upload(x())),
+            ("/v2/a/referrers/x", "a", Resource::Referrers(x())),
+        ] {
+            leads_to(path, ApiEndpoint::Repository(name(of), resource));
+        }
     }
 
     #[test]
     fn invalid_names_and_unknown_paths_are_distinguished() {
         leads_to(
             "/v2/A/tags/list",
-            ApiEndpoint::Tags {
-                name: Err("A".to_owned()),
-            },
+            ApiEndpoint::Repository(Err("A".to_owned()), Resource::Tags),
         );
         for path in [
             "/v1/",
@@ -381,16 +310,18 @@ mod tests {
             ApiEndpoint::Root => "/livez",
             ApiEndpoint::Live => "/readyz",
             ApiEndpoint::Ready => "/ui/",
-            ApiEndpoint::Page { .. } => "/v2/",
+            ApiEndpoint::Page(_) => "/v2/",
             ApiEndpoint::Base => "/v2/_catalog",
             ApiEndpoint::Catalog => "/v2/<name>/tags/list",
-            ApiEndpoint::Tags { .. } => "/v2/<name>/manifests/<reference>",
-            ApiEndpoint::Manifest { .. } => "/v2/<name>/blobs/<digest>",
-            ApiEndpoint::Blob { .. } => "/v2/<name>/blobs/uploads/",
-            ApiEndpoint::Uploads { .. } => "/v2/<name>/blobs/uploads/<id>",
-            ApiEndpoint::Upload { .. } => "/v2/<name>/referrers/<digest>",
-            ApiEndpoint::Referrers { .. } => "/v2/_roadstead/replication/<part>",
-            ApiEndpoint::Replication { .. } => return None,
+            ApiEndpoint::Repository(_, resource) => match resource {
+                Resource::Tags => "/v2/<name>/manifests/<reference>",
+                Resource::Manifest(_) => "/v2/<name>/blobs/<digest>",
+                Resource::Blob(_) => "/v2/<name>/blobs/uploads/",
+                Resource::Uploads => "/v2/<name>/blobs/uploads/<id>",
+                Resource::Upload(_) => "/v2/<name>/referrers/<digest>",
+                Resource::Referrers(_) => "/v2/_roadstead/replication/<part>",
+            },
+            ApiEndpoint::Replication(_) => return None,
         })
     }
 

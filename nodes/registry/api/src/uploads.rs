@@ -4,13 +4,12 @@ use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Chunk, RegistryError, UploadSession};
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
+use roadstead_oci::{Algorithm, ContentRange, ErrorCode, Name};
 use roadstead_webhooks::EventKind;
 
-use crate::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
+use crate::error::{ErrorResponse, HandlerResult, invalid_name, valid_digest};
 use crate::request::ApiRequest;
-use crate::responses::{CONTENT_DIGEST, with_headers};
-use crate::route::RawName;
+use crate::responses::with_headers;
 use crate::state::Api;
 use crate::visibility::Viewer;
 use crate::{location, quota};
@@ -21,24 +20,21 @@ const UPLOAD_UUID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 pub(crate) async fn open(
     api: &Api,
     request: &ApiRequest,
-    name: &RawName,
+    name: &Name,
     body: Incoming,
 ) -> HandlerResult {
-    let (name, content) = (valid_name(name)?, &api.registry.content);
+    let content = &api.registry.content;
     if let Some(digest) = request.query.get("mount") {
         let digest = valid_digest(digest)?;
-        let from = request
-            .query
-            .get("from")
-            .map(|from| valid_name(&from.parse().map_err(|_malformed| from.to_owned())).cloned());
-        let from = from.transpose()?;
+        let parse = |from: &str| from.parse::<Name>().map_err(|_why| invalid_name(from));
+        let from = request.query.get("from").map(parse).transpose()?;
         // A client must not learn by a mount what a repository contains that it may not pull from.
         if Viewer::of(api, request).may_read(from.as_ref())
             && content.blobs.mount(name, &digest, from.as_ref()).await?
         {
             api.notify_blob(request, EventKind::Mount, name, &digest, from.as_ref())
                 .await;
-            return Ok(created(request, name, &digest));
+            return Ok(location::created(request, name, "blobs", &digest));
         }
     }
     let has_space = content.quotas.refuse_if_full(name).await;
@@ -48,7 +44,7 @@ pub(crate) async fn open(
         content.uploads.push_whole(name, &digest, body).await?;
         api.notify_blob(request, EventKind::Push, name, &digest, None)
             .await;
-        return Ok(created(request, name, &digest));
+        return Ok(location::created(request, name, "blobs", &digest));
     }
     let algorithm = match request.query.get("digest-algorithm") {
         None | Some("") => Algorithm::CANONICAL,
@@ -64,11 +60,11 @@ pub(crate) async fn open(
 pub(crate) async fn answer(
     api: &Api,
     request: &ApiRequest,
-    name: &RawName,
+    name: &Name,
     id: &str,
     body: Incoming,
 ) -> HandlerResult {
-    let (name, uploads) = (valid_name(name)?, &api.registry.content.uploads);
+    let uploads = &api.registry.content.uploads;
     if request.is_read() {
         let upload = uploads.status(name, id).await?;
         let status = StatusCode::NO_CONTENT;
@@ -108,7 +104,7 @@ async fn complete(
     completed.map_err(|error| with_upload_offset(api, request, &upload, error))?;
     api.notify_blob(request, EventKind::Push, name, &digest, None)
         .await;
-    Ok(created(request, name, &digest))
+    Ok(location::created(request, name, "blobs", &digest))
 }
 
 /// The body as a chunk, if the headers are consistent.
@@ -170,12 +166,4 @@ fn upload_location(
 /// First and last byte, both inclusive; like the CNCF registry, `0-0` for no byte as well as for one.
 fn range(offset: u64) -> String {
     format!("0-{}", offset.saturating_sub(1))
-}
-
-fn created(request: &ApiRequest, name: &Name, digest: &Digest) -> Response<Body> {
-    let headers = [
-        (header::LOCATION, location::of_blob(request, name, digest)),
-        (CONTENT_DIGEST, digest.to_string()),
-    ];
-    with_headers(StatusCode::CREATED, headers)
 }

@@ -3,10 +3,12 @@
 //! Only a process on this machine may start or cancel one: the address has no login, and a removal is final. Commands
 //! go through the store, so that any node accepts them, and the leading node answers.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::response::IntoResponse as _;
 use http::{Response, StatusCode};
 use roadstead_admin::{AdminCommand, AdminError, Handler as _, post_command};
 use roadstead_http_server::ConnectionInfo;
@@ -20,15 +22,10 @@ use crate::responses::json as json_answer;
 
 /// The progress, as recorded by the metadata service.
 pub(super) async fn state(State(debug): State<Debug>) -> Response<Body> {
-    let registry = &debug.registry;
+    let metadata = &debug.registry.content.backend.metadata;
     let reading = async {
-        let collection = registry
-            .content
-            .backend
-            .metadata
-            .collection(None, Duration::ZERO)
-            .await?;
-        let now = registry.content.backend.metadata.now().await?;
+        let collection = metadata.collection(None, Duration::ZERO).await?;
+        let now = metadata.now().await?;
         let collection = collection.unwrap_or_default();
         Ok::<_, Unavailable>(document(&collection, now))
     };
@@ -106,14 +103,9 @@ async fn post(debug: &Debug, command: AdminCommand, accepted: &str) -> Response<
 
 /// Refuses requests of other machines.
 fn refuse(debug: &Debug, request: &Request) -> Option<Response<Body>> {
-    let is_local = match request.extensions().get::<ConnectionInfo>() {
-        Some(ConnectionInfo {
-            address: Some(address),
-            ..
-        }) => address.ip().to_canonical().is_loopback(),
-        Some(ConnectionInfo { address: None, .. }) => true,
-        None => false,
-    };
+    let peer = request.extensions().get::<ConnectionInfo>();
+    let is_loopback = |it: SocketAddr| it.ip().to_canonical().is_loopback();
+    let is_local = peer.is_some_and(|it| it.address.is_none_or(is_loopback));
     if !is_local {
         let only = "only processes on this machine may start or cancel it";
         return Some(collection_response(StatusCode::FORBIDDEN, only));
@@ -128,7 +120,5 @@ fn refuse(debug: &Debug, request: &Request) -> Option<Response<Body>> {
 }
 
 fn collection_response(status: StatusCode, collection: &str) -> Response<Body> {
-    let mut response = json_answer(&json!({ "collection": collection }));
-    *response.status_mut() = status;
-    response
+    (status, json_answer(&json!({ "collection": collection }))).into_response()
 }
