@@ -60,11 +60,7 @@ pub(crate) fn run() -> Result<ExitCode> {
         Err(error) => {
             let failed = error.use_stderr();
             let _closed = output::masked_usage(error).print();
-            return Ok(if failed {
-                ExitCode::FAILURE
-            } else {
-                ExitCode::SUCCESS
-            });
+            return Ok(ExitCode::from(u8::from(failed)));
         }
     };
     let arguments = RegistryArguments::from_arg_matches(&matches)?;
@@ -98,9 +94,7 @@ pub(crate) fn run() -> Result<ExitCode> {
                 dry_run,
                 delete_untagged,
                 quiet,
-                cancel: false,
-                now: false,
-                no_wait: false,
+                ..CollectArguments::default()
             };
             garbage_collect::run(&arguments, config, &Output::default())
         }

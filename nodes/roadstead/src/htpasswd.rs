@@ -50,12 +50,9 @@ pub(crate) fn run(
     notes_removals: bool,
 ) -> Result<ExitCode> {
     let mut err = io::stderr();
-    let error = match HtpasswdArguments::parse(arguments) {
-        Ok(arguments) => match execute(&arguments, notes_removals) {
-            Ok(()) => return Ok(ExitCode::SUCCESS),
-            Err(error) => error,
-        },
-        Err(error) => error,
+    let parsed = HtpasswdArguments::parse(arguments);
+    let Err(error) = parsed.and_then(|it| execute(&it, notes_removals)) else {
+        return Ok(ExitCode::SUCCESS);
     };
     if !error.message.is_empty() {
         writeln!(err, "htpasswd: {}", error.message)?;
@@ -70,22 +67,11 @@ fn execute(arguments: &HtpasswdArguments, notes_removals: bool) -> Result<(), Ht
     let user = arguments.user.as_str();
     match &arguments.mode {
         Mode::Print => {
-            let line = HtpasswdFile::line(user, &new_password(arguments)?, arguments.cost);
-            writeln!(
-                io::stdout(),
-                "{}",
-                line.map_err(|error| file_error(&error))?
-            )
-            .map_err(|error| HtpasswdError::new(code::FILE, error.to_string()))
+            let line = HtpasswdFile::line(user, &new_password(arguments)?, arguments.cost)?;
+            Ok(writeln!(io::stdout(), "{line}")?)
         }
-        Mode::Create(path) => {
-            let mut file = HtpasswdFile::default();
-            set(&mut file, path, arguments)
-        }
-        Mode::Update(path) => {
-            let mut file = open(path)?;
-            set(&mut file, path, arguments)
-        }
+        Mode::Create(path) => set(HtpasswdFile::default(), path, arguments),
+        Mode::Update(path) => set(open(path)?, path, arguments),
         Mode::Delete(path) => {
             let mut file = open(path)?;
             if !file.delete(user) {
@@ -95,7 +81,7 @@ fn execute(arguments: &HtpasswdArguments, notes_removals: bool) -> Result<(), Ht
             if notes_removals {
                 file.record_removal(user, roadstead_util::system_clock()());
             }
-            file.save(path).map_err(|error| file_error(&error))?;
+            file.save(path)?;
             print(&format!("Deleting password for user {user}"))
         }
         Mode::Verify(path) => verify(&open(path)?, arguments),
@@ -108,20 +94,18 @@ fn open(path: &Path) -> Result<HtpasswdFile, HtpasswdError> {
         let message = format!("cannot modify file {path}; use '-c' to create it");
         return Err(HtpasswdError::new(code::FILE, message));
     }
-    HtpasswdFile::open(path).map_err(|error| file_error(&error))
+    Ok(HtpasswdFile::open(path)?)
 }
 
 fn set(
-    file: &mut HtpasswdFile,
+    mut file: HtpasswdFile,
     path: &Path,
     arguments: &HtpasswdArguments,
 ) -> Result<(), HtpasswdError> {
     let user = arguments.user.as_str();
     let password = new_password(arguments)?;
-    let was_there = file
-        .set(user, &password, arguments.cost)
-        .map_err(|error| file_error(&error))?;
-    file.save(path).map_err(|error| file_error(&error))?;
+    let was_there = file.set(user, &password, arguments.cost)?;
+    file.save(path)?;
     let doing = if was_there { "Updating" } else { "Adding" };
     print(&format!("{doing} password for user {user}"))
 }
@@ -208,21 +192,29 @@ fn input_error(error: &io::Error) -> HtpasswdError {
 }
 
 /// Apache's exit code for an error of the file.
-fn file_error(error: &EditError) -> HtpasswdError {
-    let code = match error {
-        EditError::User => code::USER,
-        EditError::Password(_) => code::PASSWORD,
-        EditError::NotText(_) => code::NO_PASSWORD_FILE,
-        EditError::File { .. }
-        | EditError::Unreadable(_)
-        | EditError::Changed { .. }
-        | EditError::Owner { .. } => code::FILE,
-    };
-    HtpasswdError::new(code, error.to_string())
+impl From<EditError> for HtpasswdError {
+    fn from(error: EditError) -> Self {
+        let code = match error {
+            EditError::User => code::USER,
+            EditError::Password(_) => code::PASSWORD,
+            EditError::NotText(_) => code::NO_PASSWORD_FILE,
+            EditError::File { .. }
+            | EditError::Unreadable(_)
+            | EditError::Changed { .. }
+            | EditError::Owner { .. } => code::FILE,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// A line could not be printed.
+impl From<io::Error> for HtpasswdError {
+    fn from(error: io::Error) -> Self {
+        Self::new(code::FILE, error.to_string())
+    }
 }
 
 /// Prints a message on standard error, as Apache's tool does.
 fn print(sentence: &str) -> Result<(), HtpasswdError> {
-    writeln!(io::stderr(), "{sentence}")
-        .map_err(|error| HtpasswdError::new(code::FILE, error.to_string()))
+    Ok(writeln!(io::stderr(), "{sentence}")?)
 }

@@ -35,9 +35,5 @@ pub(crate) fn run(url: &str, output: &Output) -> Result<ExitCode> {
         .status();
     let is_ok = status.is_success() || status.as_u16() == 401;
     output.report(status, &json!({"ok": is_ok, "status": status.as_u16()}))?;
-    Ok(if is_ok {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(ExitCode::from(u8::from(!is_ok)))
 }

@@ -92,7 +92,7 @@ async fn login(url: &Uri) -> Result<HeaderValue> {
     let variables = remote_variables();
     if let Some(token) = variables.token {
         // The registry ignores the name beside a token.
-        return basic_login("token", token.expose()).context("ROADSTEAD_TOKEN is not a token");
+        return Ok(basic_login("token", token.expose()));
     }
     for file in &variables.login_files {
         if let Some(login) = docker_login(file, host).await.map_err(Error::msg)? {

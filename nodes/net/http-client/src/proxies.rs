@@ -10,7 +10,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Uri};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use ipnet::IpNet;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The values of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. Empty ones have no effect. They may contain passwords.
 #[derive(Clone, Default, derive_more::Debug)]
@@ -99,25 +99,9 @@ impl OutgoingProxy {
 /// An address that the library's matcher refuses.
 const INVALID: &str = "invalid://";
 
-/// Characters that end a login for the library, besides the one that separates user and password. A `%` may begin an encoded
-/// one.
-const RESERVED: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'#')
-    .add(b'/')
-    .add(b'<')
-    .add(b'>')
-    .add(b'?')
-    .add(b'@')
-    .add(b'[')
-    .add(b'\\')
-    .add(b']')
-    .add(b'^')
-    .add(b'`')
-    .add(b'{')
-    .add(b'|')
-    .add(b'}');
+/// Characters that may end a login for the library. A `:` separates user and password, and a `%` may begin an encoded
+/// character.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b':').remove(b'%');
 
 /// A proxy's address with an encoded login. In `http://me:p@ss#1@proxy:3128`, the library would take a part of the password for
 /// the host, which is logged.

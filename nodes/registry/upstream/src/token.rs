@@ -162,7 +162,7 @@ fn question(
     let mut request = Request::new(Full::default());
     if let Some(Credentials::Password { username, password }) = credentials {
         query.push(("account", username));
-        let login = basic(username, password.expose());
+        let login = basic_login(username, password.expose());
         request.headers_mut().insert(AUTHORIZATION, login);
     }
     let url = with_query(realm.uri(), &form(&query));
@@ -191,8 +191,8 @@ fn exchange(
     realm.request(Method::POST, headers, body)
 }
 
-/// `Basic` authorization.
-pub(crate) fn basic(username: &str, password: &str) -> HeaderValue {
+/// The header `Authorization` for a user and a password.
+pub fn basic_login(username: &str, password: &str) -> HeaderValue {
     let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
     let mut value = HeaderValue::try_from(format!("Basic {encoded}"))
         .unwrap_or(HeaderValue::from_static("Basic Og=="));
@@ -222,7 +222,7 @@ async fn refused(response: Response<Incoming>, credentials: Option<&Credentials>
     let sent = match credentials {
         Some(Credentials::IdentityToken(token)) => SentSecrets::of_secret(token.expose()),
         Some(Credentials::Password { username, password }) => {
-            SentSecrets::of_header(&basic(username, password.expose()))
+            SentSecrets::of_header(&basic_login(username, password.expose()))
         }
         None => SentSecrets::default(),
     };

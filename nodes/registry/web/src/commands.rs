@@ -20,49 +20,33 @@ pub(crate) fn pull_commands(
     kind: &ArtifactKind,
 ) -> Vec<PullCommand> {
     let image = image(frame, name, reference);
-    let plain = |option: &'static str| if frame.is_plain_http { option } else { "" };
-    let oras = (
-        "oras",
-        format!("oras pull {}{image}", plain("--plain-http ")),
-    );
+    // `plain` is the client's option for a registry without TLS.
+    let command = |client, pull: &str, plain: &str| {
+        let plain = if frame.is_plain_http { plain } else { "" };
+        let text = format!("{pull} {plain}{image}");
+        PullCommand { client, text }
+    };
     // Its names are HOST/NAMESPACE/MODEL:TAG, and nothing else.
     let suits_ollama =
         matches!(reference, Reference::Tag(_)) && name.as_str().matches('/').count() == 1;
-    let commands = match kind {
+    match kind {
         ArtifactKind::Image | ArtifactKind::Index => vec![
-            ("docker", format!("docker pull {image}")),
-            (
-                "podman",
-                format!("podman pull {}{image}", plain("--tls-verify=false ")),
-            ),
-            (
-                "containerd",
-                format!("ctr images pull {}{image}", plain("--plain-http ")),
-            ),
+            command("docker", "docker pull", ""),
+            command("podman", "podman pull", "--tls-verify=false "),
+            command("containerd", "ctr images pull", "--plain-http "),
         ],
-        ArtifactKind::HelmChart => vec![("helm", chart(frame, name, reference))],
-        ArtifactKind::Model(ModelFormat::Ollama) if suits_ollama => {
-            vec![(
-                "ollama",
-                format!("ollama pull {}{image}", plain("--insecure ")),
-            )]
-        }
-        ArtifactKind::Model(ModelFormat::Ollama) => Vec::new(),
-        ArtifactKind::Model(ModelFormat::ModelPack) => {
-            vec![(
-                "modctl",
-                format!("modctl pull {}{image}", plain("--plain-http ")),
-            )]
-        }
-        ArtifactKind::Model(ModelFormat::Docker) => {
-            vec![("docker", format!("docker model pull {image}"))]
-        }
-        ArtifactKind::Other(_) => vec![oras],
-    };
-    let commands = commands.into_iter();
-    commands
-        .map(|(client, text)| PullCommand { client, text })
-        .collect()
+        ArtifactKind::HelmChart => vec![PullCommand {
+            client: "helm",
+            text: chart(frame, name, reference),
+        }],
+        ArtifactKind::Model(format) => match format {
+            ModelFormat::Ollama if !suits_ollama => Vec::new(),
+            ModelFormat::Ollama => vec![command("ollama", "ollama pull", "--insecure ")],
+            ModelFormat::ModelPack => vec![command("modctl", "modctl pull", "--plain-http ")],
+            ModelFormat::Docker => vec![command("docker", "docker model pull", "")],
+        },
+        ArtifactKind::Other(_) => vec![command("oras", "oras pull", "--plain-http ")],
+    }
 }
 
 fn image(frame: &Frame, name: &Name, reference: &Reference) -> String {

@@ -22,6 +22,7 @@ mod usage;
 use std::sync::Arc;
 
 use axum::body::Body;
+use axum::response::IntoResponse as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderName, Method, Response, StatusCode, header};
@@ -30,7 +31,7 @@ use roadstead_api::error::{ErrorResponse, LoggedError};
 use roadstead_api::{Api, ApiRequest, PageHandler, Registry, Viewer};
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_http_server::responses::{self, set};
+use roadstead_http_server::responses::set;
 
 use crate::asset::Asset;
 use crate::browse::Browser;
@@ -48,7 +49,7 @@ use session::NoVisitor;
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
 /// Why there is no view. Each becomes a page, or leads to one.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 enum PageError {
     /// Only a login may help.
     LoginNeeded,
@@ -56,22 +57,11 @@ enum PageError {
     Elsewhere(String),
     /// The visitor can do something about it.
     Refused(StatusCode, &'static str, String),
+    #[from(ErrorResponse, RegistryError)]
     Failed(ErrorResponse),
 }
 
 type PageResult = Result<Response<Body>, PageError>;
-
-impl From<RegistryError> for PageError {
-    fn from(error: RegistryError) -> Self {
-        Self::Failed(error.into())
-    }
-}
-
-impl From<ErrorResponse> for PageError {
-    fn from(error: ErrorResponse) -> Self {
-        Self::Failed(error)
-    }
-}
 
 impl PageError {
     /// The same for content that does not exist and for content that the visitor may not see.
@@ -309,9 +299,7 @@ fn failure(frame: &Frame, error: ErrorResponse) -> Response<Body> {
 }
 
 fn html_response(status: StatusCode, html: impl Into<Body>) -> Response<Body> {
-    let mut response = Response::new(html.into());
-    *response.status_mut() = status;
-    for (name, value) in [
+    let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         // Pages differ by visitor, and a page before a logout must not come back.
@@ -319,22 +307,18 @@ fn html_response(status: StatusCode, html: impl Into<Body>) -> Response<Body> {
         // Without it, browsers would send no origin with forms.
         (header::REFERRER_POLICY, "same-origin"),
         (NO_SNIFF, "nosniff"),
-    ] {
-        set(&mut response, name, value);
-    }
-    response
+    ];
+    (status, headers, html.into()).into_response()
 }
 
 /// Leads to a path below the page's own, by GET.
 fn redirect(frame: &Frame, path: &str) -> Response<Body> {
-    let mut response = responses::empty(StatusCode::SEE_OTHER);
-    set(
-        &mut response,
-        header::LOCATION,
-        format!("{}{path}", frame.base),
-    );
-    set(&mut response, header::CACHE_CONTROL, "no-store");
-    response
+    see_other(&format!("{}{path}", frame.base))
+}
+
+fn see_other(url: &str) -> Response<Body> {
+    let headers = [(header::LOCATION, url), (header::CACHE_CONTROL, "no-store")];
+    (StatusCode::SEE_OTHER, headers).into_response()
 }
 
 fn asset_response(request: &ApiRequest, asset: &'static Asset) -> Response<Body> {

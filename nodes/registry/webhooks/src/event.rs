@@ -177,36 +177,18 @@ impl Event {
         let mut serializer = serde_json::Serializer::with_formatter(&mut json, formatter);
         Envelope { events: [self] }.serialize(&mut serializer)?;
         let json = String::from_utf8_lossy(&json);
-        Ok(escape(roadstead_util::mask_tokens(&json).as_bytes()).into())
+        Ok(escape(&roadstead_util::mask_tokens(&json)).into())
     }
 }
 
 /// Go's encoder escapes these for HTML and JavaScript. In valid JSON they occur only in
 /// strings.
-const ESCAPED: [(&[u8], &[u8]); 5] = [
-    (b"<", b"\\u003c"),
-    (b">", b"\\u003e"),
-    (b"&", b"\\u0026"),
-    ("\u{2028}".as_bytes(), b"\\u2028"),
-    ("\u{2029}".as_bytes(), b"\\u2029"),
-];
+const ESCAPED: [char; 5] = ['<', '>', '&', '\u{2028}', '\u{2029}'];
 
-fn escape(json: &[u8]) -> Vec<u8> {
-    let begins = |byte: &u8| matches!(byte, b'<' | b'>' | b'&' | 0xe2);
-    let mut escaped = Vec::with_capacity(json.len());
-    let mut rest = json;
-    while let Some(plain) = rest.iter().position(begins) {
-        let (before, from) = rest.split_at(plain);
-        escaped.extend_from_slice(before);
-        let mut known = ESCAPED.iter();
-        let (written, after) = known
-            .find_map(|(character, escape)| Some((*escape, from.strip_prefix(*character)?)))
-            .unwrap_or_else(|| from.split_at(1));
-        escaped.extend_from_slice(written);
-        rest = after;
-    }
-    escaped.extend_from_slice(rest);
-    escaped
+fn escape(json: &str) -> String {
+    let escape = |it: char| format!("\\u{:04x}", u32::from(it));
+    let replace = |json: String, it: char| json.replace(it, &escape(it));
+    ESCAPED.into_iter().fold(json.to_owned(), replace)
 }
 
 fn rfc3339<S: Serializer>(time: &OffsetDateTime, serializer: S) -> Result<S::Ok, S::Error> {

@@ -81,11 +81,7 @@ impl MirrorOutput {
         } else if !self.mirrors.is_empty() {
             output::line(mirror_tables(&self.mirrors))?;
         }
-        Ok(if self.has_failed {
-            ExitCode::FAILURE
-        } else {
-            ExitCode::SUCCESS
-        })
+        Ok(ExitCode::from(u8::from(self.has_failed)))
     }
 }
 

@@ -7,6 +7,8 @@ use roadstead_tokens::{TokenList, TokenOwner};
 use roadstead_util::TimeFormat::{Day, Second};
 use serde_json::{Value, json};
 
+use crate::table::columns;
+
 const HEAD: [&str; 8] = [
     "ID",
     "NAME",
@@ -81,14 +83,7 @@ pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
     let rows: Vec<[String; 8]> = std::iter::once(HEAD.map(str::to_owned))
         .chain(rows)
         .collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<usize> = (0..HEAD.len()).filter_map(width).collect();
-    let line = |row: &[String; 8]| {
-        let cells = row.iter().zip(&widths);
-        let cells = cells.map(|(cell, width)| format!("{cell:width$}"));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+    columns(&rows, [false; 8])
 }
 
 pub(super) fn json(rows: &[ListedToken<'_>]) -> Value {

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use http::HeaderValue;
 use serde::Deserialize;
 
 use super::{Credentials, helper};
+use crate::token::basic_login;
 
 /// Docker's `config.json`.
 #[derive(Default, Deserialize)]
@@ -25,11 +24,6 @@ struct DockerConfig {
 struct StoredLogin {
     /// `user:password` in Base64.
     auth: String,
-}
-
-/// The header `Authorization` for a user and a password.
-pub fn basic_login(user: &str, password: &str) -> Option<HeaderValue> {
-    header(&BASE64_STANDARD.encode(format!("{user}:{password}")))
 }
 
 fn header(encoded: &str) -> Option<HeaderValue> {
@@ -53,7 +47,7 @@ pub async fn docker_login(file: &Path, host: &str) -> Result<Option<HeaderValue>
         let program = format!("docker-credential-{name}");
         return Ok(match helper::run(Path::new(&program), host).await? {
             Some(Credentials::Password { username, password }) => {
-                basic_login(&username, password.expose())
+                Some(basic_login(&username, password.expose()))
             }
             Some(Credentials::IdentityToken(_)) | None => None,
         });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::response::IntoResponse as _;
 use futures::stream;
 use http::{Method, Response, header};
 use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
@@ -14,7 +15,6 @@ use roadstead_api::{Api, ApiRequest, Viewer, authorize, enter_admission, read_fo
 use roadstead_auth::RequiredAccess;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_http_server::responses::set;
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_tokens::AccessTokenAdmin;
 use serde_json::Value;
@@ -130,16 +130,13 @@ fn response(queued: mpsc::Receiver<CommandEvent>) -> Response<Body> {
         let line = serde_json::to_string(&event).ok()? + "\n";
         Some((Ok::<_, Infallible>(line), queued))
     });
-    let mut response = Response::new(Body::from_stream(lines));
-    for (name, value) in [
+    let headers = [
         (COMMAND_HEADER, "1"),
         (header::CONTENT_TYPE, "application/x-ndjson"),
         (header::CACHE_CONTROL, "no-store"),
         (UNBUFFERED, "no"),
-    ] {
-        set(&mut response, name, value);
-    }
-    response
+    ];
+    (headers, Body::from_stream(lines)).into_response()
 }
 
 /// What a command needs. Each is checked by the function that the web UI calls for it.

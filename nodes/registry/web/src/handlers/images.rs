@@ -1,9 +1,9 @@
 //! The views of a repository and of an image, and the download of their files.
 
+use axum::response::IntoResponse as _;
 use http::header;
 use roadstead_api::{Api, ApiRequest, Viewer};
 use roadstead_content::{BlockedContent, RegistryError};
-use roadstead_http_server::responses::set;
 use roadstead_oci::{Digest, Name, Reference, References};
 
 use super::content::{check_pull, may_delete};
@@ -176,20 +176,13 @@ pub(super) async fn download(
     let mut response = roadstead_api::blob_response(roadstead_oci::ByteRange::Whole, size, opened)?;
     response.headers_mut().remove(header::ACCEPT_RANGES);
     let file = file_name(request.query.get("as").unwrap_or_default());
-    set(
-        &mut response,
-        header::CONTENT_DISPOSITION,
-        format!("attachment; filename=\"{file}\""),
-    );
-    for (name, value) in [
-        (
-            header::CONTENT_SECURITY_POLICY,
-            "sandbox; default-src 'none'",
-        ),
+    let attachment = format!("attachment; filename=\"{file}\"");
+    let policy = "sandbox; default-src 'none'";
+    let headers = [
+        (header::CONTENT_DISPOSITION, attachment.as_str()),
+        (header::CONTENT_SECURITY_POLICY, policy),
         (header::CACHE_CONTROL, "no-store"),
         (NO_SNIFF, "nosniff"),
-    ] {
-        set(&mut response, name, value);
-    }
-    Ok(response)
+    ];
+    Ok((headers, response).into_response())
 }

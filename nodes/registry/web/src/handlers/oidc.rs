@@ -1,13 +1,12 @@
 //! The login at an OIDC provider: the way there, and the return.
 
 use axum::body::Body;
-use http::{Response, StatusCode, header};
+use http::{Response, StatusCode};
 use roadstead_api::{Api, ApiRequest};
 use roadstead_auth::{OidcCallback, OidcError, OidcLogin, OidcUser};
-use roadstead_http_server::responses::{self, set};
 
 use super::session::{self, set_cookie};
-use super::{PageError, PageResult, form, redirect};
+use super::{PageError, PageResult, form, redirect, see_other};
 use crate::frame::Frame;
 use crate::path::PagePath;
 
@@ -33,12 +32,12 @@ pub(super) async fn begin(api: &Api, request: &ApiRequest, frame: &Frame) -> Pag
         && request.query.get(AT_HOST).is_none()
     {
         let (path, then) = (PagePath::Oidc, form::encode(&then));
-        return Ok(leave(format!("{base}{path}?then={then}&{AT_HOST}=1")));
+        return Ok(see_other(&format!("{base}{path}?then={then}&{AT_HOST}=1")));
     }
     let callback = format!("{base}{}", PagePath::OidcCallback);
     Ok(match login.begin(callback, then).await {
         Ok(begun) => {
-            let mut response = leave(begun.url);
+            let mut response = see_other(&begun.url);
             set_cookie(
                 &mut response,
                 frame,
@@ -53,13 +52,6 @@ pub(super) async fn begin(api: &Api, request: &ApiRequest, frame: &Frame) -> Pag
         }
         Err(error) => failure(api, frame, None, &error),
     })
-}
-
-fn leave(url: String) -> Response<Body> {
-    let mut response = responses::empty(StatusCode::SEE_OTHER);
-    set(&mut response, header::LOCATION, url);
-    set(&mut response, header::CACHE_CONTROL, "no-store");
-    response
 }
 
 fn cookie_name(state: &str) -> String {

@@ -80,11 +80,8 @@ pub(super) async fn admit(
 
 /// The genuine session in the cookie, which may have been ended.
 async fn session_of(api: &Api, request: &ApiRequest) -> Option<(Granted, SessionStamp)> {
-    let (sessions, session) = api
-        .options
-        .authenticator
-        .sessions()
-        .zip(cookie(&request.headers, COOKIE))?;
+    let sessions = api.options.authenticator.sessions()?;
+    let session = cookie(&request.headers, COOKIE)?;
     let granted = sessions.resume(session, authorize::client(request)).await?;
     Some((granted, SessionStamp::of(session)?))
 }
@@ -94,12 +91,8 @@ async fn has_ended(
     granted: &Granted,
     session: SessionStamp,
 ) -> Result<bool, RegistryError> {
-    let check = Box::pin(
-        api.registry
-            .logins
-            .ended_sessions
-            .has_ended(granted, session),
-    );
+    let ended = &api.registry.logins.ended_sessions;
+    let check = Box::pin(ended.has_ended(granted, session));
     let answer = tokio::time::timeout(CHECK_WITHIN, check).await;
     Ok(answer.map_err(|_elapsed| RegistryError::Busy("the storage does not answer"))??)
 }
@@ -127,28 +120,21 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
     let has_login = api.options.authenticator.sessions().is_some();
     let (path, trusted) = (request.uri.path(), &api.registry.config().proxies.trusted);
     let removed = forwarded_prefix(&request.headers, path, request.other_end, trusted);
+    let removed = removed.unwrap_or_default();
+    let prefix = request.prefix.trim_end_matches('/');
+    let granted = request.granted.as_ref();
+    let labelled = |user: &str| match granted.and_then(Granted::label) {
+        Some(label) => format!("{user} ({label})"),
+        None => user.to_owned(),
+    };
     Frame {
-        base: format!(
-            "{}{}{UI_PATH}",
-            removed.unwrap_or_default(),
-            request.prefix.trim_end_matches('/')
-        ),
+        base: format!("{removed}{prefix}{UI_PATH}"),
         host: host.to_owned(),
         is_plain_http: scheme == "http",
-        user: request.user().map(
-            |user| match request.granted.as_ref().and_then(Granted::label) {
-                Some(label) => format!("{user} ({label})"),
-                None => user.to_owned(),
-            },
-        ),
+        user: request.user().map(labelled),
         has_login,
-        shows_tokens: has_login
-            && request
-                .granted
-                .as_ref()
-                .and_then(Granted::token_owner)
-                .is_some(),
-        shows_status: request.granted.as_ref().is_some_and(Granted::administers),
+        shows_tokens: has_login && granted.and_then(Granted::token_owner).is_some(),
+        shows_status: granted.is_some_and(Granted::administers),
         is_deletion_off: !api.registry.config().storage.delete_enabled,
         form_token: form_token(api, request.user()),
         has_history: false,
@@ -271,14 +257,8 @@ pub(super) async fn log_out(
     if request.method == Method::POST {
         let _verified = Form::read(api, request, body).await?;
         if let Some((granted, session)) = session_of(api, request).await {
-            let user = granted.user();
-            match api
-                .registry
-                .logins
-                .ended_sessions
-                .end(&granted, session)
-                .await
-            {
+            let (user, ended) = (granted.user(), &api.registry.logins.ended_sessions);
+            match ended.end(&granted, session).await {
                 Ok(()) => tracing::info!(audit = "logout", user, "logged out on the page"),
                 Err(error) => {
                     tracing::warn!(audit = "logout", user, %error, "could not record a logout in the storage; a copy of the session's cookie works at other nodes until it expires");

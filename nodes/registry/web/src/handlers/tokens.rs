@@ -15,7 +15,7 @@ use roadstead_config::OIDC_PREFIX;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
-use roadstead_tokens::{AccessTokenError, NewAccessToken, TokenList};
+use roadstead_tokens::{AccessTokenAdmin, AccessTokenError, NewAccessToken, TokenList};
 
 use super::form::Form;
 use super::{PageError, PageResult, Web, html_response, session};
@@ -124,15 +124,12 @@ impl<'a> TokenPage<'a> {
         self.show(&tokens, from, form, None)
     }
 
+    fn admin(&self) -> AccessTokenAdmin {
+        self.api.registry.logins.access_tokens.admin()
+    }
+
     async fn tokens(&self) -> Result<TokenList, PageError> {
-        let mut tokens = self
-            .api
-            .registry
-            .logins
-            .access_tokens
-            .admin()
-            .list()
-            .await?;
+        let mut tokens = self.admin().list().await?;
         if let Some(users) = self.api.options.authenticator.accounts() {
             tokens.check_owners(&users.current().await);
         }
@@ -162,7 +159,7 @@ impl<'a> TokenPage<'a> {
         new: NewAccessToken,
         renewed: Option<&TokenRow>,
     ) -> Result<Result<Response<Body>, String>, PageError> {
-        let admin = self.api.registry.logins.access_tokens.admin();
+        let admin = self.admin();
         let scope = new
             .owner
             .is_some()
@@ -302,11 +299,7 @@ impl<'a> TokenPage<'a> {
         let ending = rows
             .clone()
             .filter(|row| row.needs_renewal && row.may_renew);
-        let status = if problem.is_some() {
-            StatusCode::BAD_REQUEST
-        } else {
-            StatusCode::OK
-        };
+        let status = form_status(problem.as_deref());
         let html = render(&TokensView {
             frame: self.frame,
             ending: ending
@@ -364,6 +357,10 @@ impl<'a> TokenPage<'a> {
             status,
         }
     }
+}
+
+fn form_status(problem: Option<&str>) -> StatusCode {
+    problem.map_or(StatusCode::OK, |_| StatusCode::BAD_REQUEST)
 }
 
 impl From<AccessTokenError> for PageError {

@@ -1,9 +1,11 @@
 //! Replication from each peer: its lag, its problems with their remedies, failing images and conflicts.
 
+use std::borrow::Borrow;
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
-use roadstead_replication::{Conflict, FailedImage, PeerReport, PeerState, SiteReport};
+use roadstead_metadata_client::Timestamp;
+use roadstead_replication::{PeerReport, PeerState, SiteReport};
 use roadstead_util::format_size;
 
 use crate::format;
@@ -14,39 +16,8 @@ use crate::frame::Frame;
 pub(crate) struct ReplicationView<'a> {
     frame: &'a Frame,
     /// `None` without replication, or if its status cannot be read.
-    site: Option<String>,
+    report: Option<SiteReport>,
     failure: Option<String>,
-    peers: Vec<PeerSection>,
-}
-
-#[derive(Debug)]
-struct PeerSection {
-    name: String,
-    state: &'static str,
-    /// The class of the state's mark.
-    mark: &'static str,
-    /// Each with its class. Commands stand in backticks.
-    sentences: Vec<(&'static str, String)>,
-    facts: Vec<(&'static str, String)>,
-    failures: Vec<FailureRow>,
-    unlisted_failures: u64,
-    conflicts: Vec<ConflictRow>,
-}
-
-#[derive(Debug)]
-struct FailureRow {
-    image: String,
-    error: String,
-    since: String,
-}
-
-#[derive(Debug)]
-struct ConflictRow {
-    image: String,
-    outcome: String,
-    waits: bool,
-    command: Option<String>,
-    at: String,
 }
 
 impl<'a> ReplicationView<'a> {
@@ -56,52 +27,40 @@ impl<'a> ReplicationView<'a> {
             Ok(report) => (report, None),
             Err(failure) => (None, Some(failure)),
         };
-        let peers = report.iter().flat_map(|report| &report.peers);
         Self {
             frame,
-            peers: peers.map(|it| PeerSection::new(it, frame.now)).collect(),
-            site: report.map(|report| report.site),
+            report,
             failure,
         }
     }
-}
 
-impl PeerSection {
-    fn new(peer: &PeerReport, now: SystemTime) -> Self {
-        let status = &peer.status;
-        let problems = peer.problems.iter().map(|it| ("problem", it.clone()));
-        let hints = peer.hints.iter().map(|it| ("note", it.clone()));
-        let failure = |failed: &FailedImage| FailureRow {
-            image: failed.image.clone(),
-            error: failed.error.clone(),
-            since: format::age(now, SystemTime::from(failed.since)),
-        };
-        let conflict = |conflict: &Conflict| ConflictRow {
-            image: conflict.image(),
-            outcome: conflict.outcome(),
-            waits: conflict.waits,
-            command: conflict.command(),
-            at: format::age(now, SystemTime::from(conflict.at)),
-        };
-        Self {
-            name: status.name.clone(),
-            state: peer.state.label(),
-            mark: match peer.state {
-                PeerState::Current | PeerState::Copying => "",
-                PeerState::FirstCopy => " idle",
-                _ => " bad",
-            },
-            sentences: problems.chain(hints).collect(),
-            facts: facts(peer, now),
-            failures: status.failures.iter().map(failure).collect(),
-            unlisted_failures: peer.unlisted_failures(),
-            conflicts: peer.conflicts().map(conflict).collect(),
-        }
+    fn peers(&self) -> &[PeerReport] {
+        self.report.as_ref().map_or(&[], |it| &it.peers)
+    }
+
+    fn age(&self, time: impl Borrow<Timestamp>) -> String {
+        format::age(self.frame.now, SystemTime::from(*time.borrow()))
     }
 }
 
-fn facts(peer: &PeerReport, now: SystemTime) -> Vec<(&'static str, String)> {
-    let status = &peer.status;
+/// The class of the state's mark.
+fn mark(peer: &PeerReport) -> &'static str {
+    match peer.state {
+        PeerState::Current | PeerState::Copying => "",
+        PeerState::FirstCopy => " idle",
+        _ => " bad",
+    }
+}
+
+/// Each with its class. Commands stand in backticks.
+fn sentences(peer: &PeerReport) -> Vec<(&'static str, &String)> {
+    let problems = peer.problems.iter().map(|it| ("problem", it));
+    let hints = peer.hints.iter().map(|it| ("note", it));
+    problems.chain(hints).collect()
+}
+
+fn facts(peer: &PeerReport, frame: &Frame) -> Vec<(&'static str, String)> {
+    let (status, now) = (&peer.status, frame.now);
     let seconds = |seconds| format::duration(Duration::from_secs(seconds));
     let number = |count: u64| format::number(usize::try_from(count).unwrap_or(usize::MAX));
     let age = |time: Option<SystemTime>| {

@@ -145,7 +145,8 @@ impl QueueWriter {
     }
 
     fn commit(&mut self, changes: &[QueueChange], waiting: Vec<Durable>, durable: bool) {
-        let outcome = match self.apply(changes, durable) {
+        let store = self.store.as_mut().ok_or(QueueStoreError::Closed);
+        let outcome = match store.and_then(|it| it.apply(changes, durable)) {
             Ok(dropped) => {
                 self.unsynced = !durable;
                 self.account(changes, &dropped);
@@ -159,15 +160,6 @@ impl QueueWriter {
         for answer in waiting {
             let _nobody_waits = answer.send(outcome);
         }
-    }
-
-    fn apply(
-        &mut self,
-        changes: &[QueueChange],
-        durable: bool,
-    ) -> Result<Vec<u64>, QueueStoreError> {
-        let store = self.store.as_mut().ok_or(QueueStoreError::Closed)?;
-        store.apply(changes, durable)
     }
 
     /// Comes first in a turn, since the positions in its messages belong to one opening of the file.

@@ -1,6 +1,5 @@
 //! Revokes and renews a token, each after a question.
 
-use http::StatusCode;
 use roadstead_api::ApiRequest;
 use roadstead_metadata_client::AccessTokenRecord;
 use roadstead_tokens::{AccessTokenError, NewAccessToken, TokenList};
@@ -21,7 +20,7 @@ impl TokenPage<'_> {
         if form.field("sure").is_empty() {
             return Ok(self.question(row, None, None));
         }
-        let admin = self.api.registry.logins.access_tokens.admin();
+        let admin = self.admin();
         admin.revoke(id, None, self.user, self.frame.now).await?;
         Ok(redirect(self.frame, &PagePath::Tokens.to_string()))
     }
@@ -88,21 +87,14 @@ impl TokenPage<'_> {
         renewal: Option<String>,
         problem: Option<String>,
     ) -> http::Response<axum::body::Body> {
-        let status = if problem.is_some() {
-            StatusCode::BAD_REQUEST
-        } else {
-            StatusCode::OK
+        let status = super::form_status(problem.as_deref());
+        let view = TokenQuestion {
+            frame: self.frame,
+            row,
+            renewal,
+            max_days: self.max_days(),
+            problem,
         };
-        let (frame, max_days) = (self.frame, self.max_days());
-        html_response(
-            status,
-            render(&TokenQuestion {
-                frame,
-                row,
-                renewal,
-                max_days,
-                problem,
-            }),
-        )
+        html_response(status, render(&view))
     }
 }
