@@ -14,45 +14,48 @@ use crate::url;
 /// Settings under `access`. Actions that no rule allows are denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessSettings {
-    /// `groups`: the users of each group.
+    /// `groups` (map of lists): users of each group.
     pub groups: BTreeMap<String, Vec<String>>,
     /// `rules`. Never empty, unless there are `identities`.
     pub rules: Vec<AccessRule>,
-    /// `identities`.
     pub identities: Vec<IdentityRule>,
 }
 
 /// An item of `access.rules`. It has at least one user, group or `anonymous`, and at least one action.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessRule {
-    /// `repositories`: globs. Empty only if the catalogue is the one action.
+    /// `repositories` (list of globs): repositories of the rule. Required, except for `catalog` alone.
     pub repositories: Vec<String>,
-    /// `users`.
+    /// `users` (list of names): users of the rule; with `oidc:` before a name, [of the OIDC
+    /// provider](single-sign-on.md#users-and-groups).
     pub users: Vec<String>,
-    /// `groups`: names that `access.groups` has, and groups of the OIDC provider.
+    /// `groups` (list of names): groups of the rule, from `access.groups` or with `oidc:`.
     pub groups: Vec<String>,
-    /// `anonymous`: the rule also holds for requests without credentials. Default: false.
+    /// `anonymous` (boolean): also for clients without a login. Default: false.
     pub anonymous: bool,
-    /// `actions`, each once; `*` stands for all.
+    /// `actions` (list of words): `pull`, `push`, `delete`, `catalog`; `*` for all. Required. Each once.
     pub actions: Vec<AccessAction>,
 }
 
 /// An item of `access.identities`: the rights of clients with an identity token of another service, such as a CI system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdentityRule {
-    /// `issuer`: the claim `iss`. A URL, unless `jwks` or `discovery` is set.
+    /// `issuer` (URL; with `jwks` or `discovery` any text): the claim `iss`. Required.
     pub issuer: String,
-    /// `discovery`, `cacert` and `tokenfile`.
+    /// `discovery` (URL): the issuer's `openid-configuration`, which names its keys. Default: below `issuer`.
+    /// `cacert` (path): authorities of the issuer's certificate, beside those of the machine; read once.
+    /// `tokenfile` (path): bearer token for the host of `jwks`, `discovery` or `issuer`; read for each fetch.
     pub connection: IssuerConnection,
-    /// `jwks`: the keys of the issuer. Default: those that it publishes.
+    /// `jwks` (path or URL): keys of the issuer. Default: published by the issuer.
     pub jwks: Option<Jwks>,
-    /// `audience`: the claim `aud`.
+    /// `audience` (text): the claim `aud`. Required.
     pub audience: String,
-    /// `claims`: a pattern for each of these claims. Never empty.
+    /// `claims` (map of patterns): a pattern for each of these claims; a dot leads into a nested claim. An empty
+    /// pattern is an error, and so is an empty `jwks` or `discovery` without the other. Required. Never empty.
     pub claims: BTreeMap<String, String>,
-    /// `repositories`: globs.
+    /// `repositories` (list of globs): repositories of the rule. Required.
     pub repositories: Vec<String>,
-    /// `actions`, each once; `*` stands for all.
+    /// `actions` (list of words): as in `access.rules[]`. Required. Each once.
     pub actions: Vec<AccessAction>,
 }
 

@@ -20,21 +20,16 @@ const ALGORITHMS: [&str; 13] = [
 /// Settings under `auth`: the one access controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AuthSettings {
-    /// No authentication: every client may do everything.
+    /// `none` (no value): no authentication.
     #[default]
     None,
-    /// Every request with an `Authorization` header passes, regardless of its value: for tests of clients.
-    Silly {
-        /// `realm`, for the challenge.
-        realm: String,
-        /// `service`, for the challenge.
-        service: String,
-    },
+    /// `silly.{realm,service}` (texts): accepts any `Authorization` header; for tests. Required.
+    Silly { realm: String, service: String },
     /// Users with passwords, in a file.
     Htpasswd {
-        /// `realm`, for the challenge.
+        /// `htpasswd.realm` (text): name that clients show to users. Required.
         realm: String,
-        /// `path`: the file with the users and their bcrypt hashes.
+        /// `htpasswd.path` (path): file of users with bcrypt hashes. Required.
         path: PathBuf,
     },
     /// Tokens of a token server.
@@ -44,21 +39,20 @@ pub enum AuthSettings {
 /// Settings under `auth.token`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenSettings {
-    /// `realm`: the URL of the token server.
+    /// `realm` (URL): token server. Required.
     pub realm: String,
-    /// `service`: the audience that a token must name.
+    /// `service` (text): audience of the tokens. Required.
     pub service: String,
-    /// `issuer`: the issuer that a token must name.
+    /// `issuer` (text): issuer of the tokens. Required.
     pub issuer: String,
-    /// `rootcertbundle`: certificates, in PEM, of the authorities that may sign tokens. Either this or `jwks` is set.
+    /// `rootcertbundle` (path): certificates of trusted signers. Required without `jwks`.
     pub root_cert_bundle: Option<PathBuf>,
-    /// `jwks`: the keys that may sign tokens, a JSON web key set. Either this or `rootcertbundle` is set.
+    /// `jwks` (path or URL): keys of trusted signers. Required without `rootcertbundle`.
     pub jwks: Option<Jwks>,
-    /// `signingalgorithms`: accepted signature algorithms, by their names in RFC 7518. Never empty. Default: all
-    /// thirteen.
+    /// `signingalgorithms` (list of words): `EdDSA`; `HS`, `RS`, `ES`, `PS` with `256`, `384`, `512`. Default: all.
     pub signing_algorithms: Vec<String>,
-    /// `autoredirect`, `autoredirectpath`: the path of the token server on the host that the client asked, which then
-    /// replaces `realm`. Default: none; `/auth/token` when only `autoredirect` is set.
+    /// `autoredirect` (boolean): takes the host of the client's request as the realm. Default: false.
+    /// `autoredirectpath` (path): path of that realm. Default: `/auth/token`. `None` without `autoredirect`.
     pub auto_redirect: Option<String>,
 }
 

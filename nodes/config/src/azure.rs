@@ -18,37 +18,37 @@ const ACCOUNT: &str = "write the storage account's name";
 /// Settings under `storage.azure`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AzureSettings {
-    /// `accountname`: the storage account.
+    /// `accountname` (text): the storage account. Required.
     pub account: String,
-    /// `container`. It must exist.
+    /// `container` (text): an existing container. Required.
     pub container: String,
-    /// `accountkey` and `credentials`.
+    /// `credentials.type` (`shared_key`, `client_secret`, `default_credentials`):
+    /// [login](storage.md#azure-blob-storage). Default: `shared_key`.
     pub credentials: AzureCredentials,
-    /// `serviceurl`: the URL of the account. Default: `https://<accountname>.blob.<realm>`; `realm` is
-    /// `core.windows.net` by default.
+    /// `realm` (text): domain of the service. Default: `core.windows.net`.
+    /// `serviceurl` (URL): address of the account. Default: `https://<accountname>.blob.<realm>`.
     pub service_url: String,
-    /// `rootdirectory`: the prefix of all names, without slashes at its ends. Default: none.
+    /// `rootdirectory` (path): prefix of all names. Default: none. Without slashes at its ends.
     pub root: String,
-    /// `skipverify`: do not verify certificates. Default: false.
+    /// `skipverify` (boolean): accepts any certificate. Default: false.
     pub skip_verify: bool,
-    /// `max_retries`: retries of a failed request. Default, also for 0: 5. A negative number means none.
+    /// `max_retries` (number): the most [retries](storage.md#retries-and-timeouts) of a failed request; 0 counts as 5,
+    /// and a negative number means none. Default: 5.
     pub retries: u32,
-    /// `retry_delay`: the delay before the first retry; it doubles with each. Default: 100 ms.
+    /// `retry_delay` (duration): before the first retry, at most 5 s; it doubles with each. A busy account gets longer
+    /// pauses. Default: `100ms`.
     pub retry_delay: Duration,
 }
 
 /// The login to a storage account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AzureCredentials {
-    /// `shared_key`: the key of the account, in Base64. Also without a type, as in release 2.
+    /// `accountkey` (secret): key of the account, in Base64; with `credentials.type: shared_key` or without a type.
     SharedKey(Secret),
-    /// `client_secret`: an application of Microsoft Entra ID.
+    /// `credentials.{clientid,tenantid,secret}` (texts): an Entra ID application. Required with `client_secret`.
     ClientSecret {
-        /// `credentials.clientid`.
         client_id: String,
-        /// `credentials.tenantid`.
         tenant_id: String,
-        /// `credentials.secret`.
         secret: Secret,
     },
     /// `default_credentials`: those of the environment, the workload or the machine.

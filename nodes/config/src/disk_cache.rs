@@ -15,13 +15,15 @@ const STALE: Duration = Duration::from_hours(12);
 /// Settings under `storage.cache.disk`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskCacheSettings {
-    /// `dir`: the cache keeps its files in a subdirectory of it.
+    /// `dir` (path): directory of this node's [disk cache](cache.md#disk-cache) in front of a bucket; no effect with
+    /// `filesystem` or `inmemory`. Default: none, so no disk cache.
     pub dir: PathBuf,
-    /// `maxsize`: the bytes that all its files may take.
+    /// `maxsize` (size): space that the disk cache may take; at least `1MB`. Required with `dir`.
     pub max_size: u64,
-    /// `stale`: how long last-known tags and links are served while the store fails. Default: 12 h.
+    /// `stale` (duration): time for which [last-known](cache.md#bucket-outages) tags and links are served while the
+    /// bucket fails. Default: `12h`.
     pub stale: Duration,
-    /// `pinned`: patterns of repositories whose images are kept whole. Default: none.
+    /// `pinned` (list of patterns): repositories that are [fetched whole](cache.md#pinned-repositories), never evicted.
     pub pinned: Vec<String>,
 }
 

@@ -15,50 +15,48 @@ pub use upstream::{GatewayUpstream, UpstreamTls};
 /// Settings under `gateway`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewaySettings {
-    /// `addr`: the address for clients. Default: `:5000`.
+    /// `addr` (address): address for clients. Default: `:5000`.
     pub addr: HostPort,
-    /// `tls`: the certificate, and the certificates that clients must present. Default: plain HTTP.
+    /// `tls.{certificate,key,minimumtls,ciphersuites,clientcas,clientauth}` (as in [`http.tls`](#httptls)): clients
+    /// that request no name or an unknown one get this certificate.
     pub tls: Option<TlsSettings>,
-    /// `tls.more`: certificates for other names, chosen by the name that a client asks for.
+    /// `tls.more[].{certificate,key}` (paths): a certificate for other names, selected by SNI, and its key.
     pub certificates: Vec<CertificateFiles>,
-    /// `redirect.addr`: the address at which plain HTTP is redirected to HTTPS. Default: none.
+    /// `redirect.addr` (address): plain HTTP: answers health checks (`/`, `/livez`, `/readyz`), redirects the rest to
+    /// HTTPS (308). Needs `gateway.tls`. Default: none.
     pub redirect: Option<HostPort>,
-    /// `redirect.port`: the port of HTTPS in redirects, if clients reach it at another port than that of `addr`.
+    /// `redirect.port` (number): public HTTPS port in redirects. Default: the port of `addr`.
     pub redirect_port: Option<u16>,
-    /// `debug.addr`: the address for metrics. Default: none.
+    /// `debug.addr` (address): state of the nodes, metrics; without authentication.
     pub debug: Option<HostPort>,
-    /// `upstreams`: nodes, in addition to those of a cluster.
+    /// `upstreams` (list): nodes, beside those of a cluster: `node-a:5000`, `dns://nodes.internal:5000` (one at each
+    /// address), `srv://_registry._tcp.nodes.internal`.
     pub upstreams: Vec<GatewayUpstream>,
-    /// `fallback`: nodes of a cluster, which are used while its metadata service has no quorum.
+    /// `fallback` (list): nodes of a cluster, written like `upstreams`; used only [without a
+    /// quorum](../gateway/DESIGN.md#start-without-a-quorum).
     pub fallback: Vec<GatewayUpstream>,
-    /// `resolve`: the interval at which names are resolved again. Default: 10 s, since not every name server states
-    /// the lifetime of an answer.
+    /// `resolve` (duration): interval of DNS lookups. Default: `10s`. Not every name server states a lifetime.
     pub resolve: Duration,
-    /// `upstreamtls`: TLS to the nodes. Default: plain HTTP.
     pub upstream_tls: Option<UpstreamTls>,
-    /// `upstreamhttp2`: HTTP/2 to the nodes. Default: false, since HTTP/1.1 costs less per byte.
+    /// `upstreamhttp2` (boolean): HTTP/2 to the nodes (h2 with `upstreamtls`, else h2c), one request at a time on each
+    /// connection. Default: false. HTTP/1.1 costs less per byte.
     pub upstream_http2: bool,
-    /// `proxyprotocol`: the PROXY protocol, from load balancers and to nodes.
     pub proxy_protocol: ProxyProtocol,
-    /// `health`: health checks of the nodes.
     pub health: GatewayHealth,
-    /// `timeouts`.
     pub timeouts: GatewayTimeouts,
-    /// `retries`.
     pub retries: GatewayRetries,
-    /// `limits`.
     pub limits: GatewayLimits,
-    /// `refuseancient`: refuse Docker before 1.6 and bare Go programs, as many nginx configurations do. Default:
-    /// false.
+    /// `refuseancient` (boolean): 404 for Docker before 1.6 and plain Go clients, as usual with nginx. Default: false.
     pub refuse_ancient: bool,
 }
 
 /// Settings under `gateway.proxyprotocol`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProxyProtocol {
-    /// `accept`: connections from `proxies.trusted` begin with a PROXY header. Default: false.
+    /// `accept` (boolean): connections from `proxies.trusted` must begin with a PROXY header (version 1 or 2); others
+    /// are closed. Default: false.
     pub accept: bool,
-    /// `send`: connections to nodes begin with a PROXY header of this version. Default: none.
+    /// `send` (`none`, `v1`, `v2`): sends one to the nodes; each connection then serves one client. Default: `none`.
     pub send: Option<ProxyProtocolVersion>,
 }
 
@@ -83,68 +81,68 @@ pub enum ExpectedStatus {
 /// Settings under `gateway.health`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayHealth {
-    /// `expect`: the status of a healthy node. Default (`auto`): 200 or 401, by the `auth` of a cluster's node; 401
-    /// for other nodes.
+    /// `expect` (`auto`, `401`, `200`): expected answer to [`GET /v2/`](../gateway/DESIGN.md#health-checks) without
+    /// credentials. Default: `auto`. That is `None`: by the `auth` of a cluster's node, else 401.
     pub expect: Option<ExpectedStatus>,
-    /// `interval`: the time between two checks of a node. Default: 2 s.
+    /// `interval` (duration): time between two checks of a node. Default: `2s`.
     pub interval: Duration,
-    /// `timeout`: the time limit for a check. Default: 2 s.
+    /// `timeout` (duration): time for an answer. Default: `2s`.
     pub timeout: Duration,
-    /// `rise`: successful checks in a row after which a node returns. Default: 1, since its share of requests grows
-    /// slowly anyway.
+    /// `rise` (number): successive good answers that bring a node back. Default: 1. Its share grows slowly anyway.
     pub rise: u32,
-    /// `fall`: failed checks in a row after which a node is removed. Default: 2.
+    /// `fall` (number): bad answers in a row that remove a node; one, if it has lost its `auth`. Default: 2.
     pub fall: u32,
-    /// `slowstart`: the time in which the share of a returned node grows to its full size. Default: 10 s.
+    /// `slowstart` (duration): time until a returned node has its full share. Default: `10s`.
     pub slow_start: Duration,
 }
 
 /// Settings under `gateway.timeouts`. None limits the duration of a transfer that makes progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayTimeouts {
-    /// `connect`: time limit for a connection to a node. Default: 2 s.
+    /// `connect` (duration): time to connect to a node. Default: `2s`.
     pub connect: Duration,
-    /// `answer`: time limit for the head of the answer to a request that reads. Default: 30 s.
+    /// `answer` (duration): time until a node begins to answer a read. Default: `30s`.
     pub answer: Duration,
-    /// `commit`: the same for a request that writes, which may include moving a blob. Default: 15 min.
+    /// `commit` (duration): time until a node begins to answer a write. Default: `15m`.
     pub commit: Duration,
-    /// `idle`: time limit for a body without progress. Default: 1 min.
+    /// `idle` (duration): longest pause within a body. Default: `1m`.
     pub idle: Duration,
-    /// `patience`: how long a request waits for a node while all are down. Default: 10 s.
+    /// `patience` (duration): how long a request waits for a healthy node, if all have just failed. Default: `10s`.
     pub wait_for_node: Duration,
-    /// `keepalive`: how long a client or load balancer may leave a connection idle. Default: 75 min.
+    /// `keepalive` (duration): time that idle connections stay open. Default: `75m`.
     pub keep_alive: Duration,
-    /// `lameduck`: how long new connections are accepted after the signal to stop, while `/readyz` answers 503.
-    /// Default: 8 s if `/readyz` was requested within the last minute, else none.
+    /// `lameduck` (duration): time from the stop signal until the port closes. Default: as for `http.lameduck`.
     pub lame_duck: Option<Duration>,
-    /// `drain`: time limit for open requests after that. Default: 60 s.
+    /// `drain` (duration): time for running requests at shutdown. Default: `60s`.
     pub drain: Duration,
 }
 
 /// Settings under `gateway.retries`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayRetries {
-    /// `tries`: attempts for one request in a row without progress. Default: 8.
+    /// `tries` (number): attempts of a request without progress, within [its
+    /// deadline](../gateway/DESIGN.md#retries-and-deadlines). Default: 8.
     pub tries: u32,
-    /// `percent`: retries of all requests together, in percent of the requests. Default: 20.
+    /// `percent` (number): retry budget: the most retries, in percent of all requests. Default: 20.
     pub percent: u32,
-    /// `reserve`: retries per second that are always allowed. Default: 20.
+    /// `reserve` (number): retries a second that are always allowed; as many again for [other
+    /// clients](running.md#overload), if one has used them up. Default: 20.
     pub reserve: u32,
 }
 
 /// Settings under `gateway.limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayLimits {
-    /// `connections`: open connections of clients. Default: a fifth more than `requests`, and at least 6500.
+    /// `connections` (number): connections of clients; at the limit, idle ones are closed. Default: a fifth more than
+    /// `requests`, and at least 6500.
     pub connections: Option<usize>,
-    /// `requests`: concurrent requests; further ones wait. Default: 5400, whose memory fits into 768 MiB.
+    /// `requests` (number): concurrent requests; others [wait](running.md#overload). Default: 5400. Fits into 768 MiB.
     pub requests: usize,
-    /// `pernode`: concurrent requests at each node. Default: 2000.
+    /// `pernode` (number): concurrent requests to a node. Default: 2000.
     pub per_node: usize,
-    /// `chunk`: bytes of one upload that are buffered until a node has stored them. Default: 32 MiB, more than most
-    /// layers have.
+    /// `chunk` (size): part of an upload kept for a retry; 1 MiB to 1 GiB. Default: `32MiB`. Most layers have less.
     pub chunk: usize,
-    /// `memory`: bytes for the buffers of all transfers. Default: 128 MiB, or `chunk` if that is more.
+    /// `memory` (size): [buffers](../gateway/DESIGN.md#memory) of transfers. Default: `128MiB`, or a larger `chunk`.
     pub memory: usize,
 }
 

@@ -13,18 +13,17 @@ const DAY: Duration = Duration::from_hours(24);
 /// Settings under `gc`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GcSettings {
-    /// `interval`: the time between two collections. Default, and meaning of 0: no collections, as in the CNCF
-    /// registry.
+    /// `interval` (duration): time between two collections; without it, or with 0, only `garbage-collect` starts one.
     pub interval: Option<Duration>,
-    /// `grace`: younger content is kept. Default: 24 h.
+    /// `grace` (duration): grace period: younger content is not removed. Default: `24h`.
     pub grace: Duration,
-    /// `window`: how long a client may rely on an answer that content exists. Default: 24 h.
+    /// `window` (duration): longest time of a push, from the first "layer exists" to its manifest. Default: `24h`.
     pub window: Duration,
-    /// `untagged`: also remove manifests that no tag leads to. Default: false.
+    /// `untagged` (boolean): also removes untagged manifests, unless they refer to one that stays. Default: false.
     pub untagged: bool,
-    /// `requests`: limit of listings, reads and removals per second. Default, and meaning of 0: no limit.
+    /// `requests` (number): listings, reads and removals in a second. Default: no limit, also for 0.
     pub requests: Option<NonZeroU64>,
-    /// `bytes`: limit of bytes read per second. Default, and meaning of 0: no limit.
+    /// `bytes` (size): bytes read in a second. Default: no limit, also for 0.
     pub bytes: Option<NonZeroU64>,
 }
 

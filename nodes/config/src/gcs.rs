@@ -21,26 +21,26 @@ const BUCKET: &str = "write the name of a bucket that exists";
 /// Settings under `storage.gcs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GcsSettings {
-    /// `bucket`. It must exist.
+    /// `bucket` (text): an existing bucket. Required.
     pub bucket: String,
-    /// `keyfile` and `credentials`.
     pub credentials: GcsCredentials,
-    /// `rootdirectory`: the prefix of all names, without slashes at its ends. Default: none.
+    /// `rootdirectory` (path): prefix of all names. Default: none. Without slashes at its ends.
     pub root: String,
-    /// `chunksize`: bytes of an upload that are sent at once, a multiple of 256 KiB. Default: 16 MiB.
+    /// `chunksize` (bytes): size of a part of an upload, a multiple of 256 KiB. Default: 16777216 (16 MiB).
     pub chunk: u64,
-    /// `maxconcurrency`: requests that wait for their answer at a time. Default: 50; minimum: 25.
+    /// `maxconcurrency` (number): concurrent requests to the store, at least 25. Default: 50.
     pub at_once: usize,
-    /// `useragent`. Default: Roadstead's.
+    /// `useragent` (text): `User-Agent` of requests to the store. Default: Roadstead's.
     pub user_agent: Option<String>,
 }
 
 /// The login to Google Cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GcsCredentials {
-    /// `keyfile`: a file with the key of a service account.
+    /// `keyfile` (path): file with the key of a service account.
     KeyFile(PathBuf),
-    /// `credentials`: the entries of such a file.
+    /// `credentials` (map): content of such a file; in a variable as JSON. Default: [Google's
+    /// defaults](storage.md#google-cloud-storage).
     Key(BTreeMap<String, Secret>),
     /// Application default credentials.
     Default,

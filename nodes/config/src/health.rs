@@ -18,57 +18,52 @@ const STATUS: u16 = 200;
 /// Settings under `health`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthSettings {
-    /// `storagedriver`, if `enabled`: a check of the storage. Default: none.
+    /// `storagedriver.enabled` (boolean): checks the storage. In a bucket, a listing of the server's claim counts as a
+    /// check that passes. Default: false.
     pub storage_driver: Option<CheckSchedule>,
-    /// `file`: files that must not exist.
     pub files: Vec<FileCheck>,
-    /// `http`: URLs that must answer.
     pub http: Vec<HttpCheck>,
-    /// `tcp`: addresses that must accept connections.
     pub tcp: Vec<TcpCheck>,
 }
 
 /// The interval and the threshold of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckSchedule {
-    /// `interval`: the time between two checks. Default, and meaning of 0: 10 s.
+    /// `{storagedriver,file[],http[],tcp[]}.interval` (duration): time between two checks. Default: `10s`, also for 0.
     pub interval: Duration,
-    /// `threshold`: failures in a row after which the check counts as failed. Default and minimum: 1.
+    /// `{storagedriver,file[],http[],tcp[]}.threshold` (number): failures in a row that fail the check. Default: 1.
     pub threshold: u32,
 }
 
 /// An item of `health.file`. The check fails while the file exists, so that `touch` takes a registry out of service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileCheck {
-    /// `file`.
+    /// `file` (path): fails while this file exists. Required.
     pub file: PathBuf,
-    /// `interval` and `threshold`.
     pub schedule: CheckSchedule,
 }
 
 /// An item of `health.http`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpCheck {
-    /// `uri`: the URL, requested with HEAD.
+    /// `uri` (URL): sends a `HEAD` request. Required.
     pub uri: HttpUrl,
-    /// `headers` of the request.
+    /// `headers` (map of lists): its headers.
     pub headers: Vec<(String, Vec<Secret>)>,
-    /// `statuscode`: the expected status. Default: 200.
+    /// `statuscode` (number): expected status. Default: 200.
     pub status: u16,
-    /// `timeout`: the time limit for the answer. Default, and meaning of 0: the interval.
+    /// `timeout` (duration): time for an answer. Default: the interval, also for 0.
     pub timeout: Duration,
-    /// `interval` and `threshold`.
     pub schedule: CheckSchedule,
 }
 
 /// An item of `health.tcp`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TcpCheck {
-    /// `addr`: the address to connect to.
+    /// `addr` (address): opens a connection. Required.
     pub addr: HostPort,
-    /// `timeout`: the time limit for the connection. Default, and meaning of 0: the interval.
+    /// `timeout` (duration): time for an answer. Default: the interval, also for 0.
     pub timeout: Duration,
-    /// `interval` and `threshold`.
     pub schedule: CheckSchedule,
 }
 

@@ -21,36 +21,41 @@ pub(crate) const KEEP_ALIVE: Duration = Duration::from_mins(75);
 /// Settings under `http`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpSettings {
-    /// `addr`, `net`: the address to listen on. Default: `:5000` over TCP.
+    /// `addr` (address): `:5000` for all addresses, `localhost:5000` for both loopback addresses; with `net: unix` a
+    /// path. Default: `:5000`.
+    /// `net` (`tcp`, `unix`): kind of socket. Default: `tcp`.
     pub addr: ListenAddr,
-    /// `tls`: HTTPS on that address. Default: HTTP.
     pub tls: Option<TlsSettings>,
-    /// `host`: the scheme and authority of the registry's URL for clients (`https://registry.example:5000`, without a
-    /// slash at the end). Takes precedence over headers of proxies. Default: those of the request.
+    /// `host` (URL): public URL of the registry; overrides the headers of proxies. Default: from the request. Scheme
+    /// and authority, without a final slash.
     pub host: Option<String>,
-    /// `aliases`: further names of this registry in the parameter `ns` of clients, `host` or `host:port`.
+    /// `aliases` (list of `host` or `host:port`): Roadstead only: containerd's further names for this registry, so that
+    /// [`mirrors`](mirroring.md#several-upstreams) does not take them for other registries. Default: none.
     pub aliases: Vec<String>,
-    /// `prefix`: the path before `/v2/`, with a slash at both ends. Default: `/`.
+    /// `prefix` (path): prefix of all routes. Default: `/`. With a slash at both ends.
     pub prefix: String,
-    /// `secret`: signs the state of uploads; all registries behind one load balancer need the same. Default: none,
-    /// and each process generates its own.
+    /// `secret` (text): signs upload URLs, bearer tokens and sessions of the web UI; the same for all processes behind
+    /// one balancer. Default: created at first start.
     pub secret: Option<Secret>,
-    /// `previoussecret`: is accepted, too, while the secret is being changed. Never the same as `secret`.
+    /// `previoussecret` (text, or `generated`): is accepted, too, during [a change of
+    /// `secret`](cluster-operation.md#httpsecret). `generated` names the secret that was used without `secret`.
+    /// Default: none. Never the same as `secret`.
     pub previous_secret: Option<PreviousHttpSecret>,
-    /// `relativeurls`: `Location` headers hold paths instead of URLs. Default: false.
+    /// `relativeurls` (boolean): answers have URLs without scheme and host. Default: false.
     pub relative_urls: bool,
-    /// `draintimeout`: time limit for open requests after the signal to stop; 0 cuts them off at once. Default: 60 s.
+    /// `draintimeout` (duration): time for running requests at [shutdown](running.md#shutdown); 0 cuts them off.
+    /// Default: `60s`.
     pub drain_timeout: Duration,
-    /// `lameduck`: how long new connections are accepted after the signal to stop, while `/readyz` answers 503.
-    /// Default: 8 s if `/readyz` was requested within the last minute, else none.
+    /// `lameduck` (duration): time between the stop signal and the closing of the port; [`/readyz` answers
+    /// 503](balancers.md#health-checks). Default: `8s` if `/readyz` was asked within a minute, else 0.
     pub lame_duck: Option<Duration>,
-    /// `keepalive`: how long a client or load balancer may leave a connection idle. Default: 75 min.
+    /// `keepalive` (duration): time that [idle connections](balancers.md#timeouts) stay open. Default: `75m`.
     pub keep_alive: Duration,
-    /// `headers` of every answer, in the order of the file.
+    /// `headers` (map of lists): added to every answer. Default: none. In the order of the file.
     pub headers: Vec<(String, Vec<String>)>,
-    /// `debug`: the server for health, metrics and profiles. Default: none.
+    /// `None` without `debug.addr`.
     pub debug: Option<DebugServer>,
-    /// `http2.disabled`: HTTP/1.1 only. Default: false.
+    /// `http2.disabled` (boolean): HTTP/1.1 only, with and without TLS. Default: false.
     pub http2_disabled: bool,
 }
 
@@ -65,9 +70,10 @@ pub enum PreviousHttpSecret {
 /// Settings under `http.debug`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DebugServer {
-    /// `addr`: the address to listen on. It has no authentication, and should not be reachable by clients.
+    /// `addr` (address): [health, metrics and maintenance](monitoring.md#debug-address), without authentication.
     pub addr: HostPort,
-    /// `prometheus.path`, if `prometheus.enabled`: the path of the metrics. Default: `/metrics`.
+    /// `prometheus.enabled` (boolean): metrics at that address. Default: false.
+    /// `prometheus.path` (path): their path. Default: `/metrics`.
     pub metrics_path: Option<String>,
 }
 

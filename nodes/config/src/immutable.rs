@@ -7,13 +7,14 @@ use crate::scalar;
 /// An item of `immutable`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImmutableRule {
-    /// `repositories`: globs.
+    /// `repositories` (list of patterns): repositories of the rule: `*` within a component, `**` across them. Required.
     pub repositories: Vec<String>,
-    /// `tags`: globs.
+    /// `tags` (list of patterns): tags that may not be pointed to another image: `*` for any text. Required.
     pub tags: Vec<String>,
-    /// `except`: globs for those of `tags` that the rule leaves out. Default: none.
+    /// `except` (list of patterns): tags that this rule leaves out, such as `latest`.
     pub except: Vec<String>,
-    /// `deletable`: whether clients and retention may remove these tags and their images. Default: true.
+    /// `deletable` (boolean): false: neither clients nor retention remove these tags, their images or their repository.
+    /// Default: true.
     pub deletable: bool,
 }
 

@@ -14,38 +14,37 @@ const DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// The limit of Let's Encrypt for the names of one certificate.
 const MOST_HOSTS: usize = 100;
 
-/// Settings under `letsencrypt`.
+/// Settings under `http.tls.letsencrypt`, and the same of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetsEncryptSettings {
-    /// `cachefile`: the file or directory for the account and the certificate. Not used in a cluster, which keeps
-    /// both in the metadata service.
+    /// `cachefile` (path): file or directory for account and certificate; not used in a cluster. Required by
+    /// `roadstead serve`.
     pub cache: Option<PathBuf>,
-    /// `email`: the address for messages of the authority. Default: none.
+    /// `email` (address): contact for the authority. Default: none.
     pub email: Option<String>,
-    /// `hosts`: the names of the certificate, in lower case. Never empty.
+    /// `hosts` (list of names): names in the certificate, up to 100. Required. In lower case.
     pub hosts: Vec<String>,
-    /// `directoryurl`: the URL of the authority. Default: Let's Encrypt.
+    /// `directoryurl` (URL): directory of the authority. Default: Let's Encrypt.
     pub directory_url: String,
-    /// `directoryca`: the certificate, in PEM, of the authority that signed the certificate of `directoryurl`.
-    /// Default: the system's.
+    /// `directoryca` (path): root certificate of the authority's server. Default: the system's.
     pub directory_ca: Option<PathBuf>,
-    /// `eab`: the customer account at the authority. Default: none; Let's Encrypt needs none.
     pub external_account: Option<ExternalAccount>,
-    /// `challenge`: the proof that the names lead to this server. Default: HTTP-01 if `challengeaddr` is set, else
-    /// TLS-ALPN-01, as in the CNCF registry.
+    /// `challenge` (`tls-alpn-01`, `http-01`): on port 443 or port 80. Default: `http-01` with `challengeaddr`, else
+    /// `tls-alpn-01`.
     pub challenge: Challenge,
-    /// `challengeaddr`: the address that answers HTTP-01; the authority connects to port 80. Default: none.
+    /// `challengeaddr` (address): address for HTTP-01, such as `:80`. Default: none.
     pub challenge_addr: Option<HostPort>,
-    /// `encryptionkey`: encrypts private keys in the metadata service. Default: a key derived from `cluster.secret`.
+    /// `encryptionkey` (secret): encrypts keys in the metadata service; at least 16 characters. Default: derived from
+    /// `cluster.secret`.
     pub encryption_key: Option<Secret>,
 }
 
-/// Settings under `letsencrypt.eab` (RFC 8555, section 7.3.4), which the authority gives to its customers.
+/// Settings under `http.tls.letsencrypt.eab` (RFC 8555, section 7.3.4), which the authority gives to its customers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalAccount {
-    /// `keyid`: the name of the key at the authority.
+    /// `keyid` (text): External Account Binding: key id.
     pub key_id: String,
-    /// `key`, in base64url.
+    /// `key` (secret): External Account Binding: key, in base64url.
     pub key: Secret,
 }
 

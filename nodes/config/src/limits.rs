@@ -28,34 +28,36 @@ const FEW_TRANSFERS: usize = 16;
 /// Settings under `limits`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// `manifestsize`: the maximum size of a manifest, in bytes. Default: 4194304.
+    /// `manifestsize` (bytes): Roadstead only; larger manifests get 413. Default: 4194304.
     pub manifest_size: usize,
-    /// `bodyidle`: time limit for an upload or download without progress. Default: 2 min.
+    /// `bodyidle` (duration): Roadstead only; longest pause within a request's or answer's body. Default: `2m`.
     pub body_idle: Duration,
-    /// `memory`: bytes for the buffers of all transfers of a registry. Default: 160 MiB.
+    /// `memory` (size): Roadstead only; [buffers](running.md#memory) of all transfers of a registry or node; at least
+    /// 16 MiB. Default: `160MiB`.
     pub memory: usize,
-    /// `requests`: concurrent requests of a registry or node. Default: 3000.
+    /// `requests` (number): Roadstead only; concurrent requests of a registry or node; others
+    /// [wait](running.md#overload). Default: 3000.
     pub requests: usize,
-    /// `connections`: open connections, if the limit of open files permits as many. Default: 10240.
+    /// `connections` (number): Roadstead only; [connections](running.md#memory) of a registry or node. Default: 10240.
     pub connections: usize,
-    /// `clients`.
     pub clients: ClientLimits,
 }
 
 /// Settings under `limits.clients`: limits for each client, counted in each process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientLimits {
-    /// `rate`, as the time between two requests. Default: no limit.
+    /// `rate` (`100/s`, `600/m`, `5000/h`): rate limit for requests; a bare number is per second. Default: no limit.
+    /// The field is the time between two requests.
     pub interval: Option<Duration>,
-    /// `burst`: requests that pass at once after a pause. Default: the number in `rate`.
+    /// `burst` (number): requests that pass at once after a pause. Default: the number in `rate`.
     pub burst: Option<u32>,
-    /// `transfers`: concurrent downloads and uploads of blobs. Default: no limit.
+    /// `transfers` (number): concurrent downloads and uploads of blobs. Default: no limit.
     pub transfers: Option<usize>,
-    /// `dryrun`: clients above a limit are only logged. Default: false.
+    /// `dryrun` (boolean): only logs and counts the clients above a limit. Default: false.
     pub dry_run: bool,
-    /// `exempt.users`: users without these limits, also with their access tokens.
+    /// `exempt.users` (list): users without these limits, also with their access tokens; a robot is `robot:NAME`.
     pub exempt_users: Vec<String>,
-    /// `exempt.networks`: addresses without these limits.
+    /// `exempt.networks` (list): addresses and networks without these limits.
     pub exempt_networks: Vec<IpNet>,
 }
 

@@ -7,40 +7,41 @@ use crate::secret::Secret;
 /// Settings under `log`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
-    /// `level`, formerly `loglevel`: the least severe level that is logged.
+    /// `loglevel` (word): old name of `log.level`, which takes precedence.
+    /// `level` (`error`, `warn`, `info`, `debug`): lowest logged severity. Default: `info`.
     pub level: LogLevel,
-    /// `formatter`.
+    /// `formatter` (`text`, `json`, `logstash`): format of a line. Default: `text`.
     pub formatter: LogFormat,
-    /// `fields`: additional fields of each line, in the order of the file.
+    /// `fields` (map of texts): added to each line. Default: none. In the order of the file.
     pub fields: Vec<(String, String)>,
-    /// `accesslog.disabled`: no access log; other log lines are not affected. Default: false.
+    /// `accesslog.disabled` (boolean): no access log. Default: false.
     pub access_log_disabled: bool,
-    /// `reportcaller`: each line names its file and line in the source code. Default: false.
+    /// `reportcaller` (boolean): adds the source location to each line. Default: false.
     pub report_caller: bool,
-    /// `shortversion`: logs, traces and metrics have the version without its commit. Default: false.
+    /// `shortversion` (boolean): Roadstead only; the [version](../deploy/RELEASING.md#versions) in logs, traces and
+    /// metrics has no `+commit`. Default: false.
     pub short_version: bool,
-    /// `hooks`, without disabled ones.
+    /// Without disabled ones.
     pub hooks: Vec<MailHook>,
 }
 
 /// An item of `log.hooks`: lines of some levels are sent by mail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailHook {
-    /// `levels`. Empty means no lines.
+    /// `levels` (list of words): each level to mail: `panic`, `fatal`, `error`, `warn`, `info`, `debug`, `trace`.
     pub levels: Vec<HookLevel>,
-    /// `options.smtp.addr`: the host of the mail server.
+    /// `options.smtp.addr` (`host:port`): mail server. Required.
     pub host: String,
-    /// `options.smtp.addr`: the port of the mail server.
     pub port: u16,
-    /// `options.smtp.username`. Default: no login.
+    /// `options.smtp.username` (text): login at the mail server. Default: none.
     pub username: Option<String>,
-    /// `options.smtp.password`.
+    /// `options.smtp.password` (text): its password. Default: none.
     pub password: Option<Secret>,
-    /// `options.smtp.insecure`: do not verify the certificate of the mail server. Default: false.
+    /// `options.smtp.insecure` (boolean): accepts any certificate (the CNCF registry ignores this). Default: false.
     pub insecure: bool,
-    /// `options.from`: the sender, as `name@domain`.
+    /// `options.from` (address): sender: `name@example.com`. Required.
     pub from: String,
-    /// `options.to`: the recipients. Never empty.
+    /// `options.to` (list of addresses): recipients. Required.
     pub to: Vec<String>,
 }
 

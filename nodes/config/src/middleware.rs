@@ -39,42 +39,44 @@ pub enum RedirectTarget {
     BaseUrl(String),
 }
 
-/// The options of `cloudfront`.
+/// Settings under `middleware.storage[].options`, for `cloudfront`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CloudFrontSettings {
-    /// `baseurl`, with a scheme and a final slash.
+    /// `baseurl` (URL): `cloudfront`: the distribution, with `https://` by default. `redirect`: the server with the
+    /// storage's files. Required. With a scheme and a final slash.
     pub base_url: String,
     /// `storage.s3.rootdirectory`, without slashes at its ends.
     pub root: String,
-    /// `privatekey`: the file of the RSA key that signs URLs.
+    /// `privatekey` (path): `cloudfront`: the RSA key that signs URLs. Required.
     pub private_key: PathBuf,
-    /// `keypairid`: the id of its public key at Amazon.
+    /// `keypairid` (text): `cloudfront`: the id of its public key. Required.
     pub key_pair_id: String,
-    /// `duration`: the time for which a URL is valid. Default: 20 minutes.
+    /// `duration` (duration): `cloudfront`: time for which a URL is valid. Default: `20m`.
     pub duration: Duration,
-    /// `ipfilteredby`: clients that are sent to the bucket instead. Default: none.
+    /// `ipfilteredby` (`none`, `aws`, `awsregion`): `cloudfront`: clients sent to the bucket instead. Default: `none`.
     pub direct: Option<IpRangeSettings>,
 }
 
 /// The addresses of clients inside Amazon's network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IpRangeSettings {
-    /// `iprangesurl`. Default: Amazon's list.
+    /// `iprangesurl` (URL): the list of their addresses. Default: `https://ip-ranges.amazonaws.com/ip-ranges.json`.
     pub url: HttpUrl,
-    /// `updatefrequency`. Default: 12 hours.
+    /// `{updatefrequency,updatefrenquency}` (duration): time between downloads of the list; the old spelling takes
+    /// precedence. Default: `12h`.
     pub interval: Duration,
-    /// `awsregion`, in lower case. Empty: all regions.
+    /// `awsregion` (regions, separated by commas): regions of these clients. Required with `awsregion`. In lower case.
     pub regions: Vec<String>,
 }
 
-/// The options of `rewrite`. Absent ones change nothing.
+/// Settings under `middleware.storage[].options`, for `rewrite`. Absent ones change nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UrlRewrite {
-    /// `scheme`: `http` or `https`.
+    /// `scheme` (`http`, `https`): `rewrite`: the new scheme. Default: unchanged.
     pub scheme: Option<&'static str>,
-    /// `host`, with or without a port.
+    /// `host` (`host` or `host:port`): `rewrite`: the new host. Default: unchanged.
     pub host: Option<String>,
-    /// `trimpathprefix`: removed from the beginning of the path.
+    /// `trimpathprefix` (path): `rewrite`: removed from the beginning of the path. Default: none.
     pub trim_path_prefix: Option<String>,
 }
 

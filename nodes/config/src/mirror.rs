@@ -36,37 +36,46 @@ const DOCKER_HUB_API: &str = "https://registry-1.docker.io";
 pub struct MirrorSettings {
     /// The key of the entry: its repositories are below this path. `None` under `proxy`: all repositories are the mirror's.
     pub prefix: Option<Name>,
-    /// `ns`: names of the registry, `host` or `host:port`, in the parameter `ns` of clients. Default: the key, if it
-    /// is a host name. Empty under `proxy`.
+    /// `mirrors.*.ns` (list of `host` or `host:port`): values of the parameter `ns`, by which containerd and BuildKit
+    /// name that registry. The host of `remoteurl` counts, too, if the URL has no path and no other entry has that
+    /// host. Default: the entry's name, if it has a dot and no slash. Empty under `proxy`.
     pub namespaces: Vec<String>,
-    /// `remoteurl`: the registry to mirror. Default under `mirrors`: `https://` and the key.
+    /// `remoteurl` (URL): the registry to mirror. A path after `/v2/` is [put before all
+    /// names](mirroring.md#several-upstreams). Default: none, so no cache.
+    /// `mirrors.*.remoteurl` (URL): the registry to mirror. Default: `https://` and the entry's name; for `docker.io`,
+    /// Docker Hub; required if the name has no dot, or has a slash.
     pub remote_url: HttpUrl,
-    /// The credentials for that registry. Default: none.
     pub credentials: MirrorCredentials,
-    /// `repositories`: globs of that registry's repositories. Default, an empty list: all.
+    /// `repositories` (list of patterns): repositories of that registry that may be pulled: `*` within a component,
+    /// `**` across them. Default: all. The list is then empty.
     pub repositories: Vec<String>,
-    /// `anonymous`: pulls without a login. Default: `all` under `proxy`, `public` under `mirrors`.
+    /// `anonymous` (`all`, `public`, `none`): what clients without a login may pull, if the [access
+    /// rules](authentication.md#access-rules) admit them: everything, what that registry serves without a login, or
+    /// nothing. A misspelling of this key or of `repositories` stops the start. Default: `all`.
+    /// `mirrors.*.anonymous` (`all`, `public`, `none`): as in [`proxy`](#proxy). Default: `public`.
     pub anonymous: AnonymousPulls,
-    /// `freshness`: how long a tag is served without a request to that registry. Default: 0 under `proxy`, 5 min under
-    /// `mirrors`.
+    /// `freshness` (duration): time for which a tag is served without asking that registry. Default: 0.
+    /// `mirrors.*.freshness` (duration): as in `proxy`. Default: `5m`.
     pub freshness: Duration,
-    /// `delay`: how long the former image is served after a tag has moved at that registry. Default: 0.
+    /// `delay` (duration): time for which the [former image is served](mirroring.md#delay-moved-tags) after a cached
+    /// tag has moved at that registry. Default: 0.
     pub delay: Duration,
-    /// `ttl`: how long content is kept after its last use. Default: 168 h. `None`, the meaning of 0: for ever.
+    /// `ttl` (duration): content is removed this long after its last pull; 0: never. Default: `168h`. `None` for 0.
     pub ttl: Option<Duration>,
-    /// `cachewritetimeout`: how long content is still stored after the client has disconnected. Default: 5 min.
+    /// `cachewritetimeout` (duration): time for which a download goes on without a client. Default: `5m`.
     pub cache_write_timeout: Duration,
-    /// `maxsize`: the bytes that the content may take. Default: no limit.
+    /// `maxsize` (size: `50GB`, `1TiB`): above it, the images with the oldest last pull are removed. Default: no limit.
     pub max_size: Option<u64>,
-    /// `pinned`: globs of that registry's repositories whose content is always kept.
+    /// `pinned` (list of patterns): repositories whose images stay, named as at the upstream or with the prefix.
     pub pinned: Vec<String>,
-    /// `bandwidth`: bytes that this process downloads from that registry in a second. Default: no limit.
+    /// `bandwidth` (size): bytes that this process downloads in a second. Default: no limit.
     pub bandwidth: Option<u64>,
-    /// `realms`: further token servers that may get the credentials, `host` or `host:port`.
+    /// `realms` (list of `host` or `host:port`): token servers on other domains that may get the login. Default: none.
     pub realms: Vec<String>,
-    /// `cacert`: a file of the authorities that may sign that registry's certificate. Default: the system's.
+    /// `cacert` (path): authorities of that registry's certificate, or its self-signed one. Default: the system's.
     pub ca_cert: Option<PathBuf>,
-    /// `certificate` and `key`: the files of a client certificate for that registry. Default: none.
+    /// `{certificate,key}` (paths): a client certificate, for that registry and for its token servers and redirects if
+    /// they ask for one. Each new connection reads the files again. Default: none.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 

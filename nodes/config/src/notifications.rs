@@ -19,7 +19,7 @@ const THRESHOLD: u32 = 10;
 /// Settings under `notifications`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NotificationSettings {
-    /// `events.includereferences`: events of a manifest list its references. Default: false.
+    /// `events.includereferences` (boolean): events about a manifest include its references. Default: false.
     pub include_references: bool,
     /// `endpoints`, without disabled ones and those without a valid URL.
     pub endpoints: Vec<Endpoint>,
@@ -30,25 +30,26 @@ pub struct NotificationSettings {
 /// An item of `notifications.endpoints`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// `name`: identifies the endpoint's queue across restarts. Unique. Default: its URL without login and query, whose
-    /// path may be a secret: logs and metrics use [`Endpoint::shown_name`].
+    /// `name` (text): name in logs and metrics, and of its queue. A repeated name gets a number by position: give
+    /// unique names before you disable or reorder endpoints. Default: the URL, [shown without its
+    /// path](../nodes/registry/webhooks/DESIGN.md#queues). See [`Endpoint::shown_name`].
     pub name: String,
-    /// `url`.
+    /// `url` (URL): receives events by `POST`. Required.
     pub url: HttpUrl,
-    /// `headers` of each request.
+    /// `headers` (map of lists): added to the requests; never logged.
     pub headers: Vec<(String, Vec<Secret>)>,
-    /// `timeout`: the time limit for a request. Default, and meaning of zero and negative values: 1 s.
+    /// `timeout` (duration): time for an answer. Default: `1s`, also for 0 or less.
     pub timeout: Duration,
-    /// `threshold`: failures in a row after which the endpoint gets a pause. Default, and meaning of zero and
-    /// negative values: 10.
+    /// `threshold` (number): successive failures before a pause. Default: 10, also for 0 or less.
     pub threshold: u32,
-    /// `backoff`: the length of that pause. Default, and meaning of zero and negative values: 1 s.
+    /// `backoff` (duration): length of the pause. Default: `1s`, also for 0 or less.
     pub backoff: Duration,
-    /// `ordered`: no event overtakes a refused one, which is retried until it is accepted. Default: false.
+    /// `ordered` (boolean): Roadstead only; no event overtakes a [refused one](notifications.md#refused-events).
+    /// Default: false.
     pub ordered: bool,
-    /// `ignoredmediatypes` and `ignore.mediatypes`: media types of content without events.
+    /// `{ignoredmediatypes,ignore.mediatypes}` (lists of texts): media types without events.
     pub ignored_media_types: Vec<String>,
-    /// `ignore.actions`: actions without events.
+    /// `ignore.actions` (list of words): `pull`, `push`, `mount`, `delete`.
     pub ignored_actions: Vec<EventAction>,
 }
 

@@ -13,11 +13,9 @@ pub const OIDC_PREFIX: &str = "oidc:";
 /// How the registry reaches the issuer of `ui.oidc` or of an item of `access.identities`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IssuerConnection {
-    /// `discovery`: the URL of its `openid-configuration`. Default: below the issuer's URL.
     pub discovery: Option<HttpUrl>,
-    /// `cacert`: authorities beside those of the machine.
     pub ca_cert: Option<PathBuf>,
-    /// `tokenfile`: a bearer token for the requests for keys. Only in `access.identities`.
+    /// Only in `access.identities`.
     pub token_file: Option<PathBuf>,
 }
 
@@ -50,28 +48,32 @@ const CLIENT_AUTH: &[(&str, OidcClientAuth)] = &[
 /// Settings under `ui.oidc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcSettings {
-    /// `issuer`: the URL in the claim `iss`, without user, password and query.
+    /// `issuer` (URL): the provider, exactly as in its claim `iss`. Required. Without user, password and query.
     pub issuer: HttpUrl,
-    /// `discovery` and `cacert`.
+    /// `discovery` (URL): the provider's `openid-configuration`, which must name `issuer`; after a last slash,
+    /// `.well-known/openid-configuration` is added. Default: below `issuer`.
+    /// `cacert` (path): authorities of the provider's certificate, beside those of the machine; read at the start.
     pub connection: IssuerConnection,
-    /// `name`: the provider on the button of the login. Default: `single sign-on`.
+    /// `name` (text): follows "Log in with" on the button. Default: `single sign-on`.
     pub name: String,
-    /// `clientid`.
+    /// `clientid` (text): the registry's id at the provider. Required.
     pub client_id: String,
-    /// `clientsecret`.
+    /// `clientsecret` (text): its secret. Required.
     pub client_secret: Secret,
-    /// `clientauth`. Default: the header, unless the provider's metadata excludes it.
+    /// `clientauth` (`client_secret_basic`, `client_secret_post`): the method for which the client is registered;
+    /// short: `basic`, `post`. Default: the first that the provider offers.
     pub client_auth: Option<OidcClientAuth>,
-    /// `userinfo`: whether claims that the ID token lacks are read from the userinfo endpoint. Default: true.
+    /// `userinfo` (boolean): reads claims that the ID token lacks from the userinfo endpoint. Default: true.
     pub asks_user_info: bool,
-    /// `scopes`, always with `openid`. Default: `email` and `profile`.
+    /// `scopes` (list of words): requested beside `openid`. Default: `email`, `profile`. The field has `openid`, too.
     pub scopes: Vec<String>,
-    /// `userclaim`. Default: `email`, the only readable claim that providers verify.
+    /// `userclaim` (text): the claim with the user's name. Default: `email`. Providers verify no other readable claim.
     pub user_claim: String,
-    /// `groupsclaim`. Default: `groups`.
+    /// `groupsclaim` (text): the claim with the user's groups; here and in `userclaim`, a dot leads into a nested
+    /// claim. Default: `groups`.
     pub groups_claim: String,
-    /// `tokendays`: the longest life of a user's access token. Default: 30, since the provider does not report users
-    /// who have left.
+    /// `tokendays` (number, or duration): longest life of access tokens that these users create, in days; up to 3650.
+    /// Default: 30. The provider does not report users who have left.
     pub token_days: u32,
 }
 

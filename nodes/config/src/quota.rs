@@ -11,9 +11,9 @@ use crate::scalar::{self, InvalidValue};
 /// An item of `quotas`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaSettings {
-    /// `prefix`: the repository of this name, and those below it. `None`, the meaning of `/`: all repositories.
+    /// `prefix` (name): this repository and all below it; `/` for the whole registry. Required. `None` for `/`.
     pub prefix: Option<Name>,
-    /// `limit`: bytes.
+    /// `limit` (size): bytes of their images, as in `50GB`; `0B` refuses every push. Required.
     pub limit: u64,
 }
 

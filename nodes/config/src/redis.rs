@@ -28,23 +28,24 @@ const READ_TIMEOUT: Option<Duration> = Some(Duration::from_secs(3));
 /// Settings under `redis`. Defaults are those of the CNCF registry's library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisSettings {
-    /// The servers, and their kind.
+    /// `addrs` (list of addresses): a server, one or more nodes of a Redis Cluster, or sentinels. A URL such as
+    /// `redis://user:password@host:6379/0` works, with a warning. Default: port 6379.
+    /// `addr` (address): name in the CNCF registry 2; `addrs` takes precedence.
     pub servers: RedisServers,
-    /// `clientname`: the name of the connections.
+    /// `clientname` (text): client name that Redis shows.
     pub client_name: Option<String>,
-    /// `db`: the number of the database. Default: 0.
+    /// `db` (number): number of the database. Default: 0.
     pub db: u32,
-    /// `protocol`: the version of RESP, 2 or 3. Default: 3.
+    /// `protocol` (2, 3): RESP version. Default: 3.
     pub protocol: u8,
-    /// `username`, `password`. Default: none.
+    /// `{username,password}` (texts): login. Default: none.
     pub credentials: RedisCredentials,
-    /// `tls`. Default: none.
+    /// `tls.enabled` (boolean): of the CNCF registry 2: TLS with the system's authorities. Default: false.
     pub tls: Option<RedisTls>,
-    /// Time limits and redirects.
     pub timeouts: RedisTimeouts,
-    /// `readonly`, `routebylatency` or `routerandomly`: reads may go to replicas of a cluster. Default: false.
+    /// `{readonly,routebylatency,routerandomly}` (booleans): any of them: reads from random replicas of a Redis
+    /// Cluster. Default: false.
     pub reads_from_replicas: bool,
-    /// `disableidentity`, else `identitysuffix`: the name of the client library that is sent to Redis. Default: its own.
     pub identity: RedisIdentity,
 }
 
@@ -57,11 +58,11 @@ pub enum RedisServers {
     Cluster(Vec<HostPort>),
     /// `mastername`: sentinels that know the address of this master.
     Sentinel {
-        /// `mastername`.
+        /// `mastername` (text): name of the master. Required with sentinels.
         master: String,
         /// The addresses of the sentinels. Never empty.
         sentinels: Vec<HostPort>,
-        /// `sentinelusername`, `sentinelpassword`.
+        /// `{sentinelusername,sentinelpassword}` (texts): login at the sentinels.
         credentials: RedisCredentials,
     },
 }
@@ -78,22 +79,23 @@ pub struct RedisCredentials {
 /// Settings under `redis.tls`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedisTls {
-    /// `certificate`, `key`: the client certificate. Default: none.
+    /// `{certificate,key}` (paths): client certificate.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// `rootcas`: the authorities that may sign the servers' certificates. Default: the system's.
+    /// `{rootcas,clientcas}` (lists of paths): authorities of the servers' certificates. Default: the system's.
     pub authorities: Vec<PathBuf>,
 }
 
-/// Time limits and redirects. `None` means no limit.
+/// Settings under `redis`: time limits and redirects. `None` means no limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisTimeouts {
-    /// `dialtimeout`. Default: 5 s.
+    /// `dialtimeout` (duration): time to connect, in the background. Default: `5s`.
     pub dial: Duration,
-    /// `readtimeout`. Default: 3 s.
+    /// `readtimeout` (duration): wait of a pull for an answer: at most `250ms`, which -1 means, too. Default: `3s`.
     pub read: Option<Duration>,
-    /// `writetimeout`. Default: as `read`.
+    /// `writetimeout` (duration): wait of a deletion for each of two answers: at most `500ms`, which -1 means, too.
+    /// Default: as `readtimeout`.
     pub write: Option<Duration>,
-    /// `maxredirects`: the number of redirects to other nodes of a cluster that are followed. Default: 3.
+    /// `maxredirects` (number): redirects that are followed in a Redis Cluster; -1: none. Default: 3.
     pub redirects: u32,
 }
 
@@ -103,9 +105,9 @@ pub enum RedisIdentity {
     /// The library's name and version.
     #[default]
     Plain,
-    /// `identitysuffix`: the same with this suffix.
+    /// `identitysuffix` (text): follows the name of the client library that Redis shows.
     Suffix(String),
-    /// `disableidentity`: none.
+    /// `{disableidentity,disableindentity}` (booleans): sends no name of the library. Default: false.
     Hidden,
 }
 

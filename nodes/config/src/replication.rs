@@ -29,11 +29,13 @@ const PLAUSIBLE_BARE_BYTES: i64 = 10_000;
 /// Settings under `replication`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationSettings {
-    /// `site`: the name of this registry among its peers.
+    /// `site` (lower-case name): the name of this site; the same at all its nodes. Without peers, the site only reports
+    /// its changes to others. Required.
     pub site: String,
-    /// `peers`, in the order of the file. Default: none, so this site only reports its changes to others.
+    /// In the order of the file.
     pub peers: Vec<PeerSettings>,
-    /// `maxrecords`: the tags and untagged manifests of this site beyond which peers add no more. Default: a million.
+    /// `maxrecords` (number): tags and untagged manifests of this site beyond which peers add no more: see
+    /// [memory](../nodes/registry/replication/DESIGN.md#memory). Default: 1000000.
     pub max_records: usize,
 }
 
@@ -42,13 +44,19 @@ pub struct ReplicationSettings {
 pub struct PeerSettings {
     /// The key of the entry.
     pub name: String,
-    /// `remoteurl`, the login, `realms`, `cacert` and `bandwidth`, as a mirror has them.
+    /// `remoteurl` (URL): the peer, by a name that never leads to this site. Required.
+    /// `{username,password,exec.command,exec.lifetime,token,realms,cacert,certificate,key}` (as in [`proxy`](#proxy)):
+    /// the login at the peer, which needs the right to pull. Default: no login.
+    /// `bandwidth` (size: `50MB`, `50MB/s`): bytes that the whole site copies from this peer in a second. Pulls of
+    /// clients do not wait for it. Default: no limit.
     pub remote: MirrorSettings,
-    /// `interval`: the time between two full comparisons. The default depends on the kind of the peer.
+    /// `interval` (duration): time between two full comparisons. Default: `24h` for a Roadstead with a `replication`
+    /// section, else `10m`.
     pub interval: Option<Duration>,
-    /// `tokens`: access tokens hold at both sites. Default: false.
+    /// `tokens` (boolean): access tokens and their revocations hold at both sites. Both must set it. Default: false.
     pub tokens: bool,
-    /// `account`: the user as which the peer logs in here. Default: the peer's name.
+    /// `account` (text): with `tokens`: the user as which the peer logs in here. Only this user can read the hashes of
+    /// tokens. Default: the entry's name.
     pub account: String,
     /// `pull`. Empty only with `tokens`.
     pub pull: Vec<PullRule>,
@@ -57,13 +65,16 @@ pub struct PeerSettings {
 /// An item of `replication.peers.*.pull`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullRule {
-    /// `repositories`: globs of the peer's names.
+    /// `repositories` (list of patterns): names at the peer: `*` within a component, `**` across them. Names without a
+    /// star need no catalog. Required.
     pub repositories: Vec<String>,
-    /// `tags`: globs. Default, an empty list: all tags, and manifests without one.
+    /// `tags` (list of patterns): tags to copy. Signatures and other referrers follow their image. Default: all, and
+    /// images without a tag. The list is then empty.
     pub tags: Vec<String>,
-    /// `prefix`: put before the peer's names. Default: none.
+    /// `prefix` (name): put before the peer's names: `partner` makes `partner/apps/web` of `apps/web`. Default: none.
     pub prefix: Option<Name>,
-    /// `deletions`. Default: `ignore`.
+    /// `deletions` (`ignore`, `follow`): whether a client's deletion at the peer removes the copy. All rules that
+    /// select the tag must say `follow`. Default: `ignore`.
     pub deletions: Deletions,
 }
 

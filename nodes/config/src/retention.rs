@@ -17,7 +17,8 @@ const IN_USE: Duration = Duration::from_hours(720);
 /// Settings under `history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistorySettings {
-    /// `undo`: how long collections spare overwritten and deleted images. Default: not at all.
+    /// `undo` (duration): time for which garbage collections spare overwritten and deleted images, as in `7d`. A server
+    /// that starts without it ends that.
     pub undo: Option<Duration>,
 }
 
@@ -31,13 +32,15 @@ impl HistorySettings {
 /// Settings under `retention`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionSettings {
-    /// `interval`: the time between two runs. Default: 24 h. `None`, the meaning of 0: only on request.
+    /// `interval` (duration): time between two runs; 0: only by `retention run`. Default: `24h`. `None` for 0.
     pub interval: Option<Duration>,
-    /// `undo`: how long removed tags can be restored. Default: `history.undo`, or 72 h.
+    /// `undo` (duration): time for which removed tags can be restored, also those removed before a change.
+    /// `history.undo`, if set, is the default. Default: `72h`.
     pub undo: Duration,
-    /// `inuse`: how long an image stays after a pull by digest, or after a mark. Default: 720 h.
+    /// `inuse` (duration): time for which an image stays after a [pull by digest or a
+    /// mark](retention.md#images-in-use), and a tag after its restoration. Default: `720h`.
     pub in_use: Duration,
-    /// `ignorepulls`: users and access tokens whose pulls are not recorded. Default: none.
+    /// `ignorepulls` (list of names): users and access tokens whose pulls do not count.
     pub ignore_pulls: Vec<String>,
     /// `rules`. Never empty.
     pub rules: Vec<RetentionRule>,
@@ -46,26 +49,27 @@ pub struct RetentionSettings {
 /// An item of `retention.rules`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionRule {
-    /// `repositories`: globs.
+    /// `repositories` (list of patterns): repositories of the rule: `*` within a component, `**` across them. Required.
     pub repositories: Vec<String>,
-    /// `tags`: globs.
+    /// `tags` (list of patterns): tags of the rule: `*` for any text. Required.
     pub tags: Vec<String>,
     /// `keep`: each of its criteria keeps a tag.
     pub keep: KeepSettings,
-    /// `removeuntagged`: images without a tag go from these repositories, too. Default: false.
+    /// `removeuntagged` (boolean): also [removes images without a tag](retention.md#freed-space) from the rule's
+    /// repositories. Default: false.
     pub remove_untagged: bool,
 }
 
 /// Settings under `retention.rules[].keep`. At least one is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeepSettings {
-    /// `newest`: the number of images that were pushed last.
+    /// `newest` (number): keeps the images that were pushed last.
     pub newest: Option<usize>,
-    /// `pushedwithin`: the time since the last push.
+    /// `pushedwithin` (duration): keeps tags that were pushed within this time.
     pub pushed_within: Option<Duration>,
-    /// `pulledwithin`: the time since the last pull.
+    /// `pulledwithin` (duration): keeps tags whose image was pulled or pushed within this time.
     pub pulled_within: Option<Duration>,
-    /// `always`. Default: false.
+    /// `always` (boolean): keeps all tags of the rule. Default: false.
     pub always: bool,
 }
 

@@ -19,46 +19,44 @@ const COPY_CONCURRENCY: usize = 100;
 /// Settings under `storage.s3`, or `storage.s3aws`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Settings {
-    /// `bucket`. It must exist.
+    /// `bucket` (text): an existing bucket. Required.
     pub bucket: String,
-    /// `region`. Either this or an endpoint is set.
+    /// `region` (text): region of the bucket. Required without `regionendpoint`.
     pub region: Option<String>,
-    /// `regionendpoint`: the URL of the store; `secure` chooses the scheme if the URL has none. Default: Amazon's for
-    /// the region.
+    /// `regionendpoint` (URL or host): a compatible store. Default: Amazon's.
+    /// `secure` (boolean): HTTPS for a `regionendpoint` without a scheme. Default: true.
     pub endpoint: Option<String>,
-    /// `forcepathstyle`: the bucket is part of the path instead of the host name. Default: false for Amazon, true for
-    /// other stores, as in release 2.
+    /// `forcepathstyle` (boolean): bucket in the path instead of the host's name. Default: true with a `regionendpoint`
+    /// other than Amazon's or Alibaba's. As in release 2.
     pub force_path_style: bool,
-    /// `rootdirectory`: the prefix of all keys, without slashes at its ends. Default: none.
+    /// `rootdirectory` (path): prefix of all keys. Default: none. Without slashes at its ends.
     pub root: String,
-    /// `accesskey`, `secretkey`, `sessiontoken`. Default: Amazon's chain of providers.
+    /// `{accesskey,secretkey,sessiontoken}` (texts): credentials. Default: [Amazon's chain](storage.md#s3-credentials).
+    /// The CNCF registry does not read `sessiontoken`.
     pub credentials: Option<S3Credentials>,
-    /// `skipverify`: do not verify certificates. Default: false.
+    /// `skipverify` (boolean): accepts any certificate. Default: false.
     pub skip_verify: bool,
-    /// `encrypt`, `keyid`: encryption by the store. Default: none.
     pub encryption: S3Encryption,
-    /// `storageclass`. `None` sends no class. Default: `STANDARD`.
+    /// `storageclass` (word): or `NONE`, `STANDARD_IA`, `ONEZONE_IA`, `INTELLIGENT_TIERING`, `OUTPOSTS`, `GLACIER_IR`,
+    /// `EXPRESS_ONEZONE`, `REDUCED_REDUNDANCY`. Default: `STANDARD`. `None` for `NONE`.
     pub storage_class: Option<String>,
-    /// `objectacl`: the canned ACL of new objects. Default: `private`.
+    /// `objectacl` (word): canned ACL. Default: `private`.
     pub object_acl: String,
-    /// Sizes and numbers of parts.
     pub parts: S3Parts,
-    /// `usedualstack`, `accelerate`, `usefipsendpoint`: variants of Amazon's endpoints. Default: false.
+    /// `{usedualstack,accelerate,usefipsendpoint}` (booleans): selects Amazon's endpoint. `regionendpoint` wins over
+    /// them, and so does `redirectendpoint` for redirects, with a warning. Default: false.
     pub variants: S3Variants,
-    /// `redirectendpoint`: scheme and host of the URLs that clients are redirected to. Default: the endpoint's.
+    /// `redirectendpoint` (URL): scheme and host in redirects. Default: the endpoint.
     pub redirect_endpoint: Option<String>,
-    /// `useragent`. Default: Roadstead's.
+    /// `useragent` (text): `User-Agent` of requests to the store. Default: Roadstead's.
     pub user_agent: Option<String>,
 }
 
 /// An access key with its secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Credentials {
-    /// `accesskey`.
     pub access_key: Secret,
-    /// `secretkey`.
     pub secret_key: Secret,
-    /// `sessiontoken`. The CNCF registry documents it and does not read it.
     pub session_token: Option<Secret>,
 }
 
@@ -68,22 +66,22 @@ pub enum S3Encryption {
     /// The bucket's default.
     #[default]
     None,
-    /// `encrypt`: with keys of the store.
+    /// `encrypt` (boolean): server-side encryption, by SSE-S3. Default: false.
     Aes256,
-    /// `encrypt` and `keyid`: with this key of Amazon's key management.
+    /// `keyid` (text): SSE-KMS with this key. Without `encrypt: true` it is an error.
     Kms(String),
 }
 
 /// Sizes and numbers of parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct S3Parts {
-    /// `chunksize`: the size of a part, 5 MiB to 5 GiB. Default: 10 MiB.
+    /// `chunksize` (bytes): size of a part; 5 MiB to 5 GiB. Default: 10485760 (10 MiB).
     pub chunk: u64,
-    /// `multipartcopychunksize`: the size of a part that the store copies itself, 5 MiB to 5 GiB. Default: 32 MiB.
+    /// `multipartcopychunksize` (bytes): size of a copied part; 5 MiB to 5 GiB. Default: 33554432 (32 MiB).
     pub copy_chunk: u64,
-    /// `multipartcopymaxconcurrency`: concurrent copies of one publication. Default: 100.
+    /// `multipartcopymaxconcurrency` (number): concurrent part copies. Default: 100.
     pub copy_concurrency: usize,
-    /// `multipartcopythresholdsize`: objects up to this size are copied whole, at most 5 GiB. Default: 32 MiB.
+    /// `multipartcopythresholdsize` (bytes): largest single copy, up to 5 GiB. Default: 33554432 (32 MiB).
     pub copy_threshold: u64,
 }
 

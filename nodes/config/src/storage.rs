@@ -25,20 +25,18 @@ const DEFAULT_THREADS: usize = 100;
 /// Settings under `storage`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageSettings {
-    /// The driver.
     pub driver: DriverKind,
-    /// `delete.enabled`: manifests and blobs may be deleted over HTTP. Default: false.
+    /// `delete.enabled` (boolean): allows deletion of manifests, tags and blobs. Default: false.
     pub delete_enabled: bool,
-    /// `maintenance.readonly.enabled`: requests that write are refused. Default: false.
+    /// `maintenance.readonly.enabled` (boolean): pulls only. Default: false.
     pub read_only: bool,
-    /// `redirect.disable`: this process serves blobs itself, even if clients could be redirected to the store.
-    /// Default: false.
+    /// `redirect.disable` (boolean): sends blobs itself instead of redirecting to the store. Default: false.
     pub redirect_disabled: bool,
-    /// `maintenance.uploadpurging`: the end of abandoned uploads.
     pub upload_purging: UploadPurging,
-    /// `cache`: the cache of descriptors. Default: none.
+    /// `cache.blobdescriptor` (`inmemory`, `redis`): [cache](cache.md) of blob descriptors. Default: none.
+    /// `cache.layerinfo` (word): old name of `blobdescriptor`, which takes precedence.
     pub cache: Option<CacheKind>,
-    /// `cache.disk`. Default: none. Always none without a bucket.
+    /// Always `None` without a bucket.
     pub disk_cache: Option<DiskCacheSettings>,
 }
 
@@ -47,7 +45,7 @@ pub struct StorageSettings {
 pub enum CacheKind {
     /// A cache in this process.
     InMemory {
-        /// `blobdescriptorsize`: the number of descriptors. Default: 10000. `None`, the meaning of 0: no limit.
+        /// `blobdescriptorsize` (number): descriptors of `inmemory`, within 32 MiB; 0 is no limit. Default: 10000.
         size: Option<usize>,
     },
     /// A cache in Redis.
@@ -59,12 +57,13 @@ pub enum CacheKind {
 pub enum DriverKind {
     /// A directory, in the CNCF registry's layout.
     Filesystem {
-        /// `rootdirectory`. Default: `/var/lib/registry`.
+        /// `storage.filesystem.rootdirectory` (path): directory of one `roadstead serve`, or of all nodes of a cluster;
+        /// [more disks](storage.md#additional-disks) may be mounted below it. Default: `/var/lib/registry`.
         root: PathBuf,
-        /// `maxthreads`: concurrent file operations. Default: 100; minimum: 25.
+        /// `storage.filesystem.maxthreads` (number): concurrent file operations, at least 25. Default: 100.
         max_threads: usize,
     },
-    /// Memory. The content is lost when the process ends.
+    /// `storage.inmemory` (no value): content in memory, lost at the end of the process.
     InMemory,
     /// A bucket.
     S3(Box<S3Settings>),
@@ -80,13 +79,13 @@ pub enum DriverKind {
 /// Settings under `storage.maintenance.uploadpurging`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadPurging {
-    /// `enabled`. Default: true, since abandoned uploads fill disks.
+    /// `enabled` (boolean): ends abandoned uploads, also those of the CNCF registry. Default: true. They fill disks.
     pub enabled: bool,
-    /// `age`: uploads that began longer ago are ended. Default: 168 h, a week for the slowest connection.
+    /// `age` (duration): least time since an abandoned upload's last write. Default: `168h`. Spares slow uploads.
     pub age: Duration,
-    /// `interval`: the time between two purges. Default: 24 h.
+    /// `interval` (duration): time between two purges. Default: `24h`.
     pub interval: Duration,
-    /// `dryrun`: end no upload, and log the number of open ones. Default: false.
+    /// `dryrun` (boolean): ends no upload; logs the number of open ones. Default: false.
     pub dry_run: bool,
 }
 

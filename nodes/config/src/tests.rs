@@ -1,6 +1,7 @@
 //! Whole configurations: defaults, mistakes and warnings of files and variables.
 
 mod golden;
+mod manual;
 mod panics;
 mod pasted;
 pub(crate) mod recipe;
@@ -24,6 +25,11 @@ fn default_for(root: PathBuf) -> Config {
     config.storage.delete_enabled = true;
     config.http.addr = crate::ListenAddr::Tcp("localhost:5000".parse().unwrap());
     config
+}
+
+/// A key without the marks for lists and free-form maps.
+pub(crate) fn bare_key(key: &str) -> String {
+    key.replace("[]", "").replace(".**", "").replace(".*", "")
 }
 
 fn pairs(variables: &[(&str, &str)]) -> Vec<(String, String)> {

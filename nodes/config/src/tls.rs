@@ -7,28 +7,27 @@ use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::suggest;
 
-/// The files of a certificate and its key.
+/// Settings under `http.tls` and elsewhere: the files of a certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// `certificate`: the chain in PEM, leaf first.
+    /// `certificate` (path): certificate with its chain. Required.
     pub certificate: PathBuf,
-    /// `key`: the private key in PEM.
+    /// `key` (path): private key. Required.
     pub key: PathBuf,
 }
 
 /// Settings under `http.tls` or `gateway.tls`. The files are read by `roadstead-listen`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// The source of the certificate.
     pub identity: CertificateSource,
-    /// `clientcas`, `clientauth`: client certificates. Default: none are requested.
+    /// `None`: no client certificates are requested.
     pub clients: Option<ClientCertificates>,
-    /// `minimumtls`: the oldest version. Default: 1.2.
+    /// `minimumtls` (`tls1.2`, `tls1.3`): 1.0 and 1.1 are not supported. Default: `tls1.2`.
     pub minimum: TlsVersion,
-    /// `ciphersuites`: the suites of TLS 1.2, in addition to the three of TLS 1.3; preferred ones first. Default:
-    /// all.
+    /// `ciphersuites` (list of words): TLS 1.2 suites, by Go's names. Those of 1.3 are always on; weak ones are ignored
+    /// with a warning. Default: all. Preferred ones first.
     pub cipher_suites: Vec<CipherSuite>,
-    /// `kernel`, under `http.tls` only: the kernel encrypts connections, if it can. Default: false.
+    /// `kernel` (boolean): [the kernel encrypts](tls.md#kernel-tls), if it can. Default: false. Under `http.tls` only.
     pub in_kernel: bool,
 }
 
@@ -44,9 +43,10 @@ pub enum CertificateSource {
 /// Client certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificates {
-    /// `clientcas`: PEM files of the authorities that may sign them. Never empty.
+    /// `clientcas` (list of paths): authorities of client certificates. Default: none. Never empty.
     pub authorities: Vec<PathBuf>,
-    /// `clientauth`.
+    /// `clientauth` (word): or `request-client-cert`, `require-any-client-cert`, `verify-client-cert-if-given`.
+    /// Default: `require-and-verify-client-cert`.
     pub auth: ClientAuth,
 }
 

@@ -10,8 +10,8 @@ use crate::scalar::InvalidValue;
 /// Settings under `proxies`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustedProxies {
-    /// `trusted`: the networks whose `Forwarded` and `X-Forwarded-*` headers are used. Default: loopback, link-local
-    /// and private networks, where proxies usually are. An empty list trusts none.
+    /// `trusted` (list of networks or addresses): proxies whose forwarding headers count; an empty list trusts none.
+    /// Default: loopback, link-local and private networks.
     pub trusted: Vec<IpNet>,
 }
 
@@ -61,11 +61,12 @@ pub(crate) fn network(text: &str) -> Result<IpNet, InvalidValue> {
 /// Settings under `probes`: the routes that answer 503 while a health check fails. In the CNCF registry all do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProbeSettings {
-    /// `root`: the answer of `/`.
+    /// `root` (`always`, `health`): `health`: `/` answers 503 while a health check fails. Default: `always`.
     pub root: ProbeMode,
-    /// `requests`: the answer of all other routes.
+    /// `requests` (`always`, `health`): `health`: all other requests get 503 meanwhile. Default: `always`.
     pub requests: ProbeMode,
-    /// `ready`: the answer of `/readyz` while the check of a bucket fails. Default: as `requests`.
+    /// `ready` (`degraded`, `health`): `health`: `/readyz` also answers 503 while `health.storagedriver` fails on a
+    /// bucket. Default: `health` if `requests` is, else `degraded`.
     pub ready: ProbeMode,
 }
 

@@ -7,9 +7,8 @@ use crate::scalar;
 /// Settings under `ui`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UiSettings {
-    /// `enabled`: whether `/ui/` answers. It shows nothing that the API does not. Default: true.
+    /// `enabled` (boolean): whether `/ui/` answers. Default: true. It shows nothing that the API does not.
     pub enabled: bool,
-    /// `oidc`. Default: only users of the htpasswd file log in.
     pub oidc: Option<OidcSettings>,
 }
 

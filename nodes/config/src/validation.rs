@@ -8,13 +8,16 @@ use crate::scalar::{self, InvalidValue};
 /// Settings under `validation`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ValidationSettings {
-    /// `disabled`: any URLs, and indexes without their manifests. Default: false. The old `enabled: true` takes precedence.
+    /// `disabled` (boolean): accepts manifests with missing references, and with any URLs of foreign layers. Warns
+    /// unless `validation.manifests.layers` is set. Default: false.
+    /// `enabled` (boolean): old name; true overrides `disabled`.
     pub disabled: bool,
-    /// `manifests.layers` is `none`. Default: as `disabled`.
+    /// `manifests.layers` (`all`, `none`): layers of an image, and its configuration, that must exist. A layer that a
+    /// collection is removing is always refused. Default: `all`; with `disabled`, `none`. The field is true for `none`.
     pub allows_missing_layers: bool,
-    /// `manifests.urls`: URLs that layers may have.
+    /// `manifests.urls.{allow,deny}` (lists of expressions): URLs of foreign layers. Default: none allowed.
     pub manifest_urls: ManifestUrls,
-    /// `manifests.indexes`: manifests of an index that must exist.
+    /// `manifests.indexes.platforms` (`all`, `none`, `list`): children of an index that must exist. Default: `all`.
     pub indexes: RequiredPlatforms,
 }
 
@@ -54,9 +57,8 @@ pub enum RequiredPlatforms {
     /// All, so that no pull of the index can fail.
     #[default]
     All,
-    /// None.
     None,
-    /// Those for these platforms.
+    /// `platformlist[].{architecture,os}` (texts): platforms of `list`.
     List(Vec<PlatformName>),
 }
 

@@ -9,11 +9,12 @@ use crate::scalar;
 /// Settings under `verify`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VerifySettings {
-    /// `interval`: the time from the beginning of one verification to the next. Default, and meaning of 0: none.
+    /// `interval` (duration): time from the beginning of one verification to the next; without it, only
+    /// `roadstead verify` checks. Default: none, also for 0.
     pub interval: Option<Duration>,
-    /// `content`: also hash every blob. Default: false, since buckets may charge for each byte.
+    /// `content` (boolean): scheduled verifications also hash every blob. Default: false. Buckets may charge for that.
     pub content: bool,
-    /// `bytes`: limit of bytes read per second. Default, and meaning of 0: no limit.
+    /// `bytes` (size): bytes read in a second, also by the command. Default: no limit, also for 0.
     pub bytes: Option<NonZeroU64>,
 }
 

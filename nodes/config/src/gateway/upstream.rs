@@ -72,11 +72,12 @@ impl GatewayUpstream {
 /// Settings under `gateway.upstreamtls`. The files are read later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamTls {
-    /// `ca`: the certificate, in PEM, of the authority that signs the nodes' certificates.
+    /// `ca` (path): authority of the nodes' certificates. Required.
     pub ca: PathBuf,
-    /// `certificate`, `key`: the gateway's own certificate chain and its key. Default: none.
+    /// `certificate` (path): client certificate of the gateway.
+    /// `key` (path): its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// `name`: the name in the nodes' certificates. Default: the name or address of each node.
+    /// `name` (text): name in the nodes' certificates. Default: each node's own.
     pub name: Option<String>,
 }
 

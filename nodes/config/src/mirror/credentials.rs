@@ -10,27 +10,26 @@ use crate::scalar;
 use crate::secret::Secret;
 use crate::url::{self, HttpUrl};
 
-/// Credentials for the upstream registry.
+/// Settings under `proxy`, a mirror or a peer: the credentials for that registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum MirrorCredentials {
-    /// None.
     #[default]
     Anonymous,
-    /// `username`, `password`, or those in `remoteurl`.
+    /// A login of the settings, or the one in `remoteurl`.
     Password {
-        /// `username`.
+        /// `username` (text): login for that registry. Default: none.
         username: String,
-        /// `password`.
+        /// `password` (secret): its password, or an access token. Required with `username`.
         password: Secret,
     },
-    /// `token`: an identity token, with which the token server is asked for tokens, as `identitytoken` in Docker's
-    /// `config.json`.
+    /// `token` (secret): identity token, in place of `username`. Default: none. Docker's name is `identitytoken`.
     IdentityToken(Secret),
     /// `exec`: a credential helper with Docker's protocol.
     Exec {
-        /// `exec.command`.
+        /// `exec.command` (path): credential helper with Docker's protocol, in place of `username`. Default: none.
         command: PathBuf,
-        /// `exec.lifetime`: how long its response is used; zero: for one request. Default: until it is refused.
+        /// `exec.lifetime` (duration): time after which the helper runs again; 0: for each request. Default: until its
+        /// password is refused.
         lifetime: Option<Duration>,
     },
 }

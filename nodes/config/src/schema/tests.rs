@@ -6,6 +6,7 @@ use super::{
     KeyLevel, PathStep, Sensitivity, Status, UnknownPath, UnknownPathReason, follow, keys,
     settings, split_braces,
 };
+use crate::tests::bare_key;
 
 fn path(text: &str) -> Vec<String> {
     text.split('.').map(str::to_owned).collect()
@@ -159,7 +160,7 @@ fn keys_named_like_secrets_or_their_files_are_marked() {
         .filter(|setting| setting.sensitivity == Sensitivity::Plain)
     {
         let key = setting.key.as_str();
-        let last = bare(key).rsplit('.').next().unwrap().to_owned();
+        let last = bare_key(key).rsplit('.').next().unwrap().to_owned();
         let suspicious = names.iter().any(|name| match name.len() {
             2 | 3 => last.ends_with(name) && last.len() <= name.len() + 6,
             _ => last.contains(name),
@@ -233,58 +234,6 @@ fn field_names_become_keys() {
     assert_eq!(key("redis.options.addrs.0"), "redis.addrs.0");
     assert_eq!(key("redis.addrs.0"), "redis.addrs.0");
     assert_eq!(key("redis.addr"), "redis.addr");
-}
-
-/// A key without the marks for lists and free-form maps.
-fn bare(key: &str) -> String {
-    key.replace("[]", "").replace(".**", "").replace(".*", "")
-}
-
-/// The names in backticks.
-fn quoted(text: &str) -> impl Iterator<Item = &str> {
-    text.split('`').skip(1).step_by(2)
-}
-
-/// The keys that a document describes: the first name of each heading, and the names in the first cell of each row.
-fn documented(text: &str) -> HashSet<String> {
-    let mut keys = HashSet::new();
-    let mut section = "";
-    for line in text.lines() {
-        if let Some(title) = line.strip_prefix("## ") {
-            section = quoted(title).next().unwrap_or_default();
-        } else if line.starts_with("| `") {
-            let names = line.split(" | ").next().unwrap_or_default();
-            keys.extend(quoted(names).map(|name| match section {
-                "" => bare(name),
-                section => bare(&format!("{section}.{name}")),
-            }));
-        }
-    }
-    keys
-}
-
-#[test]
-fn docs_configuration_md_lists_exactly_the_keys_of_the_table() {
-    let documented = documented(include_str!("../../../../docs/configuration.md"));
-    let mut known = HashSet::new();
-    for row in keys::KEYS {
-        let (stem, names) = split_braces(row.pattern);
-        let keys = names.iter().map(|name| bare(&format!("{stem}{name}")));
-        let is_a_place = matches!(row.status, Status::Refused(_) | Status::Kinds(_));
-        for key in keys {
-            let has_no_settings = matches!(key.as_str(), "storage.swift" | "storage.oss");
-            if !is_a_place && !has_no_settings {
-                assert!(documented.contains(&key), "{key} is not documented");
-            }
-            known.insert(key);
-        }
-    }
-    for key in documented {
-        assert!(
-            known.contains(&key),
-            "{key} is documented, and there is no such key"
-        );
-    }
 }
 
 #[test]
