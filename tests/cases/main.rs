@@ -22,6 +22,7 @@ mod ending;
 mod failure_table;
 mod failures;
 mod gateway;
+mod guides;
 mod history;
 mod htpasswd;
 mod kubernetes;

@@ -15,6 +15,16 @@ mod proxied;
 
 use roadstead_tests::Machine;
 
+/// Roadstead's own guide. It is in this suite because it needs the image.
+#[test]
+fn the_quick_start_with_compose_works() {
+    crate::guides::follow("compose", &[], || {
+        let machine = Machine::with_registry(&["roadstead:latest"]);
+        machine.add_image("alpine");
+        machine
+    });
+}
+
 /// Waits until a registry answers, protected or not.
 #[track_caller]
 fn answers(machine: &Machine, url: &str) {

@@ -1,0 +1,15 @@
+# shellcheck shell=bash source=tests/cases/guides/reader.sh
+source /guide/reader.sh
+
+require_login
+configure
+follow top
+same "$(tail --lines 1 /guide/out | cut --delimiter ';' --fields 2)" " login by htpasswd, TLS on, deletion on"
+
+log_in ann ann-secret
+poisoned=$(push team/app:v1)
+yaml block-an-image | sed --regexp-extended "s/sha256:[0-9a-f]{64}/$poisoned/" >>config.yml
+kill -HUP "$server"
+eventually grep --quiet "blocked digests reloaded" /guide/log
+refused "DENIED.*Steals credentials" crane manifest "$registry/team/app:v1"
+eventually grep --quiet audit=blocked /guide/log
