@@ -166,8 +166,7 @@ async fn serve_from(
     let sockets = open_sockets(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(content, metrics, workers).await;
-    let cluster = config.cluster.as_ref().zip(shared);
-    let cluster = outages::start(cluster, &registry, workers)?;
+    let cluster = outages::start(config.cluster.as_ref().zip(shared), &registry, workers)?;
     certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     (process.watch_pushes)(&content.backend, store.bucket, workers);
     wiring::health_checks::start(&content.backend, &health, workers);

@@ -48,7 +48,7 @@ pub struct Announcement {
     pub(crate) gateways: Vec<GatewayStatus>,
 }
 
-/// The reports that did not pass through a member.
+/// The reports that did not pass through a member: those of nodes that are cut off, or of 1.0.0.
 #[derive(Debug, Default)]
 pub struct StoredReports {
     by_lease: NodeReports,

@@ -1,29 +1,19 @@
-//! Problems that only one node sees, shared so that `Status` is the same at all nodes.
+//! Problems that only one node sees. It [announces](crate::cluster_state) them, so that Status is the same at all nodes.
 //!
 //! ```text
-//! /roadstead/status/<epoch>-<joined>-<number>      the report of the node with this lease, in JSON
+//! /roadstead/status/<epoch>-<joined>-<number>      the report of a node of 1.0.0 with this lease, in JSON
 //! ```
-//! A node writes when its report changes. A node without a file has nothing to report, or may not write. The files serve
-//! processes of 1.0.0, whose members pass on no [announcements](crate::cluster_state).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use roadstead_content::{PushRefusal, RegistryError};
-use roadstead_repository::{Departed, NodeFiles};
+use roadstead_content::PushRefusal;
+use roadstead_repository::NodeFiles;
 use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, Put, StoreError};
-use roadstead_util::{spawn_worker, system_clock};
+use roadstead_storage_driver::{Driver, StoreError};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
 
 use crate::gateways::GatewayStatus;
 use crate::state::Api;
-
-/// A check reads only memory.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
 /// Enough for a sentence about each of the gateways that a node remembers.
 const FILES: NodeFiles = NodeFiles {
@@ -46,7 +36,7 @@ pub struct NodeReport {
 }
 
 /// By [`NodeFiles::lease_name`].
-pub type NodeReports = BTreeMap<String, NodeReport>;
+pub(crate) type NodeReports = BTreeMap<String, NodeReport>;
 
 impl NodeReport {
     pub fn of(api: &Api) -> Self {
@@ -96,7 +86,7 @@ impl NodeReport {
 }
 
 /// The latest reports, also those of nodes that have left.
-pub async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
+pub(crate) async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
     let mut reports = NodeReports::new();
     for _listing in 0..LISTINGS {
         let files = store.list_paths(&FILES.directory).await?;
@@ -109,69 +99,6 @@ pub async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
         }
     }
     Ok(reports)
-}
-
-/// Whether the storage refuses reports: then other nodes cannot tell that it refuses their pushes.
-pub async fn try_writing(store: &dyn Driver) -> Option<PushRefusal> {
-    let name = NodeFiles::timed_name(system_clock()().into());
-    let path = own::CHECKS.join(&name).ok()?;
-    let written = store.put(vec![Put::flag(path.clone())]).await;
-    let _or_left = store.remove(&path).await;
-    PushRefusal::of(&written.err()?)
-}
-
-/// A node of a cluster publishes its report for as long as its API exists.
-pub(crate) fn start_publishing(api: &Arc<Api>) {
-    let is_alone = api.backend().lease.is_unlimited();
-    if !is_alone && !api.registry.config().storage.read_only {
-        spawn_worker("node report", keep_publishing(Arc::downgrade(api)));
-    }
-}
-
-async fn keep_publishing(api: Weak<Api>) {
-    let (mut published, mut number) = (None, 0);
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        let Some(api) = api.upgrade() else { return };
-        let backend = api.backend();
-        let may_write = !backend.is_read_only() && !backend.store.health().is_degraded();
-        let Some(epoch) = backend.lease.epoch().filter(|_| may_write) else {
-            continue;
-        };
-        let current = (epoch, NodeReport::of(&api));
-        let is_empty = number == 0 && current.1 == NodeReport::default();
-        if is_empty || published.as_ref() == Some(&current) {
-            continue;
-        }
-        number += 1;
-        let result = Box::pin(publish(&api, epoch, number, &current.1)).await;
-        drop(api);
-        if let Err(error) = &result {
-            tracing::debug!(%error, "could not share this node's status with the other nodes");
-            sleep(FAILURE_PAUSE).await;
-        }
-        published = result.ok().map(|()| current);
-    }
-}
-
-/// Also removes the earlier files of this node, and those of nodes that have left.
-async fn publish(
-    api: &Api,
-    epoch: u64,
-    number: u64,
-    report: &NodeReport,
-) -> Result<(), RegistryError> {
-    let backend = api.backend();
-    let store = &*backend.store;
-    let earlier = store.list_paths(&own::NODE_REPORTS).await?;
-    let mut nodes = backend.metadata.cluster_view().await?.nodes;
-    let this = nodes.values().find(|node| node.epoch == epoch);
-    let this = this.ok_or(RegistryError::Busy("this node has no lease"))?;
-    let name = format!("{}-{number}", NodeFiles::lease_name(this));
-    let content = serde_json::to_vec(report).unwrap_or_default();
-    FILES.publish(store, &name, content).await?;
-    nodes.retain(|_, node| node.epoch != epoch);
-    Ok(Departed::NotAmong(&nodes).remove(store, &earlier).await?)
 }
 
 #[cfg(test)]

@@ -25,7 +25,6 @@ impl ApiService {
         pages: Option<Arc<dyn PageHandler>>,
     ) -> Self {
         let api = Arc::new(Api::new(registry, options, pages));
-        crate::node_reports::start_publishing(&api);
         let status = Box::new(StatusPage(Arc::downgrade(&api)));
         let _by_an_earlier_service = api.options.commands.status.set(status);
         Self(api)

@@ -183,6 +183,10 @@ fn member_problems(view: &ClusterReport) -> Vec<String> {
             Ok(_healthy) => {}
         }
     }
+    if view.best().is_some() && view.answers.iter().any(|(_, answer)| answer.is_err()) {
+        let hint = "A member with a full disk or a damaged log ends at its start; its last line names the remedy.";
+        problems.push(hint.to_owned());
+    }
     problems
 }
 

@@ -61,6 +61,13 @@ impl ClusterClock {
         agreed.into()
     }
 
+    /// The log's time, or the cluster's if that is clearly earlier.
+    pub(super) fn unless_ahead(&self, log: Timestamp) -> Timestamp {
+        let agreed = Timestamp::from(self.now());
+        let is_ahead = log > agreed.plus(Duration::from_secs(CLOCKS_APART));
+        if is_ahead { agreed } else { log }
+    }
+
     fn own(&self) -> Timestamp {
         (self.system)().into()
     }

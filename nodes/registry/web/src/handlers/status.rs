@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_api::cluster_state::{
     ClusterState, LOST_GROUP, NodeStatus, StoredReports, member_remarks,
 };
-use roadstead_api::node_reports::{self, NodeReport};
+use roadstead_api::node_reports::NodeReport;
 use roadstead_api::{Api, Viewer};
 use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
@@ -56,13 +56,13 @@ pub(super) async fn status<'a>(
     let mut cluster = ClusterState::new(&members, (&view.nodes, has_quorum), published);
     problems.extend(group_problems(&cluster, &members));
     problems.extend(quota_warnings(&quotas));
-    let mut reports = reports(api, &mut cluster.nodes);
+    let reports = reports(api, &mut cluster.nodes);
     if cluster.gateways.is_empty() {
         // A single registry announces nothing.
         cluster.gateways = api.gateways.states();
     }
     if is_store_read && !backend.lease.is_unlimited() {
-        Box::pin(add_shared_problems(api, &view, &mut reports)).await;
+        problems.extend(Box::pin(retention_problems(api, &view)).await);
     }
     add_reported(&mut problems, &reports);
     StatusView {
@@ -101,24 +101,13 @@ fn add_reported(problems: &mut Vec<String>, reports: &Reports) {
     }
 }
 
-/// Adds the problems that all nodes of a cluster have together.
-async fn add_shared_problems(api: &Api, view: &ClusterView, reports: &mut Reports) {
-    let backend = &api.registry.content.backend;
-    let differences = roadstead_retention::retention_differences(&*backend.store, &view.nodes);
+/// The problems that all nodes of a cluster have together.
+async fn retention_problems(api: &Api, view: &ClusterView) -> Vec<String> {
+    let store = &*api.registry.content.backend.store;
+    let differences = roadstead_retention::retention_differences(store, &view.nodes);
     let differences = answer(differences).await.unwrap_or_default();
-    let mut shared = NodeReport::default();
-    let sentences = differences
-        .iter()
-        .map(|it| format!("Retention removes nothing: the {it}"));
-    shared.problems.extend(sentences);
-    if !backend.is_read_only()
-        && !reports.iter().any(|(_, it)| it.refuses_pushes)
-        && let Ok(Some(refusal)) = timeout(WITHIN, node_reports::try_writing(&*backend.store)).await
-    {
-        shared.refuses_pushes = true;
-        shared.problems.insert(refusal.sentence());
-    }
-    reports.push((String::new(), shared));
+    let sentence = |it| format!("Retention removes nothing: the {it}");
+    differences.iter().map(sentence).collect()
 }
 
 async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
