@@ -61,6 +61,7 @@ impl<'c> Attempts<'c> {
     pub(crate) fn of(gateway: &Arc<Gateway>, call: &'c GatewayCall) -> Self {
         let mut record = AttemptRecord::default();
         if call.stats.tries.load(Ordering::Relaxed) == 0 {
+            record.deadline = call.failed_here.clone().unwrap_or_default();
             record.deadline.queued_for(call.started_at.elapsed());
         }
         Self {
@@ -120,7 +121,7 @@ impl<'c> Attempts<'c> {
 
     /// Whether an earlier attempt failed with an unknown result.
     pub(crate) fn is_retry(&self) -> bool {
-        self.failed > 1 || self.call.has_failed_here
+        self.failed > 1 || self.call.failed_here.is_some()
     }
 
     /// Resets the counter of failed attempts.

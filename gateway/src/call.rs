@@ -20,6 +20,7 @@ use roadstead_http_server::{
 use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
+use crate::deadline::CallDeadline;
 use crate::headers;
 use crate::options::GatewayOptions;
 use crate::route::ProxyRoute;
@@ -54,13 +55,9 @@ pub(crate) struct GatewayCall {
     pub(crate) length: Option<u64>,
     /// Whether the client waits for `100 Continue`.
     pub(crate) expects_continue: bool,
-    /// The node in this process has failed the request, maybe after it had an effect.
-    pub(crate) has_failed_here: bool,
+    /// The rest of the deadline, if the node in this process has failed the request, maybe after it had an effect.
+    pub(crate) failed_here: Option<CallDeadline>,
 }
-
-/// An extension of a request that the node in this process has failed, with the time of its arrival.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct FailedHere(pub(crate) Instant);
 
 /// The values that the access log reports at the end.
 #[derive(Debug, Default)]
@@ -125,7 +122,6 @@ impl GatewayCall {
         let length = length(&parts.headers, &body);
         let expects_continue = expects_continue(&parts.headers);
         let id = headers::for_node(&mut parts.headers, host.as_ref(), &origin, id);
-        let failed = parts.extensions.remove::<FailedHere>();
         let call = Self {
             target: target.unwrap_or_else(|| PathAndQuery::from_static("/")),
             method: parts.method,
@@ -139,11 +135,11 @@ impl GatewayCall {
             handle: parts.extensions.remove().unwrap_or_default(),
             closed: parts.extensions.remove(),
             received_at: roadstead_util::system_clock()(),
-            started_at: failed.map_or_else(Instant::now, |it| it.0),
+            started_at: Instant::now(),
             stats: Arc::default(),
             length,
             expects_continue,
-            has_failed_here: failed.is_some(),
+            failed_here: parts.extensions.remove(),
         };
         let body = call.has_body().then(|| call.incoming(options, body));
         (call, body)

@@ -14,7 +14,7 @@ const LONGEST_QUEUE: Duration = Duration::from_secs(10);
 
 /// The use that failed attempts have made of a request's budget. A lost node uses none: its request may have been making
 /// progress for any time.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct CallDeadline {
     spent: Duration,
     /// The turn of the current attempt.
@@ -54,6 +54,17 @@ impl CallDeadline {
     /// Records another refusal. An attempt that took longer than a share may have been a slow upload.
     pub(crate) fn refused_after(&mut self, took: Duration) {
         self.spend(took.min(FIRST_SHARE));
+    }
+
+    /// Records the 503 of the node in this process, and returns whether another node has time. That one gets an attempt
+    /// even after a final failure: its storage may take what this one refuses.
+    pub(crate) fn hand_over(&mut self, failure: Option<StorageFailure>, took: Duration) -> bool {
+        match failure {
+            Some(failure) => self.storage_failed(failure),
+            None => self.refused_after(took),
+        }
+        self.is_over = false;
+        self.has_time()
     }
 
     pub(crate) fn spend(&mut self, time: Duration) {

@@ -12,13 +12,14 @@ use axum::body::Body;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use roadstead_http_server::{ATTEMPT_BUDGET, HttpService};
+use roadstead_http_server::{ATTEMPT_BUDGET, HttpService, STORAGE_FAILURE, StorageFailure};
 use tokio::time::{Instant, sleep};
 use tower::util::Either;
 
-use crate::call::FailedHere;
+use crate::deadline::CallDeadline;
 use crate::exchange::is_refusal;
-use crate::headers::{DEGRADED, NO_PUSHES};
+use crate::headers::NO_PUSHES;
+use crate::pool::NodePool;
 use crate::route::{ProxyRoute, RouteKind};
 use crate::upstream_node::{NodeReadiness, UpstreamNode};
 use crate::{Gateway, forward};
@@ -48,7 +49,7 @@ pub enum PushAbility {
 pub struct LocalNode {
     /// `http.prefix`.
     pub prefix: String,
-    /// A machine of `cluster.machines` does for pulls, too, what a separate gateway does.
+    /// A machine of `cluster.machines` retries whatever a separate gateway would.
     pub is_machine: bool,
     pub ability: Box<dyn Fn() -> PushAbility + Send + Sync>,
 }
@@ -117,38 +118,70 @@ impl Relay {
         // Not `/v2/` itself, by which balancers check this node.
         let below = path.strip_prefix(&self.node.prefix);
         let is_api = below.is_some_and(|it| it.starts_with("v2/") && it != "v2/");
-        if !is_api || request.headers().contains_key(ATTEMPT_BUDGET) {
+        if !is_api {
             return call(local, request).await;
+        }
+        if request.headers().contains_key(ATTEMPT_BUDGET) {
+            let response = call(local, request).await;
+            self.expect_failures(&response);
+            return response;
         }
         if self.would_fail(&request) && self.finds(UpstreamNode::takes_pushes).await {
             return self.relay(request).await;
         }
+        self.try_here(local, request).await
+    }
+
+    /// The node has the first share of the request's deadline and retries, as behind a separate gateway.
+    async fn try_here(&self, local: impl HttpService, request: Request<Body>) -> Response<Body> {
         let (mut head, body) = request.into_parts();
+        let (mut deadline, began) = (CallDeadline::default(), Instant::now());
+        let has_other = |pool: &NodePool| pool.has_other(UpstreamNode::takes_pushes);
+        let may_hand_over = KeptBody::has_room(&body) && self.pool().is_some_and(has_other);
+        deadline.share(may_hand_over).write(&mut head.headers);
         let (kept, body) = KeptBody::of(body);
-        let arrived = Instant::now();
-        let response = call(local, Request::from_parts(head.clone(), body)).await;
-        if !self.may_improve(&head.method, &response) {
+        let mut response = call(local, Request::from_parts(head.clone(), body)).await;
+        if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+            return response;
+        }
+        self.expect_failures(&response);
+        let failure = StorageFailure::read(response.headers());
+        response.headers_mut().remove(STORAGE_FAILURE);
+        let is_retry_left = may_hand_over && failure.is_some();
+        let may_improve = is_retry_left || self.may_improve(&head.method);
+        if is_refusal(&response) || !may_improve || !deadline.hand_over(failure, began.elapsed()) {
             return response;
         }
         let Some(body) = kept.take_back(&mut head.headers) else {
             return response;
         };
-        // Each degraded node remembers other content.
-        let asks_all = self.node.is_machine
-            && head.method.is_safe()
-            && response.headers().contains_key(DEGRADED);
-        if !self.finds(|node| asks_all || node.takes_pushes()).await {
+        // As at a separate gateway, the retries bridge a short outage of all nodes, and ask each degraded one.
+        let is_machine = self.node.is_machine;
+        if !self.finds(|node| is_machine || node.takes_pushes()).await {
             kept_body::discard(body, &head.headers);
             return response;
         }
         drop(response);
-        head.extensions.insert(FailedHere(arrived));
+        sleep(deadline.take_pause()).await;
+        head.extensions.insert(deadline);
         self.relay(Request::from_parts(head, body)).await
+    }
+
+    /// The nodes, if the gateway runs.
+    fn pool(&self) -> Option<&NodePool> {
+        LazyLock::get(&self.gateway).map(|(gateway, _)| &*gateway.pool)
+    }
+
+    /// Starts the gateway after a failure of the storage, since more may follow.
+    fn expect_failures(&self, response: &Response<Body>) {
+        if response.headers().contains_key(STORAGE_FAILURE) {
+            self.gateway();
+        }
     }
 
     /// Whether this node should not even try.
     fn would_fail(&self, request: &Request<Body>) -> bool {
-        let own = LazyLock::get(&self.gateway).and_then(|(it, _)| it.pool.own());
+        let own = self.pool().and_then(NodePool::own);
         let is_unready = own.is_some_and(|it| it.penalties.readiness() == NodeReadiness::Unready);
         if request.method().is_safe() {
             return is_unready;
@@ -165,11 +198,8 @@ impl Relay {
         }
     }
 
-    /// Whether another node may have a better response. A push needs `HEAD`, too.
-    fn may_improve(&self, method: &Method, response: &Response<Body>) -> bool {
-        if response.status() != StatusCode::SERVICE_UNAVAILABLE || is_refusal(response) {
-            return false;
-        }
+    /// Whether another node may have a better response than this one's 503. A push needs `HEAD`, too.
+    fn may_improve(&self, method: &Method) -> bool {
         match (self.node.ability)() {
             PushAbility::Able => self.node.is_machine || method != Method::GET,
             PushAbility::Doubtful | PushAbility::Unable => true,

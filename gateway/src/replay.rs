@@ -33,7 +33,7 @@ pub(crate) async fn replay(
 ) -> ForwardResult {
     let mut attempts = Attempts::of(gateway, call);
     let mut refusal: Option<Response<UpstreamBody>> = None;
-    let mut may_have_succeeded = call.has_failed_here;
+    let mut may_have_succeeded = call.failed_here.is_some();
     loop {
         let selected = match attempts.next().await {
             Ok(selected) => selected,

@@ -24,6 +24,7 @@ const DEADLINE: Duration = Duration::from_mins(1);
 pub struct Client {
     agent: ureq::Agent,
     base: String,
+    is_unrelayed: bool,
 }
 
 /// A request that is being built.
@@ -73,12 +74,20 @@ impl Client {
         Self {
             agent: how(config).build().into(),
             base: base.to_owned(),
+            is_unrelayed: false,
         }
     }
 
     /// A client that opens a new connection for each request.
     pub fn without_keep_alive(base: &str) -> Self {
         Self::of(base, DEADLINE, |config| config.max_idle_connections(0))
+    }
+
+    /// Asks as a gateway does, so that a node gives its own answer, and relays no request to another node.
+    #[must_use]
+    pub fn unrelayed(mut self) -> Self {
+        self.is_unrelayed = true;
+        self
     }
 
     /// Starts a request for `target`: a path, or an absolute URL as in a `Location`.
@@ -88,9 +97,13 @@ impl Client {
         } else {
             target.to_owned()
         };
+        let mut request = Request::builder().method(method).uri(&url);
+        if self.is_unrelayed {
+            request = request.header("roadstead-budget", "deadline=25000, turn=only");
+        }
         Call {
             agent: self.agent.clone(),
-            request: Request::builder().method(method).uri(&url),
+            request,
             body: Vec::new(),
             shown: format!("{method} {target}"),
         }

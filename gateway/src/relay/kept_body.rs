@@ -31,6 +31,12 @@ struct SharedBody {
 }
 
 impl KeptBody {
+    /// Whether all of the body will probably be kept.
+    pub(super) fn has_room(body: &Body) -> bool {
+        let length = http_body::Body::size_hint(body).upper();
+        length.is_some_and(|length| length <= LONGEST.min(KEPT.free()) as u64)
+    }
+
     /// Also returns the body for the node.
     pub(super) fn of(body: Body) -> (Self, Body) {
         if http_body::Body::is_end_stream(&body) {

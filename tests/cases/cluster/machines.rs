@@ -7,7 +7,7 @@ use roadstead_tests::process::Process;
 use roadstead_tests::proxy::certificate;
 use roadstead_tests::registry::{self, announced};
 use roadstead_tests::tools::curl;
-use roadstead_tests::{Client, Image, Machines, Options, Registry, scratch, wait_until};
+use roadstead_tests::{Client, Image, Machines, Options, Registry, Run, scratch, wait_until};
 
 use super::nodes::DEADLINE;
 use crate::auth::access_tokens::{status, token};
@@ -100,10 +100,17 @@ fn further_machines_and_separate_roles_join_and_pulls_go_on_without_a_quorum() {
     let clients = [machines.client(0), machines.client(5), node.1, gateway.1];
     let images = [0, 1, 2, 3].map(|seed| Image::new(seed).build());
     for (n, (client, image)) in clients.iter().zip(&images).enumerate() {
+        wait_until("it takes pushes", DEADLINE, || {
+            client.post("/v2/app/blobs/uploads/").status == 202
+        });
         client.repository("app").push(&format!("v{n}"), image);
     }
-    let log = machines.process(0).log();
-    assert!(!log.contains("upstream="), "a request was relayed: {log}");
+    wait_until("a machine answers by itself", DEADLINE, || {
+        clients[0].get("/v2/app/tags/list").expect_status(200);
+        let log = machines.process(0).log();
+        let mut lines = log.lines().filter(|it| it.contains("\"GET /v2/app/tags"));
+        lines.any(|line| !line.contains("upstream="))
+    });
 
     for n in 1..5 {
         machines.process(n).kill();
@@ -131,10 +138,16 @@ fn a_machine_with_tls_relays_once_and_keeps_the_address_of_the_client() {
     let [chain, key] =
         ["certificate.pem", "key.pem"].map(|it| home.path().join(it).display().to_string());
     let tls = format!("{{certificate: {chain}, key: {key}, clientcas: [{chain}]}}");
-    let file = home.path().join("out-of-service");
+    let [file, users] = ["out-of-service", "htpasswd"].map(|it| home.path().join(it));
+    Run::new("htpasswd")
+        .arg("-cbB")
+        .arg(&users)
+        .args(["ann", "secret"])
+        .ok();
+    let auth = format!("{{htpasswd: {{realm: a, path: {}}}}}", users.display());
     let mut machines = Machines::new(
         3,
-        &format!("http: {{tls: {tls}}}\nproxies: {{trusted: []}}\n"),
+        &format!("http: {{tls: {tls}}}\nauth: {auth}\nproxies: {{trusted: []}}\n"),
     );
     let check = format!("[{{file: {}, interval: 100ms}}]", file.display());
     machines.variables[0].push(("REGISTRY_HEALTH_FILE".to_owned(), check));
@@ -151,14 +164,18 @@ fn a_machine_with_tls_relays_once_and_keeps_the_address_of_the_client() {
         "POST",
     ];
     wait_until("the unready machine relays", DEADLINE, || {
-        let answer = curl(&[&login[..], &request, &[&uploads]].concat()).answer;
+        let stranger = curl(&[&login[..], &request, &[&uploads]].concat()).answer;
+        assert_eq!(stranger.status, 401);
+        let answer = curl(&[&login[..], &request, &["-u", "ann:secret", &uploads]].concat()).answer;
         assert_eq!(answer.status, 202);
         assert!(
             answer.location().starts_with(&uploads),
             "{}",
             answer.location()
         );
-        machines.process(0).log().contains(" tries=1 ")
+        let log = machines.process(0).log();
+        log.lines()
+            .any(|it| it.contains(" 202 ") && it.contains(" tries=1 "))
     });
     wait_until("another machine logs the client", DEADLINE, || {
         let logs = [1, 2].map(|n| machines.process(n).log()).concat();

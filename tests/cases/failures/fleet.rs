@@ -335,9 +335,9 @@ impl Fleet {
     #[track_caller]
     pub(super) fn wait_for_leases(&self, count: usize) {
         wait_until(&format!("{count} nodes hold a lease"), DEADLINE, || {
-            let status = self.status();
-            let nodes = status.and_then(|status| status["nodes"].as_array().map(Vec::len));
-            nodes == Some(count)
+            let status = self.status().unwrap_or_default();
+            let nodes = status["nodes"].as_array().into_iter().flatten();
+            nodes.filter(|node| node["lease"].is_u64()).count() == count
         });
     }
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use roadstead_tests::wait_until;
 use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::drill::{Cost, Drill};
-use super::fleet::{EntryPoint, Store};
+use super::fleet::{DEADLINE, EntryPoint, Store};
 use super::nodes::{everything_killed, node_killed, node_paused};
 use super::session::pause;
 
@@ -44,9 +45,12 @@ fn a_lost_store_is_reported_to_clients() {
 
 fn node_cut_off(drill: &mut Drill) {
     drill.fault("a node cut off from the store", Cost::Refusals, |drill| {
-        let since = Instant::now();
         drill.fleet.store_proxies[1].cut();
-        drill.refuses_pushes(since);
+        wait_until("the node is degraded", DEADLINE, || {
+            let ready = drill.fleet.node(1).get("/readyz");
+            ready.header("roadstead-degraded").is_some()
+        });
+        drill.assert_progress("a node lost the store");
         drill.fleet.store_proxies[1].heal();
     });
 }

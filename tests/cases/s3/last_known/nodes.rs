@@ -59,7 +59,8 @@ impl TwoNodes {
     }
 
     fn at(&self, node: usize, name: &str) -> Repository {
-        self.cluster.node(node).repository(name)
+        let client = self.cluster.node(node).client();
+        client.unrelayed().repository(name)
     }
 
     fn links_file(&self) -> PathBuf {
