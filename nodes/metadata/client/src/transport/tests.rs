@@ -141,7 +141,8 @@ async fn a_failed_connection_names_its_cause() {
 
 async fn ask(addr: String, identity: &ClusterIdentity) -> Result<u64, Status> {
     let mut client = PeerClient::new(identity.connect(&addr).unwrap());
-    let asked = tokio::time::timeout(DEADLINE, client.identify(wire::IdentifyRequest {}));
+    let request = wire::IdentifyRequest::default();
+    let asked = tokio::time::timeout(DEADLINE, client.identify(request));
     Ok(asked
         .await
         .expect("an answer of some kind")?

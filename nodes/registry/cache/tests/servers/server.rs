@@ -13,7 +13,7 @@ const SOON: Duration = Duration::from_mins(1);
 
 pub(crate) struct Server {
     child: Child,
-    directory: TempDir,
+    _directory: TempDir,
     arguments: Vec<String>,
     pub(crate) port: u16,
 }
@@ -31,7 +31,7 @@ impl Server {
         let child = spawn(directory.path(), port, &arguments);
         let server = Self {
             child,
-            directory,
+            _directory: directory,
             arguments,
             port,
         };
@@ -55,7 +55,7 @@ impl Server {
             .expect("redis-server is installed: run tests/setup");
         let server = Self {
             child,
-            directory,
+            _directory: directory,
             arguments: Vec::new(),
             port,
         };
@@ -99,12 +99,6 @@ impl Server {
     pub(crate) fn kill(&mut self) {
         self.child.kill().expect("the server is killed");
         self.child.wait().expect("the server exits");
-    }
-
-    /// After [`kill`](Self::kill), with what it had saved.
-    pub(crate) async fn restart(&mut self) {
-        self.child = spawn(self.directory.path(), self.port, &self.arguments);
-        self.answers().await;
     }
 }
 
