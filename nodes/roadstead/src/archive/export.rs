@@ -1,6 +1,5 @@
 //! `roadstead export`.
 
-use std::collections::HashSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use roadstead_archive::{ExportOptions, Layout, export};
-use roadstead_replication::{Records, followed_deletions};
+use roadstead_replication::Records;
 use roadstead_server::storage;
 
 use super::CommonArguments;
@@ -52,22 +51,20 @@ fn write_layout(
     let (config, path, selection) = arguments.common.load(file)?;
     admin::check_storage(&config)?;
     let since = arguments.since.iter().map(|path| Layout::open(path));
-    let mut options = ExportOptions {
+    let options = ExportOptions {
         selection,
         since: since.collect::<Result<_, _>>().context("--since")?,
         untagged: arguments.untagged,
         partial: arguments.partial,
         overwrite: arguments.overwrite,
-        deleted: HashSet::new(),
     };
     process::block_on(async {
         let content = Box::pin(storage::content_to_read(&config)).await?;
         let records = Records::new(Arc::clone(&content.backend.store));
-        match Box::pin(followed_deletions(&content.backend, &records)).await {
-            Ok(deleted) => options.deleted = deleted,
-            Err(error) => crate::log::warn(&format!(
-                "could not read the records of replication, so the export may have signatures that a peer has deleted, and tags in the order of their copies: {error}"
-            )),
+        if let Err(error) = records.refresh().await {
+            crate::log::warn(&format!(
+                "could not read the records of replication, so the export may have tags in the order of their copies: {error}"
+            ));
         }
         let push_time =
             move |history: &_, tag: (&_, &_), file| records.push_time(history, tag, file);
