@@ -28,7 +28,6 @@ fn wait_for_status(config: &Path, is_well: bool, words: &[&str]) -> String {
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" ");
-        eprintln!("{}", output.printed());
         let has_words = words.iter().all(|it| text.contains(it));
         (has_words && output.status.success() == is_well).then_some(text)
     })
