@@ -171,9 +171,8 @@ fn is_refused_in_turn(shared: &Shared, request_line: &str) -> bool {
 fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let (head, rest) = head(&mut client)?;
     let first = head.lines().next().unwrap_or_default();
-    let mut words = first.split(' ');
-    let [method, target] = [(); 2].map(|()| words.next().unwrap_or_default());
-    let shown = record(shared, &head, method, target);
+    let [method, target] = [0, 1].map(|at| first.split(' ').nth(at).unwrap_or_default());
+    let (shown, is_put) = (record(shared, &head, method, target), method == "PUT");
     let refused = {
         let mut fault = lock(&shared.fault);
         match *fault {
@@ -200,12 +199,8 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 }
                 denial(is_denied)
             }
-            ProxyFault::Full => first
-                .starts_with("PUT")
-                .then(|| refusal(400, "QuotaExceeded")),
-            ProxyFault::NoWrites | ProxyFault::NoObjects => {
-                (method == "PUT").then(|| refusal(503, ""))
-            }
+            ProxyFault::Full => is_put.then(|| refusal(400, "QuotaExceeded")),
+            ProxyFault::NoWrites | ProxyFault::NoObjects => is_put.then(|| refusal(503, "")),
             ProxyFault::Foreign(status, kind, body) => Some(page(status, kind, body)),
             ProxyFault::Throttled(seconds) => {
                 Some(refusal(503, "SlowDown").header("Retry-After", seconds))
@@ -223,8 +218,11 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             }),
         }
     };
-    let is_completion = method == "POST" && target.contains("uploadId=");
-    if is_completion && delay_completion(shared) && is_gone(&client)? {
+    if method == "POST"
+        && target.contains("uploadId=")
+        && delay_completion(shared)
+        && is_gone(&client)?
+    {
         return Ok(());
     }
     if let Some(response) = refused {

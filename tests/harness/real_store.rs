@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::process::Process;
 use crate::seaweed::{self, bucket};
 use crate::wait::wait_for_work;
-use crate::process::Process;
 use crate::{ObjectStore, Run, free_ports, tools};
 
 /// The access key and its secret, in the form that Garage requires.
@@ -46,9 +46,9 @@ impl RealStore {
             ("MINIO_CALLHOME_ENABLE", "off"),
             ("MINIO_UPDATE", "off"),
         ]);
-        let _process = Process::start(command, &home.path().join("log"));
+        let process = Process::start(command, &home.path().join("log"));
         let store = Self {
-            _process,
+            _process: process,
             addr,
             home,
         };
@@ -85,7 +85,7 @@ impl RealStore {
         std::fs::write(&file, settings).expect("a configuration");
         let mut command = Command::new(&program);
         command.arg("--config").arg(&file).arg("server");
-        let _process = Process::start(command, &home.path().join("log"));
+        let process = Process::start(command, &home.path().join("log"));
         let garage = |words: &str| {
             Run::new(&program)
                 .arg("--config")
@@ -111,7 +111,7 @@ impl RealStore {
         }
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
         Some(Self {
-            _process,
+            _process: process,
             addr,
             home,
         })

@@ -34,7 +34,7 @@ fn a_versioned_bucket_lists_nothing_that_is_deleted() {
     server.stop();
     let usage = registry::command().args(["usage", "--json", "--config"]);
     let usage = usage.arg(server.config()).ok().json();
-    assert_eq!(usage["total"]["tags"], 2, "{usage}");
+    assert_eq!(usage["repositories"][0]["tags"], 2, "{usage}");
     registry::command()
         .arg("garbage-collect")
         .arg(server.config())

@@ -1,6 +1,6 @@
 //! Fuzz targets for the parsers of this project: each takes any bytes, and must neither panic nor need much memory.
 //!
-//! The tests run each on its files in `seeds/`; `tests/fuzz/run` lets libFuzzer drive them.
+//! The tests run each on its files in `seeds/`; `tests/fuzz/run` lets a fuzzer drive them.
 
 use std::fs;
 use std::path::Path;
@@ -46,7 +46,7 @@ fn tar(bytes: &[u8]) -> bool {
 }
 
 /// A directory with a blob for each line. `@N` stands for the digest of an earlier line, which no fuzzer could guess. The
-/// last line is `index.json` and `manifest.json`.
+/// last line is the list of images; `#N` stands for a digest's digits.
 fn layout(bytes: &[u8]) -> bool {
     const LINES: usize = 10;
     let (home, mut digests) = (

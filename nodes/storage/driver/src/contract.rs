@@ -33,8 +33,8 @@ pub enum Removed {
 #[derive(Debug, Clone, Copy)]
 pub struct Promises {
     pub removed: Removed,
-    /// Of several concurrent `put_new`, exactly one returns true.
-    pub makes_one: bool,
+    /// Conditions on writes work: of several concurrent `put_new`, for example, exactly one returns true.
+    pub has_conditions: bool,
     /// A conditional removal never removes a newer file that a concurrent writer put there.
     pub removes_only_what_was_seen: bool,
     /// A directory without files is not listed.
@@ -58,7 +58,7 @@ pub enum Fenced {
 pub async fn check(make: &(dyn Fn() -> Box<dyn Driver> + Sync)) {
     let all = Promises {
         removed: Removed::Stays,
-        makes_one: true,
+        has_conditions: true,
         removes_only_what_was_seen: true,
         forgets_empty_directories: true,
         fenced: Fenced::AtOnce,
@@ -71,10 +71,13 @@ pub async fn check(make: &(dyn Fn() -> Box<dyn Driver> + Sync)) {
 pub async fn check_with(make: &(dyn Fn() -> Box<dyn Driver> + Sync), promises: Promises) {
     small_files(&*make()).await;
     ensured::small_files(&*make()).await;
-    creating::small_files(&*make()).await;
-    if promises.makes_one {
+    if promises.has_conditions {
+        creating::small_files(&*make()).await;
         creating::races(&*make()).await;
         creating::races_under_an_epoch(&*make()).await;
+        creating::under_an_epoch(&*make(), promises.fenced).await;
+        replacing::conditional_replacement(&*make(), promises.fenced).await;
+        replacing::races(make().into()).await;
     }
     absence(&*make()).await;
     listing(&*make()).await;
@@ -90,10 +93,7 @@ pub async fn check_with(make: &(dyn Fn() -> Box<dyn Driver> + Sync), promises: P
     removing::removal_of_many(&*make()).await;
     bulk::of_directories(&*make()).await;
     fencing::writes(&*make(), promises.fenced).await;
-    creating::under_an_epoch(&*make(), promises.fenced).await;
     fencing::removals(make().into(), promises.fences_removals).await;
-    replacing::conditional_replacement(&*make(), promises.fenced).await;
-    replacing::races(make().into()).await;
     if promises.forgets_empty_directories {
         removing::empty_directories(&*make()).await;
     }

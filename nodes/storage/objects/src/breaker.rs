@@ -56,10 +56,7 @@ pub(crate) struct CircuitBreaker {
 #[derive(Debug, Default)]
 struct StoreRecord {
     answers: u64,
-    /// The last read of an object has failed. A store that has lost its disks still lists keys, and finds some missing.
-    owes_object: bool,
-    /// The key of the last object that the store has returned.
-    returned: Option<String>,
+    objects: ObjectRecord,
     /// The highest recent latency of a small request.
     latency: Duration,
     /// Since the last answer.
@@ -75,6 +72,15 @@ struct StoreRecord {
     trials_until: Option<Instant>,
     /// Large transfers under way: they may fill the line, and so delay probes.
     transfers: u32,
+}
+
+/// The recent reads of objects. A store that has lost its disks still lists keys, and finds some missing.
+#[derive(Debug, Default)]
+struct ObjectRecord {
+    /// The last read has failed.
+    is_owed: bool,
+    /// The key of the last object that the store has returned.
+    returned: Option<String>,
 }
 
 impl StoreRecord {
@@ -127,7 +133,7 @@ impl CircuitBreaker {
         if let Some(latency) = latency {
             record.latency = latency.max(record.latency / 2);
         }
-        if record.owes_object {
+        if record.objects.is_owed {
             return;
         }
         if record.failures > 0 {
@@ -141,8 +147,8 @@ impl CircuitBreaker {
     /// Records that the store has returned this object, or has none to return.
     pub(crate) fn returned(&self, key: Option<&str>) {
         let mut record = self.record.lock();
-        record.returned = key.map(str::to_owned);
-        if std::mem::take(&mut record.owes_object) {
+        record.objects.returned = key.map(str::to_owned);
+        if std::mem::take(&mut record.objects.is_owed) {
             drop(record);
             self.answered(None);
         }
@@ -150,16 +156,16 @@ impl CircuitBreaker {
 
     /// From now on, the store counts as working only when it returns an object.
     pub(crate) fn demand_object(&self) {
-        self.record.lock().owes_object = true;
+        self.record.lock().objects.is_owed = true;
         self.probe_wanted.notify_one();
     }
 
     pub(crate) fn owes_object(&self) -> bool {
-        self.record.lock().owes_object
+        self.record.lock().objects.is_owed
     }
 
     pub(crate) fn last_returned(&self) -> Option<String> {
-        self.record.lock().returned.clone()
+        self.record.lock().objects.returned.clone()
     }
 
     /// The number of answers so far.
@@ -221,7 +227,7 @@ impl CircuitBreaker {
                 let record = self.record.lock();
                 (
                     record.answers,
-                    record.failures > 0 || record.owes_object,
+                    record.failures > 0 || record.objects.is_owed,
                     is_recent(record.flaky_at),
                 )
             };

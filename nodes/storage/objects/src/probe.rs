@@ -89,7 +89,7 @@ pub(crate) async fn watch_writes(service: &dyn ObjectService) {
         if breaker.health.set_takes_no_write(false) {
             tracing::info!("storage outage ended: the store takes writes again");
         }
-        let _or_swept_later = service.delete(&key, None).await;
+        let _or_a_few_bytes_stay = service.delete(&key, None).await;
         // The probes have failed, too.
         breaker.write_failed.notified().now_or_never();
     }

@@ -14,6 +14,10 @@ fn platforms(seed: u64) -> [Content; 3] {
         .map(|(n, it)| small(seed + n).architecture(it).build())
 }
 
+fn named(name: &str) -> Value {
+    json!({"io.containerd.image.name": name})
+}
+
 fn set_entries(layout: &Path, entries: &[(&Content, Value)]) {
     let entries = entries.iter().map(|(image, annotations)| {
         let mut entry = image.root().descriptor();
@@ -31,12 +35,11 @@ fn a_compressed_layout_brings_the_platforms_that_it_has_and_no_image_gets_anothe
         Content::index(Family::Oci, &platforms),
         home.path().join("layout"),
     );
-    let [nameless, pulled, of_crane] = [7403, 7404, 7405].map(|seed| small(seed).build());
-    for image in [&index, &nameless, &pulled, &of_crane] {
+    let nameless = small(7403).build();
+    for image in [&index, &nameless] {
         layout::write(&path, "unused", image);
     }
     std::fs::remove_file(file_of(&path, platforms[2].root())).unwrap();
-    let named = |name: &str| json!({"io.containerd.image.name": name});
     set_entries(
         &path,
         &[
@@ -69,16 +72,23 @@ fn a_compressed_layout_brings_the_platforms_that_it_has_and_no_image_gets_anothe
     app.assert_serves(platforms[1].root().digest.as_str(), &platforms[1]);
     app.manifest(nameless.root().digest.as_str())
         .expect_status(404);
+    images_by_digest_get_no_tag(&target, &path);
+}
 
+fn images_by_digest_get_no_tag(target: &Registry, path: &Path) {
+    let [pulled, of_crane] = [7404, 7405].map(|seed| small(seed).build());
+    for image in [&pulled, &of_crane] {
+        layout::write(path, "unused", image);
+    }
     let source = json!({"containerd.io/distribution.source.host.example": "team/one"});
     set_entries(
-        &path,
+        path,
         &[
             (&pulled, source),
             (&of_crane, named("host.example/team/one:i-was-a-digest")),
         ],
     );
-    import(&target.config(), &path, &[]).ok();
+    import(&target.config(), path, &[]).ok();
     for image in [&pulled, &of_crane] {
         target
             .repository("team/one")

@@ -186,7 +186,7 @@ fn a_docker_archive_names_the_digests_of_its_files() {
     };
     let layout = open(config.as_bytes(), &["1/layer.tar", "2.tar.gz"]).unwrap();
     let manifest = &layout.manifests.lock()[&layout.entries[0].digest];
-    let manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap();
+    let manifest: Value = serde_json::from_slice(manifest).unwrap();
     assert_eq!(manifest["layers"][0]["digest"], json!(digest(plain)));
     assert_eq!(manifest["layers"][1]["digest"], json!(digest(packed)));
     assert_eq!(

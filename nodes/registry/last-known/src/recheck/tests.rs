@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use bytes::Bytes;
 use roadstead_config::Config;
 use roadstead_content::Content;

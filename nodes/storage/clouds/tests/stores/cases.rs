@@ -79,7 +79,7 @@ pub(crate) async fn contract(store: &dyn Store) {
     };
     let promises = Promises {
         removed: Removed::MayBreak,
-        makes_one: true,
+        has_conditions: true,
         removes_only_what_was_seen: true,
         forgets_empty_directories: true,
         fenced: contract::Fenced::ByExpiry,

@@ -88,6 +88,10 @@ const STORES: usize = 26;
 
 /// Stores as strict as Amazon's keep more promises than others.
 pub(crate) async fn contract(make: Make<'_>, is_strict: bool) {
+    contract_with(make, is_strict, true).await;
+}
+
+pub(crate) async fn contract_with(make: Make<'_>, is_strict: bool, has_conditions: bool) {
     let mut drivers = Vec::new();
     for n in 0..STORES {
         drivers.push(connect(make(&format!("contract/{n}"))).await);
@@ -99,7 +103,7 @@ pub(crate) async fn contract(make: Make<'_>, is_strict: bool) {
     };
     let promises = Promises {
         removed: Removed::MayBreak,
-        makes_one: true,
+        has_conditions,
         removes_only_what_was_seen: is_strict,
         forgets_empty_directories: is_strict,
         fenced: contract::Fenced::ByExpiry,

@@ -8,7 +8,8 @@ use roadstead_tests::seaweed::bucket;
 use crate::server::credentials;
 use crate::{cases, names};
 
-fn check(store: Option<RealStore>) {
+/// Garage ignores conditions on writes. `MinIO` lists unfinished uploads only by their whole key, and removes them itself.
+fn check(store: Option<RealStore>, is_garage: bool) {
     let Some(store) = store else { return };
     let endpoint = format!("http://{}", store.addr());
     let options = |root: &str| S3Settings {
@@ -20,12 +21,14 @@ fn check(store: Option<RealStore>) {
     };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(Box::pin(async {
-        cases::contract(&options, false).await;
+        cases::contract_with(&options, false, !is_garage).await;
         cases::keys(&options).await;
         cases::requests_of_a_push(&options).await;
         cases::joining(&options).await;
         cases::joining_goes_on(&options).await;
-        cases::abandoned_uploads(&options).await;
+        if is_garage {
+            cases::abandoned_uploads(&options).await;
+        }
         names::encoded(&options).await;
         cases::large_directories(&options).await;
         cases::fences(&options).await;
@@ -35,17 +38,17 @@ fn check(store: Option<RealStore>) {
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn on_minio() {
-    check(RealStore::minio(false));
+    check(RealStore::minio(false), false);
 }
 
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn on_minio_with_versions() {
-    check(RealStore::minio(true));
+    check(RealStore::minio(true), false);
 }
 
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn on_garage() {
-    check(RealStore::garage());
+    check(RealStore::garage(), true);
 }
