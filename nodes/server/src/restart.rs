@@ -17,13 +17,17 @@ pub(crate) fn request() {
     IS_REQUESTED.get_or_init(|| ());
 }
 
+pub(crate) fn is_due() -> bool {
+    IS_REQUESTED.get().is_some() && IS_SIGNALLED.get().is_none()
+}
+
 pub(crate) fn forbid() {
     IS_SIGNALLED.get_or_init(|| ());
 }
 
 /// Replaces the process with a new start of the same command line. Returns only if that is not wanted, or fails.
 pub fn if_requested() -> Result<()> {
-    if IS_REQUESTED.get().is_none() || IS_SIGNALLED.get().is_some() {
+    if !is_due() {
         return Ok(());
     }
     let mut words = std::env::args_os();

@@ -233,7 +233,7 @@ impl Bootstrap {
 
     /// Asks each member, and the leader that it names, until a leader has decided.
     async fn rejoin(&self, group: Vec<String>) -> Result<(), String> {
-        let mut reason = String::new();
+        let mut reason = "the group has no leader".to_owned();
         for addr in group {
             let mut answer = self.ask_one(&addr).await;
             let leader = answer
@@ -247,7 +247,7 @@ impl Bootstrap {
                 return Ok(());
             };
             // That a member does not lead says less than any answer of the leader.
-            if reason.is_empty() || refusal.code() != tonic::Code::FailedPrecondition {
+            if refusal.code() != tonic::Code::FailedPrecondition {
                 refusal.message().clone_into(&mut reason);
             }
         }

@@ -31,6 +31,7 @@ async fn rewrite(store: &dyn Driver, path: &StorePath, mark: &str) -> Result<(),
     if found.is_some_and(|found| found == mark) {
         return Ok(());
     }
+    store.put_one(path, mark.to_owned().into()).await?;
     tracing::warn!(%path, "the storage was emptied while this cluster serves it: writing its id again");
-    store.put_one(path, mark.to_owned().into()).await
+    Ok(())
 }

@@ -113,6 +113,10 @@ impl ClusterMembership {
     /// To be called when no request is served any more. Fails if the node was refused.
     pub(super) async fn leave(self) -> Result<()> {
         self.ended.cancel();
+        // A lost group would not confirm the release, and no pull is served meanwhile.
+        if crate::restart::is_due() {
+            return Ok(());
+        }
         for task in self.tasks {
             task.await.context("could not leave the cluster")??;
         }
