@@ -78,7 +78,6 @@ pub enum DigestError {
 }
 
 impl Digest {
-    /// The digest of `content`.
     pub fn of(algorithm: Algorithm, content: &[u8]) -> Self {
         let mut hasher = Hasher::new(algorithm);
         hasher.update(content);
@@ -109,7 +108,7 @@ impl Digest {
         [algorithm.as_str(), ":", hex].concat().parse()
     }
 
-    /// `algorithm:hex`.
+    /// The digest as text: `algorithm:hex`.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -118,7 +117,6 @@ impl Digest {
         self.algorithm
     }
 
-    /// The hex digits after the colon.
     pub fn hex(&self) -> &str {
         self.text.split_at(self.algorithm.as_str().len() + 1).1
     }

@@ -98,7 +98,6 @@ impl ErrorCode {
     }
 }
 
-/// One error of a document.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ErrorEntry {
     code: &'static str,
@@ -128,7 +127,6 @@ impl ErrorEntry {
         }
     }
 
-    /// Replaces the message of the code.
     #[must_use]
     pub fn with_message(self, message: String) -> Self {
         Self {

@@ -42,7 +42,6 @@ impl Globs {
         Self::compile(kind, patterns).unwrap_or_else(|_too_large| Self(RegexSet::empty()))
     }
 
-    /// Whether any pattern matches.
     pub fn matches(&self, text: &str) -> bool {
         self.0.is_match(text)
     }

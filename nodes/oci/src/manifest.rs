@@ -57,7 +57,7 @@ pub struct Manifest {
     annotations: Option<BTreeMap<String, String>>,
 }
 
-/// Referenced content, and the part of the repository where it must be present.
+/// Content that a manifest references, and whether the repository must contain it as a blob or as a manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Child<'a> {
     Blob(&'a Descriptor),
@@ -83,7 +83,7 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// Whether both have the same content and the same part of the repository, so that one check is enough.
+    /// Whether both name the same content and need the same kind of link, so that one check is enough.
     pub fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Blob(one), Self::Blob(other)) => one.digest == other.digest,

@@ -12,7 +12,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[debug("{_0}")]
 pub struct Name(Arc<str>);
 
-/// A text that is not a repository name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error("the repository name is longer than 255 bytes")]

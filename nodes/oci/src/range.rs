@@ -11,7 +11,6 @@ pub struct ContentRange {
     pub last: u64,
 }
 
-/// The range is malformed, or its end is before its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the Content-Range of a chunk must be <first byte>-<last byte>")]
 pub struct RangeError;

@@ -64,7 +64,6 @@ pub enum Reference {
     Digest(Digest),
 }
 
-/// A text that is neither a tag nor a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     #[error(transparent)]

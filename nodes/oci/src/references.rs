@@ -133,7 +133,7 @@ impl<'de, F: FnMut(&str, &RawValue)> Visitor<'de> for Each<F> {
     }
 }
 
-/// A key. May contain an unpaired surrogate, which a string cannot.
+/// A key of a JSON object. It may contain an unpaired surrogate, which a Rust string cannot.
 struct JsonKey(String);
 
 impl<'de> Deserialize<'de> for JsonKey {

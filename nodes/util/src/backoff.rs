@@ -42,7 +42,6 @@ impl Backoff {
         interval
     }
 
-    /// Starts again at the first delay.
     pub fn reset(&mut self) {
         self.doublings = 0;
     }

@@ -66,8 +66,8 @@ impl BufferBudget {
         self.limit.load(Ordering::Relaxed)
     }
 
-    /// An empty reservation for bytes that have arrived. Its holder frees them when they are
-    /// [wanted back](Self::wanted_back).
+    /// An empty reservation for received bytes. Its holder must free them when they are [wanted
+    /// back](Self::wanted_back).
     pub fn for_content(&'static self) -> Reservation {
         self.reservation(Purpose::Content)
     }
@@ -91,7 +91,6 @@ impl BufferBudget {
         self.content.load(Ordering::Relaxed)
     }
 
-    /// All reserved bytes.
     pub fn used(&self) -> usize {
         self.content() + self.connections.load(Ordering::Relaxed)
     }
@@ -100,12 +99,12 @@ impl BufferBudget {
         self.limit().saturating_sub(self.used())
     }
 
-    /// Whether content has more than half of its room.
+    /// Whether received content fills more than half of its share of the budget.
     pub fn is_short(&self) -> bool {
         self.free() < self.content()
     }
 
-    /// Returns when a transfer should free the content that it has held since then.
+    /// Returns when memory is short and a transfer has held its content for too long, counted from `since`.
     pub async fn wanted_back(&self, since: Instant) {
         sleep_until(since + SLOW_AFTER).await;
         while !self.is_short() {
@@ -145,7 +144,7 @@ impl Reservation {
         self.resize_within(bytes, 3)
     }
 
-    /// Counts memory that is in use already, with or without room. Others then get less.
+    /// Counts memory that is already in use, even beyond the limit. Other transfers then get less.
     pub fn charge(&mut self, bytes: usize) {
         let counter = self.budget.counter(self.purpose);
         if bytes > self.bytes {

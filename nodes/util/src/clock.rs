@@ -18,7 +18,6 @@ impl<T> fmt::Debug for dyn TimeSource<T> {
     }
 }
 
-/// The operating system's clock.
 pub fn system_clock() -> Clock {
     #[expect(clippy::disallowed_methods, reason = "this is the clock to take")]
     Arc::new(SystemTime::now)

@@ -1,4 +1,4 @@
-//! Values that may take longer to read than a request waits. A task of its own reads one, and later requests have it.
+//! A cache for values that are too slow to read within a request. A background task reads them for later requests.
 
 use std::fmt::Display;
 use std::hash::Hash;
@@ -45,18 +45,18 @@ pub struct Reading<V> {
 }
 
 impl<V> Reading<V> {
-    /// The time since its end.
+    /// The time since the reading ended.
     pub fn age(&self) -> Duration {
         self.began.elapsed().saturating_sub(self.took)
     }
 
-    /// Whether another reading would take too large a part of the time.
+    /// Whether the reading is too recent to repeat, compared with how long it took.
     pub fn is_fresh(&self) -> bool {
         self.age() <= self.took.saturating_mul(REUSE)
     }
 }
 
-/// The last reading for each of the recently used keys. The readings of one key take turns.
+/// Caches the last reading of each recently used key. Only one reading of a key runs at a time.
 #[derive(derive_more::Debug)]
 #[debug("Refreshed")]
 pub struct Refreshed<K, V> {
@@ -95,7 +95,7 @@ impl<K: Hash + Eq + Clone, V: Send + Sync + 'static> Refreshed<K, V> {
         self.entries.lock().get(key)?.last.lock().clone()
     }
 
-    /// Also drops the result of a reading that is running.
+    /// Forgets the value of a key, and the result of a reading that is running.
     pub fn forget(&self, key: &K) {
         self.entries.lock().pop(key);
     }
@@ -166,7 +166,7 @@ impl<K: Hash + Eq + Clone, V: Send + Sync + 'static> Refreshed<K, V> {
         }
     }
 
-    /// A reading that `suffices` or begins after this call. `None` if there is none after `wait`; a running one goes on.
+    /// Returns a reading that `suffices` or begins after this call. `None` after `wait`; the reading then continues.
     pub async fn read_unless<E: Display + Send + 'static>(
         &self,
         key: &K,

@@ -15,7 +15,7 @@ pub fn release_number(version: &str) -> &str {
     version.split('+').next().unwrap_or_default()
 }
 
-/// All builds before 1.0.0 call themselves 0.1.0.
+/// Whether a version is older than 1.0.0. All those builds call themselves 0.1.0.
 pub fn is_outdated(version: &str) -> bool {
     release_number(version) == "0.1.0"
 }

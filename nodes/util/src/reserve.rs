@@ -38,7 +38,7 @@ impl Reserve {
         Self(file.with_file_name("reserve"))
     }
 
-    /// Sets aside as much of it as the disk has.
+    /// Creates the reserve, or as much of it as fits on the disk.
     pub fn create(&self) {
         let _at_the_next_refill = fs::create_dir_all(&self.0).and_then(|()| self.fill());
     }

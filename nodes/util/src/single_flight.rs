@@ -82,7 +82,6 @@ where
         Flight(receiver)
     }
 
-    /// The number of calls in progress.
     pub fn running(&self) -> usize {
         self.0.lock().len()
     }

@@ -25,19 +25,19 @@ impl Supervisor {
         Self { stop, tasks }
     }
 
-    /// A wait for `tasks` includes the workers.
+    /// Adds the workers to `tasks`, so that a wait for those includes them.
     #[must_use]
     pub fn tracked_by(self, tasks: TaskTracker) -> Self {
         Self { tasks, ..self }
     }
 
-    /// Starts a worker that is dropped at the end, at any `await`.
+    /// Starts a worker that is dropped, at any `await`, when the supervisor ends.
     pub fn spawn(&self, name: &'static str, work: impl Future + Send + 'static) {
         let work = work.map(drop).boxed();
         self.spawn_graceful(name, self.stop.clone().run_until_cancelled_owned(work));
     }
 
-    /// The same for a step that follows each pause of `interval`, with a clone of `state`.
+    /// Starts such a worker that runs `step` after each pause of `interval`, with a clone of `state`.
     pub fn every<S: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
         &self,
         name: &'static str,

@@ -84,7 +84,7 @@ impl Age {
         }
     }
 
-    /// `3 hours ago`
+    /// The age as text, such as `3 hours ago`.
     pub fn ago(&self) -> String {
         let (count, unit) = match self.0.as_secs() {
             0..MINUTE => return "just now".to_owned(),

@@ -8,7 +8,7 @@ static IS_SHORT: AtomicBool = AtomicBool::new(false);
 /// Shorter times would leave no slack on a busy machine.
 const DIVISOR: u32 = 4;
 
-/// Only a build with debug assertions obeys: processes on one store must agree on these times, or their fences do not hold.
+/// Shortens the times, in builds with debug assertions only: processes on one store must agree on them, or fences fail.
 pub fn shorten_times() {
     IS_SHORT.store(true, Ordering::Relaxed);
 }

@@ -19,7 +19,7 @@ use crate::{AdminCommand, AdminReply, Envelope, Replies, StopReason};
 const IMAGES_AT_ONCE: usize = 150;
 const REPAIRS_AT_ONCE: usize = 120;
 
-/// The way to a server.
+/// A client that sends commands to a running server.
 #[derive(derive_more::Debug)]
 pub enum AdminClient {
     Socket(PathBuf, Codec),

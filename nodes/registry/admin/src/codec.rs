@@ -13,7 +13,7 @@ pub(crate) const COMMAND_LIMIT: usize = 1 << 16;
 
 pub(crate) type Reader<'a> = &'a mut (dyn AsyncBufRead + Unpin + Send);
 
-/// The path of a socket or a file tells its codec.
+/// The encoding of commands and replies. The path of the socket or file decides which one applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
     Json,
@@ -51,7 +51,7 @@ impl Codec {
         }
     }
 
-    /// A reply of a later release becomes a warning.
+    /// Decodes a reply. An unknown one, from a later release, becomes a warning.
     pub(crate) fn read_reply(self, to: &AdminCommand, line: String) -> Option<AdminReply> {
         let reply = match self {
             Self::Json => serde_json::from_str(&line).ok(),

@@ -1,4 +1,4 @@
-//! When a requested collection happens, and what it frees.
+//! Sums up the events of a requested collection, to tell the operator what it frees and when.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub struct CollectTotals {
 }
 
 impl CollectTotals {
-    /// At the start of a wait, returns what will be freed and when.
+    /// Adds an event to the sums. If it begins a wait, returns a sentence on what will be freed and when.
     pub fn add(&mut self, event: &CollectEvent) -> Option<String> {
         match *event {
             CollectEvent::Marked { bytes, .. } => self.planned = bytes,
@@ -48,7 +48,7 @@ impl CollectTotals {
         None
     }
 
-    /// Adds the event of an immediate collection, and returns the sentences that a person wants of it.
+    /// Adds an event of `garbage-collect --now`, and returns the sentences to print for it.
     pub fn summarize(&mut self, event: &CollectEvent) -> Vec<String> {
         let plan = self.add(event);
         let sentence = match *event {

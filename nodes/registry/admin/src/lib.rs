@@ -99,7 +99,7 @@ pub struct Requester {
     pub request: String,
 }
 
-/// A part of the response to a command. A server that stops sends no last reply.
+/// One reply in the response to a command. If the server stops, the final reply is missing.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AdminReply {
@@ -117,18 +117,18 @@ pub enum AdminReply {
     End(Result<(), String>),
 }
 
-/// Its receiver may be gone: only a command for mirrors ends then.
+/// Sends replies to the client. If the client has disconnected, only a command for mirrors ends.
 pub type Output = mpsc::UnboundedSender<AdminReply>;
 pub type Replies = mpsc::UnboundedReceiver<AdminReply>;
 
-/// A command in the mailbox. Each leader reads it again, until it has ended.
+/// The id and time of a command in the mailbox. Each new leader reads the command again, until it has ended.
 #[derive(Debug, Clone, Copy)]
 pub struct PostedCommand {
     pub id: Uuid,
     pub at: Timestamp,
 }
 
-/// The server behind a socket or the mailbox.
+/// Carries out the commands that arrive at a socket or in the mailbox.
 pub trait Handler: Clone + Send + Sync + 'static {
     fn backend(&self) -> &Backend;
 

@@ -133,14 +133,13 @@ pub struct ImageReference {
     pub reference: Reference,
 }
 
-/// `team/app:v1`, or `team/app` for all tags of the repository.
+/// Selects one tag (`team/app:v1`), or all tags of a repository (`team/app`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TagSelection {
     pub repository: Name,
     pub tag: Option<Tag>,
 }
 
-/// A text that is not a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an image; write for example team/app:v1, without the host of the registry")]
 pub struct InvalidRetentionCommand(String);
@@ -223,7 +222,7 @@ macro_rules! serialized_as_text {
 }
 serialized_as_text!(ImageReference, TagSelection);
 
-/// A hash for each setting, as text: `immutable=4f53…,retention.rules=0b9c…`.
+/// A hash of each setting that affects retention, as text: `immutable=4f53…,retention.rules=0b9c…`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionFingerprint(pub BTreeMap<String, String>);
 

@@ -72,7 +72,7 @@ impl Schedule {
     /// A delay that stands for the whole interval.
     pub const INTERVAL: Duration = Duration::MAX;
 
-    /// The defaults: each delay is a minute.
+    /// A schedule with this interval, in which all other delays are a minute.
     pub fn every(interval: Option<Duration>) -> Self {
         let minute = Duration::from_mins(1);
         Self {
@@ -90,10 +90,10 @@ impl Schedule {
     }
 }
 
-/// The delay until the next run; `None` leaves its time as it is.
+/// The delay until a job's next run; `None` keeps the time that is already scheduled.
 pub type NextRun = Result<Option<Duration>, StopReason>;
 
-/// A run at the leading node.
+/// The context of one run of a job at the leading node.
 #[derive(Debug)]
 pub struct Turn<'a> {
     /// Otherwise [`Job::poll`] has found work.
@@ -141,7 +141,7 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// Runs the job until the drain.
+    /// Runs the job whenever it is due, until the server shuts down.
     pub async fn run<J: Job>(self, mut job: J) {
         let schedule = job.schedule();
         let mut due = schedule.due_after(schedule.first_delay);

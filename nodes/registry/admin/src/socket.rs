@@ -34,7 +34,7 @@ pub struct AdminSocket {
 }
 
 impl AdminSocket {
-    /// The caller holds the lock in the directory, so a socket that is there is stale. Logs a failure.
+    /// Opens the sockets, and logs a failure. The caller holds the directory's lock, so an existing socket is stale.
     pub fn open_all(directory: &Path) -> Vec<Self> {
         let earlier = [legacy::TOKEN_SOCKET, legacy::SOCKET].map(|it| (it, Codec::Legacy));
         let all = [(SOCKET, Codec::Json)].into_iter().chain(earlier);
@@ -62,7 +62,7 @@ impl AdminSocket {
         })
     }
 
-    /// Answers until the drain.
+    /// Answers commands until the server shuts down.
     pub async fn serve(self, handler: impl Handler, drain: CancellationToken) {
         let mut clients = JoinSet::new();
         while let Some(accepted) = drain.run_until_cancelled(self.listener.accept()).await {

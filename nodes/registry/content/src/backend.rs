@@ -1,4 +1,4 @@
-//! Shared by the services of the registry.
+//! The state that all services of this crate share.
 
 mod damage;
 pub(crate) mod gc_guard;
@@ -177,7 +177,7 @@ impl Backend {
         !matches!(self.store.name(), "filesystem" | "inmemory")
     }
 
-    /// Reports a refusal that is no result of a call to the store: that of a stream, a removal, or the log of sessions.
+    /// Records a failed write that the driver's wrapper does not see: of a stream, a removal, or the session log.
     pub fn write_failed(&self, error: &RegistryError) {
         let refusal = match error {
             RegistryError::Store(error) => PushRefusal::of(error),
@@ -210,8 +210,8 @@ impl Backend {
         self.journal.close().await;
     }
 
-    /// Describes content that the cache knows, if its link and its bytes still exist as far as the store can tell for
-    /// free: a client that is told of them does not upload them again.
+    /// Looks content up in the cache, and confirms that its link and bytes still exist if the store can check that
+    /// cheaply. A client that gets this answer does not upload the content again.
     pub(crate) async fn known_to_exist(
         &self,
         generation: ReadGeneration,
@@ -229,7 +229,7 @@ impl Backend {
         Ok(None)
     }
 
-    /// The read generation with which a pull takes what a running read of [`Self::reads`] finds.
+    /// The generation under which a pull may share a running read of [`Self::reads`]. `None` if it may not.
     pub(crate) fn sharing_generation(
         &self,
         generation: ReadGeneration,

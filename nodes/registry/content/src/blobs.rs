@@ -45,7 +45,7 @@ pub struct FoundBlob {
 }
 
 impl FoundBlob {
-    /// A blob of a mirror that the repository does not have yet. `content` is absent if no client reads it.
+    /// A blob that a mirror has not stored yet. `content` is absent if the client wants no body.
     pub fn not_stored(digest: &Digest, size: u64, content: Option<Box<dyn FileContent>>) -> Self {
         let opened = content.map(|object| OpenFile {
             size,

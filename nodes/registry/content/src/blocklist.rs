@@ -94,8 +94,8 @@ impl Blocklist {
         })
     }
 
-    /// As [`find`](Self::find), and also for a blocked layer of the manifest: a client may have that layer already. The
-    /// bytes must match the digest.
+    /// As [`find`](Self::find), but a blocked layer also blocks the manifest, since a client may have that layer already.
+    /// The bytes must match the digest.
     pub fn find_manifest(&self, digest: &Digest, bytes: &[u8]) -> Option<BlockedContent> {
         if self.is_empty() {
             return None;
@@ -159,7 +159,7 @@ impl Blocklist {
         unread.cloned().collect()
     }
 
-    /// Reads the blocked digests that may be indexes. The disk cache comes first, since it serves pulls in an outage.
+    /// Reads each blocked index, to block its platforms. The disk cache comes first: it serves pulls in an outage.
     pub async fn read_platforms(&self, reader: &ManifestReader, disk: &DiskCache) {
         let read = |digest: Digest| async move {
             if let Some(bytes) = disk.read(&digest, LARGEST_INDEX).await {
@@ -189,7 +189,7 @@ impl Blocklist {
         }
     }
 
-    /// Reads platforms after each change of the list, and of indexes that arrive later.
+    /// Keeps the platforms of blocked indexes current, as the list changes and as such indexes are stored.
     pub async fn watch(&self, reader: &ManifestReader, disk: &DiskCache) {
         let mut pause = FIRST_PAUSE;
         loop {

@@ -36,7 +36,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Interval between new Redis generations while no deletion waits for one: it bounds the cost of an unstable Redis.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct CacheInvalidation(Arc<InvalidationState>);
 

@@ -1,7 +1,7 @@
 //! Listing repositories, in byte order of their names, a page at a time.
 //!
-//! Directories nest as names do, but `a-b` sorts before `a/b` and after `a`. So a walk keeps its open steps in the order of
-//! the first name that each can find, and takes the first ones side by side.
+//! Directories nest as names do, but `a-b` sorts before `a/b` and after `a`. So the walk orders its pending directories by
+//! the first name that each can contain, and reads the first few concurrently.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +98,7 @@ async fn page(
     Ok(Page::cut(found, limit))
 }
 
-/// Passes all repositories, or those below a namespace, for work in the background.
+/// Iterates over all repositories, or those below a namespace, for background work.
 #[derive(Debug)]
 pub struct RepositoryNames {
     namespace: Option<Name>,

@@ -37,7 +37,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The tag gets an image back, without a new push.
+    /// Whether the tag gets an image back without a new push.
     pub fn is_restoration(self) -> bool {
         matches!(self, Self::Restore | Self::Repair)
     }
@@ -77,7 +77,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The actor is the registry itself.
+    /// A change that the registry makes itself, without a user.
     pub fn of(cause: Cause) -> Self {
         Self {
             cause,
@@ -156,7 +156,7 @@ impl LinkChange {
         }
     }
 
-    /// The digest that has lost the tag.
+    /// The digest that the tag pointed to before, if that has changed.
     pub fn previous(&self) -> Option<&Digest> {
         self.old.as_ref().filter(|_| self.old != self.new)
     }
@@ -171,13 +171,13 @@ pub enum ContentChange<'a> {
     RemovalsEnded,
 }
 
-/// A feature that follows the changes of this process.
+/// A feature that is notified of each change of content in this process.
 pub trait ChangeListener: Send + Sync {
     /// Awaited before the change is acknowledged.
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()>;
 }
 
-/// The references are weak, since listeners own the backend that has this list.
+/// The listeners of a backend. They own the backend, so the references to them are weak.
 #[derive(Debug, Default)]
 pub struct ChangeListeners(RwLock<Vec<Weak<dyn ChangeListener>>>);
 
@@ -186,7 +186,7 @@ impl ChangeListeners {
         self.0.write().push(Arc::<L>::downgrade(listener));
     }
 
-    /// Side by side: a listener that waits for the storage delays no other.
+    /// Notifies all listeners concurrently, so that one which waits for the storage delays no other.
     pub async fn notify(&self, change: ContentChange<'_>) {
         let mut calls = Vec::new();
         for listener in self.0.read().iter().filter_map(Weak::upgrade) {

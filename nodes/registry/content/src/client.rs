@@ -20,7 +20,7 @@ pub async fn with_client<T>(left: CancellationToken, work: impl Future<Output = 
     LEFT.scope(left, work).await
 }
 
-/// Always false outside of requests.
+/// Whether the client of the current request has disconnected. Always false outside of requests.
 pub(crate) fn has_left() -> bool {
     LEFT.try_with(CancellationToken::is_cancelled)
         .unwrap_or(false)

@@ -39,7 +39,7 @@ const CLEARED_ONE_BY_ONE: usize = 1000;
 /// Finds the condemned objects that pushes need between two of their requests.
 type PushVetoes<'a> = &'a (dyn Fn(Arc<CollectionView>) -> BoxFuture<'a, Vec<GcObject>> + Sync);
 
-/// The collection, as this node knows it.
+/// This node's copy of the state of the garbage collection.
 #[derive(Debug, Default)]
 pub struct CollectionView {
     pub stamp: CollectionStamp,
@@ -71,13 +71,12 @@ impl CollectionView {
         (self.stamp.version << 1) | u64::from(!self.condemned.is_empty())
     }
 
-    /// Whether a request for the object has to ask the metadata service.
+    /// Whether the object is selected for removal, so that a request for it must ask the metadata service.
     pub fn is_condemned(&self, object: &GcObject) -> bool {
         self.condemned.contains(object)
     }
 }
 
-/// Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("CollectionTracker({:?})", self.view().stamp)]
 pub struct CollectionTracker(Arc<CollectionTrackerState>);
@@ -99,7 +98,7 @@ struct CollectionTrackerState {
 }
 
 impl CollectionTracker {
-    /// Follows the collections and the deletions of all nodes, for ever.
+    /// Applies the state of collections, and the deletions of other nodes, at this node. Never returns.
     pub async fn follow(&self, lease: Lease, metrics: CollectionMetrics, pushes: PushVetoes<'_>) {
         let deletions = async {
             if !lease.is_unlimited() {
@@ -112,7 +111,7 @@ impl CollectionTracker {
         );
     }
 
-    /// Loads what an earlier process condemned, where this one is alone on its store. Call it before serving.
+    /// For a single registry: loads the objects that an earlier process selected for removal. Call it before serving.
     pub async fn begin_alone(&self) -> Result<(), Unavailable> {
         self.begin(SINGLE_NODE_EPOCH).await
     }
@@ -141,7 +140,7 @@ impl CollectionTracker {
         }
     }
 
-    /// The address of the node that leads, or is the first to.
+    /// The address of the leading node, or else of the node that would lead next.
     pub async fn leader_address(&self) -> Option<String> {
         let nodes = self.0.metadata.cluster_view().await.ok()?.nodes;
         let holder = self.view().holder;
@@ -182,7 +181,7 @@ impl CollectionTracker {
         Arc::clone(&view)
     }
 
-    /// The version of the view, and whether any object is condemned in it.
+    /// The version of this node's view of the collection, and whether any object is condemned in it.
     pub fn version(&self) -> (u64, bool) {
         let packed = self.0.version.load(Ordering::SeqCst);
         (packed >> 1, packed & 1 == 1)
@@ -240,7 +239,7 @@ impl CollectionTracker {
         waited.is_ok()
     }
 
-    /// Takes condemned objects off the list: a request needs them.
+    /// Takes objects off the list of those to remove, because a request needs them.
     pub async fn rescue(
         &self,
         version: u64,

@@ -83,7 +83,7 @@ pub enum RegistryError {
     QuotaExceeded(QuotaRefusal),
     #[error("{0}")]
     Unsupported(&'static str),
-    /// A doubtful setting has switched the removal off.
+    /// A setting that seems mistyped has switched the removal off.
     #[error("{0}")]
     SwitchedOff(String),
     /// Out of memory, slots or time for this request at the moment.

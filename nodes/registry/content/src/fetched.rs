@@ -10,8 +10,8 @@ use crate::backend::gc_guard::GcGuard;
 use crate::backend::links::{link_to, record_fetched};
 use crate::error::RegistryError;
 
-/// Links a fetched manifest, and records it and the tags that are about to point to it. A link that exists stays
-/// as it is, and gets no record: the manifest may have been pushed.
+/// Links a fetched manifest, and records it and its tags as fetched. An existing link stays as it is and gets no record,
+/// since the manifest may have been pushed.
 pub async fn link_manifest(
     backend: &Backend,
     guard: &GcGuard,

@@ -1,4 +1,4 @@
-//! The holds of one repository, for reports: the collector's reader and rule, with manifests from the cache.
+//! Finds out why each manifest of a repository is kept, for reports. It applies the rule of the garbage collection.
 
 use std::collections::HashMap;
 use std::slice;
@@ -29,7 +29,7 @@ const OTHERS_WITHIN: Duration = Duration::from_secs(10);
 
 type StoreHolds = HashMap<ManifestKey, Hold>;
 
-/// Reads the repositories of one report. It reads the records once.
+/// Reads repositories for one report. The records of retention are read only once.
 #[derive(Debug)]
 pub struct ImageReader {
     pub store: Arc<dyn Driver>,
@@ -54,7 +54,7 @@ pub struct RepositoryImages {
     graph: ManifestGraph,
 }
 
-/// The top of a tree of manifests without a tag.
+/// A manifest without a tag that is no part or referrer of another manifest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UntaggedImage {
     pub pushed: Option<SystemTime>,
@@ -82,7 +82,7 @@ impl ImageReader {
         Ok(self.records.get_or_try_init(read).await?)
     }
 
-    /// Finds the holds. If all manifests have a tag, none is read.
+    /// Reads a repository, and finds why each manifest is kept. If all manifests have a tag, none is read.
     pub async fn read(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.list(name, true).await?;
         if images.view.without_tag().next().is_some() {
@@ -93,7 +93,7 @@ impl ImageReader {
         Ok(images)
     }
 
-    /// For holds that are printed: an index in any repository may keep an image that its own has released.
+    /// As `read`, but also checks whether an index in another repository keeps an image that looks like garbage here.
     pub async fn report(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.read(name).await?;
         let wait = self.index.as_ref().map_or(Duration::MAX, |_| OTHERS_WITHIN);
@@ -137,7 +137,7 @@ impl ImageReader {
         Ok(all)
     }
 
-    /// Finds the holds, and reads only the manifests that the subject index does not know. The others lack their layers.
+    /// As `read`, but skips the manifests that the subject index knows. The result lacks the layers of those.
     pub async fn read_indexed(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.list(name, false).await?;
         self.load_indexed(&mut images.inventory, &images.view).await;
@@ -157,7 +157,7 @@ impl ImageReader {
         }
     }
 
-    /// Reads the tags, and the manifests that have none. Some questions need no more.
+    /// Reads only the tags and the untagged manifests. `decide` reads the rest.
     pub async fn read_untagged(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.list(name, false).await?;
         let (inventory, view) = (&mut images.inventory, &images.view);
@@ -240,7 +240,7 @@ impl RepositoryImages {
         named.copied().filter(|id| !linked.contains(id)).collect()
     }
 
-    /// These manifests, those in them, and all that refer to any of them, also through others.
+    /// These manifests, the manifests that they list, and all referrers of those, recursively.
     pub fn below(&self, mut roots: Vec<Digest>) -> Vec<Digest> {
         let known = &self.inventory.digests;
         let ids = roots.iter().filter_map(|it| known.find(it));

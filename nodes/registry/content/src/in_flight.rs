@@ -12,7 +12,6 @@ use tokio::sync::Notify;
 /// A megabyte, and ten minutes of a hundred layers a second.
 const REMEMBERED_LAYERS: usize = 1 << 16;
 
-/// Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct InFlightRequests(Arc<InFlightState>);
 
@@ -76,8 +75,8 @@ impl InFlightRequests {
         matching.into_iter().cloned().collect()
     }
 
-    /// Waits for the present writes that reference one of these objects. For a manifest, all writes of manifests to its
-    /// repository count: a push may move the tag that a client is deleting.
+    /// Waits for the running writes that reference one of these objects. For a manifest, it waits for all pushes of
+    /// manifests to its repository, since a push may move the tag that a client is deleting.
     pub(crate) async fn writes_ended(&self, objects: &HashSet<&GcObject>) {
         let repositories: HashSet<&Name> = objects
             .iter()

@@ -82,7 +82,7 @@ impl Journal {
         Ok(History::new(name, entries))
     }
 
-    /// The same for showing and sorting tags: after a failure, they have the times of their files.
+    /// The history from which to show and sort tags. It is empty after a failure, so that file times apply.
     pub async fn push_times(&self, name: &Name, tag: Option<&Tag>) -> History {
         match tokio::try_join!(self.read(name, tag), StoreCopy::find(&*self.store)) {
             Ok((history, copy)) => History { copy, ..history },

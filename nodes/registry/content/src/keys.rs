@@ -22,7 +22,7 @@ pub struct SigningKeys {
     second: Option<Arc<SecondKey>>,
 }
 
-/// A configured secret beside the ring, which has the generated secrets or the other configured one.
+/// A second configured secret, which is valid while `http.secret` is being changed.
 struct SecondKey {
     tokens: SessionTokens,
     /// It is `http.previoussecret`, not `http.secret`.
@@ -47,7 +47,7 @@ struct SigningKey {
 }
 
 impl SigningKeys {
-    /// The configured secret of the ring; `None` if the ring has the generated secrets.
+    /// The configured main secret; `None` if the generated secrets of the metadata service are the main ones.
     pub fn fixed_secret(http: &HttpSettings) -> Option<&Secret> {
         let was_generated = http.previous_secret == Some(PreviousHttpSecret::Generated);
         http.secret.as_ref().filter(|_| !was_generated)
@@ -77,7 +77,7 @@ impl SigningKeys {
         }
     }
 
-    /// The key of a configured secret for the purpose that the label names.
+    /// Derives a key from a configured secret, for the purpose that the label names.
     pub fn key_of(secret: &Secret, label: &str) -> [u8; 32] {
         SessionTokens::new(secret.expose().as_bytes()).key_for(label)
     }

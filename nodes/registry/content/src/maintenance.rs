@@ -26,7 +26,6 @@ const ORPHANED_AFTER: Duration = Duration::from_hours(24);
 /// Metrics are scraped less often than this.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// The result of a clean-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reclaimed {
     pub temporary_files: usize,

@@ -29,8 +29,8 @@ pub struct ManifestReader {
     memory: MemoryBudget,
 }
 
-/// A manifest in memory, with the permit for it. Large manifests are not kept until a client has read them: they are
-/// streamed.
+/// A manifest in memory, with its share of the memory budget. Large manifests are streamed to clients instead, since a
+/// client may read slowly.
 #[derive(Debug)]
 pub struct ManifestContent {
     pub bytes: Bytes,
@@ -91,7 +91,7 @@ impl ManifestReader {
         }
     }
 
-    /// A reader with the same cache and memory.
+    /// A reader with the same cache and memory budget that reads the store through `reads`.
     pub(crate) fn through(&self, reads: SharedReads) -> Self {
         Self {
             reads,
@@ -99,12 +99,12 @@ impl ManifestReader {
         }
     }
 
-    /// For work that reads many manifests once.
+    /// A reader without a cache, for work that reads many manifests once.
     pub fn uncached(store: Arc<dyn Driver>) -> Self {
         Self::new(store, Cache::of_manifests(0))
     }
 
-    /// A manifest's bytes never change, so the cache has them without asking the store.
+    /// Reads a manifest. Its bytes never change, so a cached copy needs no request to the store.
     pub async fn content(&self, digest: &Digest) -> Result<Option<ManifestContent>, RegistryError> {
         if let Some(cached) = self.cache.manifest(digest) {
             return Ok(Some(ManifestContent::cached(cached)));
@@ -124,7 +124,7 @@ impl ManifestReader {
         }
     }
 
-    /// `None` if the content is missing or damaged.
+    /// The digests that a manifest references. `None` if it is missing or damaged.
     pub async fn references(&self, digest: &Digest) -> Result<Option<References>, RegistryError> {
         Ok(self.peek(digest).await?.map(|it| References::of(&it)))
     }

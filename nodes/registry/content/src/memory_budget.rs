@@ -51,7 +51,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Bytes that count against the budget until the last reference is dropped. `None` without enough memory now.
+    /// Wraps bytes so that they count against the budget until they are dropped. `None` if the budget has no room.
     pub fn hold(&self, bytes: Vec<u8>) -> Option<Bytes> {
         let permits = self.permits(bytes.len() as u64);
         let permit = Arc::clone(&self.kib).try_acquire_many_owned(permits).ok()?;
@@ -91,12 +91,12 @@ impl Slots {
         }
     }
 
-    /// For a list of more than a few names.
+    /// The slot that a request needs for a list of more than a few names.
     pub(crate) fn long_list(&self) -> Slot<'_> {
         Slot::at(&self.long_lists, "too many long lists are requested")
     }
 
-    /// For referrers above the size limit, one or all together: each can be as long as a manifest.
+    /// The slot that a request needs for large referrers: each can be as long as a manifest.
     pub(crate) fn long_referrers(&self) -> Slot<'_> {
         Slot::at(
             &self.long_referrers,

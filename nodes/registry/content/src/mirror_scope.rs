@@ -18,7 +18,7 @@ pub fn mirror_scope(config: &Config) -> MirrorScope {
     }
 }
 
-/// A doubtful section may mean longer periods than it says, and a command's file may lack the server's section.
+/// How long pulls and undo lists keep images. A period is unknown if its section is missing or seems mistyped.
 pub fn hold_periods(config: &Config) -> HoldPeriods {
     let is_certain =
         config.suspects.retention().is_none() && config.suspects.collection().is_none();

@@ -1,5 +1,5 @@
-//! Why content is missing. Unless it is damaged, clients only learn that it is, as from the CNCF registry; the log has the
-//! reason.
+//! Why content is missing. The log has the reason. Clients get a plain "unknown", as from the CNCF registry, unless the
+//! content is damaged.
 
 use roadstead_metadata_client::Outcome;
 

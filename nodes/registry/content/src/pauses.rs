@@ -64,7 +64,7 @@ impl PauseDetector {
         ticked > 0 && u128::from(now.saturating_sub(ticked)) > (TICK + PAUSE).as_millis()
     }
 
-    /// Whether a request may be older than the last pause.
+    /// Whether a pause ended so recently that a request may have arrived before or during it.
     pub(crate) fn ended_recently(&self) -> bool {
         let (now, woke) = (self.now(), self.0.woke.load(Ordering::Relaxed));
         let is_recent = u128::from(now.saturating_sub(woke)) < RECENT.as_millis();

@@ -1,4 +1,4 @@
-//! The problems of this process that wait for an operator. Status, `/readyz` and the metrics read them here.
+//! The problems of this process that need an operator. The status page, `/readyz` and the metrics read them here.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -26,7 +26,7 @@ pub struct PushRefusal {
 }
 
 impl PushRefusal {
-    /// `None` for a failure that may end by itself, such as a timeout.
+    /// Classifies an error. `None` for a failure that may end by itself, such as a timeout.
     pub fn of(error: &StoreError) -> Option<Self> {
         let cause = match error {
             StoreError::Full(_) => "full",
@@ -66,12 +66,12 @@ impl Problems {
         of_push.or_else(|| Some(self.of_records.lock().values().next()?.0.clone()))
     }
 
-    /// The store, with each of its refused writes reported here.
+    /// Wraps the store, so that each write that it refuses is recorded here.
     pub(crate) fn watch(self: &Arc<Self>, store: Arc<dyn Driver>) -> Arc<dyn Driver> {
         Arc::new(Intercepted::with(store, RefusalWatch(Arc::clone(self))))
     }
 
-    /// A new blob or a manifest was stored. That speaks for all writes, except where a permission is missing for some paths.
+    /// Clears refused writes after a new blob or a manifest was stored. A denied permission for other paths may remain.
     pub(crate) fn write_succeeded(&self) {
         let had_refused_all = self.of_write.lock().take().is_some();
         self.of_records.lock().retain(|_, (refusal, at)| {
@@ -84,7 +84,7 @@ impl Problems {
         self.others.lock().insert(kind, (count, sentence.into()));
     }
 
-    /// By kind, also those that have ended.
+    /// All problems by kind, including those that have ended.
     pub fn all(&self) -> BTreeMap<&'static str, (usize, String)> {
         self.others.lock().clone()
     }

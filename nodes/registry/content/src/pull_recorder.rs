@@ -48,7 +48,7 @@ pub struct PullRecorder {
     clock: Clock,
     rules: Option<RetentionRules>,
     in_use: Duration,
-    /// `in_use`, unless the settings are doubtful: a save moves the ends of earlier pulls to it.
+    /// `in_use`, unless the settings seem mistyped: a save moves the ends of earlier pulls to it.
     period: Option<Duration>,
     ignored: Vec<String>,
     is_in_cluster: bool,
@@ -101,7 +101,8 @@ impl PullRecorder {
         }
     }
 
-    /// Adopts the pulls in a local directory, and leaves there those that the store refuses. Only with rules.
+    /// Keeps pulls in this directory while the store refuses them, and loads those that are there. Needs retention
+    /// rules.
     pub fn keep_unsaved_in(&self, directory: &Path) -> io::Result<()> {
         if self.rules.is_some() {
             let (local, pulls) = UnsavedPulls::read(directory)?;
@@ -205,7 +206,8 @@ impl PullRecorder {
         Ok(())
     }
 
-    /// Stores the ends for this server's period: release 1.0.0 and processes without a `retention` section go by them.
+    /// Rewrites the pull records for this server's `inuse`. Release 1.0.0 and processes without that setting rely on
+    /// them.
     pub async fn apply_period(&self) -> Result<(), CollectError> {
         if PullTimes::has_other_period(&*self.store, self.in_use).await? {
             self.save(&[]).await?;
@@ -238,7 +240,7 @@ impl PullRecorder {
         Arc::make_mut(&mut self.saved.lock().0).retain(is_kept);
     }
 
-    /// Saves until cancelled, and then once more. With rules, the record begins at once.
+    /// Saves pulls until cancelled, and then once more. With retention rules, it writes the first record at once.
     pub async fn keep_saving(&self, cancelled: &CancellationToken) {
         let saving = async {
             let mut last = self.rules.is_none().then(Instant::now);
@@ -277,7 +279,7 @@ impl PullRecorder {
         tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
     }
 
-    /// The manifests whose use is due to be saved, and is not. Ask before the saved ones are read.
+    /// The manifests that are in use by pulls which are not saved yet. Call it before reading the saved pulls.
     pub fn unsaved_uses(&self) -> Vec<ManifestKey> {
         let soon = Some(Timestamp::from((self.clock)()).plus(self.in_use / 2));
         let (saved, unsaved) = (self.saved(), self.unsaved.lock());

@@ -72,7 +72,7 @@ pub(crate) async fn receive(
     Ok((stage.finish().await?, received))
 }
 
-/// Stores a body outside of any session. `None` if it is longer than the limit.
+/// Stages a body that belongs to no upload session. `None` if it is longer than the limit.
 pub async fn stage_up_to(
     store: &dyn Driver,
     hint: &str,

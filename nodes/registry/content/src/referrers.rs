@@ -27,7 +27,6 @@ const CANDIDATES_WITHOUT_SLOT: usize = 1000;
 /// Bytes of descriptors in one response, as the specification limits a manifest.
 const RESPONSE_BYTES: usize = 4 << 20;
 
-/// The parameters of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct ReferrersQuery<'a> {
     pub subject: &'a Digest,

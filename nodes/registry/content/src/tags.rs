@@ -24,7 +24,6 @@ use writer::TagEdit;
 /// Tags that a request lists before it needs a slot.
 const SHORT_LIST: usize = 1000;
 
-/// A page of a list.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Page<T> {
     pub items: Vec<T>,
@@ -127,7 +126,8 @@ impl Tags {
         self.apply(update, vec![edit]).await.map(|_| true)
     }
 
-    /// The version of a tag, and then its digest: if it moves in between, its removal fails. A torn link has no digest.
+    /// Reads a tag's version, then its digest, so that a removal fails if the tag moves in between. A damaged link has
+    /// no digest.
     pub async fn read_version(
         &self,
         name: &Name,

@@ -59,7 +59,8 @@ impl SessionTokens {
         Self { ids, states }
     }
 
-    /// A key for another purpose, which the label names. Neither reveals the keys of sessions, nor they it.
+    /// Derives a key for the purpose that the label names. It and the keys of sessions cannot be derived from each
+    /// other.
     pub(crate) fn key_for(&self, label: &str) -> [u8; HMAC_LEN] {
         let mac = self.states.clone().chain_update(b"key for ");
         mac.chain_update(label.as_bytes())
@@ -147,7 +148,7 @@ impl SessionTokens {
     }
 }
 
-/// The origin that an id encodes. It is valid only if [`is_minted`](SessionTokens::is_minted) says so.
+/// Decodes a session's id. The result is valid only if [`is_minted`](SessionTokens::is_minted) says so.
 pub(crate) fn origin(id: [u8; 16], repository: &Name) -> SessionOrigin {
     SessionOrigin {
         session: SessionId(id),

@@ -44,7 +44,6 @@ pub trait BlobObserver: fmt::Debug + Send + Sync {
     fn stored(&self, repository: &Name, bytes: u64);
 }
 
-/// The result of appending a chunk.
 #[derive(Debug)]
 pub struct AppendedChunk {
     /// The session at its new offset.
@@ -70,7 +69,7 @@ impl Chunk {
         }
     }
 
-    /// No bytes, for a session that has all of them.
+    /// An empty chunk, to complete a session that has all its bytes.
     pub fn empty() -> Self {
         Self::of(Body::new(futures::stream::empty(), Duration::ZERO, false))
     }

@@ -25,7 +25,7 @@ impl ContentId {
 /// Manifests and blobs, each once, with their bytes.
 pub type ContentSizes = HashMap<ContentId, u64>;
 
-/// Of a repository, or of all repositories in a namespace.
+/// The space that a repository takes, or all repositories in a namespace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SpaceUsage {
     /// Manifests and the blobs that they reference. Shared content counts once.
@@ -38,7 +38,6 @@ pub struct SpaceUsage {
     pub pushed: Option<SystemTime>,
 }
 
-/// The result of a count.
 #[derive(Debug, Default)]
 pub struct UsageReport {
     pub total: SpaceUsage,

@@ -1,4 +1,4 @@
-//! Limits marks to the objects that were unneeded at an earlier time.
+//! Selects the garbage that a mark reports: all of it, or only what was garbage at an earlier time.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -20,7 +20,7 @@ pub enum MarkExtent<'a> {
     },
 }
 
-/// A hash that names an object until it is written again. Keys are stored, so the function is frozen.
+/// A hash of an object and its file time, so it changes with each push. Keys are stored: never change the function.
 pub fn object_key(object: &GcObject, modified: Option<SystemTime>) -> u64 {
     let Timestamp(time) = modified.map(Timestamp::from).unwrap_or_default();
     let hash = Sha256::digest(match object {

@@ -1,7 +1,7 @@
-//! Finds unneeded objects while clients push.
+//! The *mark*: finds unneeded objects while clients push.
 //!
-//! A mark reads the store for a while, one part earlier and another later. That is safe: content that is referenced
-//! when a run settles stays referenced, is deleted, or is referenced again by a request that rescues it.
+//! A mark sees no snapshot, but reads the store part by part. That is safe: content that is referenced when a run's
+//! wait ends stays referenced, is deleted, or is referenced again by a request that rescues it.
 
 use roadstead_repository::{CollectError, Depth, Inventory};
 use roadstead_storage_driver::Driver;
@@ -9,7 +9,8 @@ use roadstead_storage_driver::Driver;
 use crate::extent::MarkExtent;
 use crate::plan::{MarkPolicy, MarkResult, RemovalPlan, UnneededObject};
 
-/// After an error, no object may be taken for unneeded. With the same inventory, later marks read only new content.
+/// Finds the garbage. After an error, nothing may be removed. Later marks with the same inventory read only new
+/// content.
 pub async fn mark(
     store: &dyn Driver,
     inventory: &mut Inventory,

@@ -100,7 +100,6 @@ pub enum GarbageReason {
     Unreferenced,
 }
 
-/// An object to remove.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
     pub(crate) reason: GarbageReason,
@@ -179,7 +178,7 @@ impl RemovalPlan {
         Ok(planner.plan)
     }
 
-    /// `None` for content of a repository with an invalid name.
+    /// The candidate as an object of the metadata service. `None` in a repository with an invalid name.
     pub(crate) fn object(&self, candidate: &Candidate) -> Option<GcObject> {
         let digest = candidate.digest.clone();
         let repository = || self.repositories.get(candidate.repository)?.name.clone();

@@ -13,8 +13,8 @@ use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, 
 const CHUNK: usize = 1000;
 const CONCURRENT_READS: usize = 16;
 
-/// Removes these objects while `still` confirms that the caller may; the store asks it before each step. Returns the
-/// objects that remain. After an error, any of them may remain.
+/// Removes these objects. Before each step, the store asks `still` whether the caller may continue. Returns the objects
+/// that remain. After an error, any of them may remain.
 ///
 /// Links go before the blobs that they lead to: an interrupted removal leaves no link without its blob. `entries` may
 /// have been read for more objects than these: reading them lists all tags of a repository.
@@ -27,7 +27,7 @@ pub async fn remove_objects(
     let (blobs, links): (Vec<&GcObject>, Vec<&GcObject>) = objects
         .iter()
         .partition(|object| matches!(object, GcObject::Data { .. }));
-    // An entry that remains does no harm: only a collection reads them.
+    // An entry that remains does no harm: it only records the tag's history.
     let entries = entries.take(links.iter().filter_map(|object| manifest(object)));
     store.remove_fenced(&entries, still).await?;
     let mut remaining = remove(store, &links, still).await?;
@@ -171,8 +171,8 @@ fn index_entry(tag: &StorePath, digest: &Digest) -> Result<StorePath, CollectErr
     below(tag, &digest_path(layout::INDEXES, digest))
 }
 
-/// Of these entries, the ones whose tag and manifest are both missing. A push that is still to write them does not miss
-/// its entry: only a collection reads it.
+/// Of these entries, the ones whose tag and manifest are both missing. A push that is still to write them may lose
+/// its entry, which only records the tag's history.
 async fn orphaned(
     store: &dyn Driver,
     repository: &StorePath,

@@ -127,7 +127,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Carries out a command of the web UI or of a remote client at the leading node, until the drain.
+    /// Sends a command of the web UI or of a remote client to the leading node. A shutdown ends it.
     pub async fn send(&self, envelope: Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
         let backend = self.backend();
         let sending = Box::pin(async {

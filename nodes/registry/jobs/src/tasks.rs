@@ -32,7 +32,7 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Jobs and commands run until `drain`.
+    /// Prepares the jobs. They and the commands run until `drain` is cancelled.
     pub fn new(
         content: &Arc<Content>,
         mirrors: &Mirrors,
@@ -72,13 +72,13 @@ impl Jobs {
         }
     }
 
-    /// Call it before serving, and end the result after the last request: open requests need some of its workers.
-    /// `sockets` are those of a single registry.
+    /// Starts the jobs. Call it before serving, and end the returned supervisor only after the last request, since
+    /// requests need some of its workers. `sockets` are those of a single registry.
     pub async fn start(self, sockets: Vec<AdminSocket>) -> Result<Supervisor, Unavailable> {
         self.start_checking(sockets, MAILBOX_INTERVAL).await
     }
 
-    /// `interval` is that of the check for commands in the store.
+    /// As `start`, with this `interval` between checks for commands in the store.
     pub(crate) async fn start_checking(
         self,
         sockets: Vec<AdminSocket>,

@@ -28,14 +28,14 @@ impl BlobDirectory {
         Ok(shards)
     }
 
-    /// Whether all of its digests are below this one.
+    /// Whether all digests of this directory sort before this digest.
     pub fn precedes(&self, digest: &Digest) -> bool {
         layout::blob(digest)
             .parent()
             .is_some_and(|its| self.path < its)
     }
 
-    /// Its entries with their files. No registry wrote an entry whose name is no digest.
+    /// The digests in this directory, each with its data file if that exists. Names that are no digests are skipped.
     pub async fn entries(
         &self,
         store: &dyn Driver,

@@ -15,8 +15,8 @@ pub struct CollectOptions {
     pub delete_untagged: bool,
 }
 
-/// Repositories are text, since a store may have invalid names. Only a running registry gives the reason why an object
-/// is unneeded. The sentences are those of the CNCF registry's `garbage-collect`: scripts read them.
+/// An event in the output of a collection. Its text is that of the CNCF registry's `garbage-collect`, which scripts
+/// read. Repositories are strings, since names may be invalid. Only a running registry says why an object is unneeded.
 #[derive(Debug, Clone, PartialEq, Eq, Display, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CollectEvent {
@@ -77,7 +77,7 @@ pub struct HeldManifests {
 }
 
 impl HeldManifests {
-    /// `holds` are those of the manifests in `views`.
+    /// Counts these manifests. `holds` has the hold of each manifest in `views`.
     pub fn count(views: &[RepositoryView], holds: &[Vec<Hold>]) -> Self {
         let deleted = |it: &RepositoryView| {
             let undoable = it.roots.undoable.keys();

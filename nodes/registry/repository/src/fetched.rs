@@ -51,8 +51,8 @@ impl FetchRecord {
         }
     }
 
-    /// Writes records, each with the time of its manifest's link. Tags go first: a manifest with a record is not
-    /// examined again.
+    /// Writes records, each with the time of its manifest's link. Tags come first, since a manifest that has a record is
+    /// not examined again after a crash.
     pub async fn write(
         store: &dyn Driver,
         repository: &Name,
@@ -96,7 +96,7 @@ impl FetchRecord {
     }
 }
 
-/// The records of a repository, with their times. [`take`](Self::take) takes them out.
+/// The fetch records of a repository, with their times. [`take`](Self::take) removes each one that is still in use.
 #[derive(Debug)]
 pub(crate) struct FetchRecords {
     repository: Name,
@@ -104,7 +104,7 @@ pub(crate) struct FetchRecords {
 }
 
 impl FetchRecords {
-    /// To be called after the links were listed: a record is written before its link.
+    /// Reads the records. List the links first: a record is written before its link, so none is then missed.
     pub(crate) async fn read(store: &dyn Driver, repository: &Name) -> Result<Self, StoreError> {
         let directory = directory_of(repository)?;
         let entries = store.scan(&directory, FILE, ScanContent::Nothing).await?;
@@ -118,7 +118,7 @@ impl FetchRecords {
         })
     }
 
-    /// As [`FetchRecord::holds`].
+    /// As [`FetchRecord::holds`], and removes the record from this set.
     pub(crate) async fn take(
         &mut self,
         store: &dyn Driver,
@@ -131,8 +131,8 @@ impl FetchRecords {
         }
     }
 
-    /// Whether a tag led nowhere until a mirror fetched its manifest again, at the time `linked`. The CNCF registry
-    /// leaves such tags in its cache. The time in the record shows that no copy has changed the times.
+    /// Whether a tag lacked its manifest until a mirror fetched that again, at the time `linked`. The CNCF registry
+    /// leaves such tags in its cache. The record must have the same time, which rules out a copy of the storage.
     pub(crate) async fn was_dangling(
         &self,
         store: &dyn Driver,

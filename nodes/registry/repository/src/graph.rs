@@ -6,7 +6,7 @@ use crate::digest_ids::{DigestId, DigestSet};
 use crate::inventory::Inventory;
 use crate::view::RepositoryView;
 
-/// Edges between repositories pass through a node without a repository, which keeps their number linear.
+/// A vertex of the graph. Edges between repositories pass through a shared vertex, which keeps their number linear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Node {
     /// With the position of its repository among the views.
@@ -17,7 +17,7 @@ pub(crate) enum Node {
     Missing(DigestId),
 }
 
-/// The edges, sorted. A plain image has none.
+/// The sorted edges between manifests. An image without an index or referrers has none.
 #[derive(Debug, Default)]
 pub struct ManifestGraph(Vec<(Node, Node)>);
 
@@ -70,7 +70,7 @@ impl ManifestGraph {
         }
     }
 
-    /// In the graph of one repository: the manifests in these, and all that refer to any of them, also through others.
+    /// In the graph of one repository: the manifests that these list, and all their referrers, recursively.
     pub fn below(&self, roots: impl IntoIterator<Item = DigestId>) -> HashSet<DigestId> {
         let mut found = HashSet::new();
         for id in roots {

@@ -62,7 +62,7 @@ impl MirrorHoldings {
         found
     }
 
-    /// Takes these manifests with their tags, and these layers, for fetched. Returns the records to write.
+    /// Treats these manifests, their tags and these layers as fetched by the mirror. Returns the records to write.
     pub fn adopt(
         &mut self,
         adopted: &HashSet<DigestId>,

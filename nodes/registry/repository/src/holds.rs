@@ -8,7 +8,7 @@ use crate::graph::{ManifestGraph, Node};
 use crate::inventory::Inventory;
 use crate::view::{Hold, RepositoryView, Revision, Roots};
 
-/// How much of a tree of manifests goes in one collection.
+/// Whether a collection removes only the top manifest of an unneeded image, or all its manifests at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     /// Only its top, while clients push: a client may tag an untagged manifest before it is removed. So each manifest
@@ -47,7 +47,7 @@ impl MarkRules {
     }
 }
 
-/// For each repository, the hold of each of its manifests: its own, or a stronger one of a manifest above it.
+/// Decides why each manifest of each repository is kept: by its own hold, or a stronger one of its index or subject.
 pub fn holds(views: &[RepositoryView], inventory: &Inventory, rules: &MarkRules) -> Vec<Vec<Hold>> {
     let graph = ManifestGraph::new(views, inventory);
     let least_passed_on = match rules.depth {
@@ -133,7 +133,7 @@ fn images_in_use(view: &RepositoryView, inventory: &Inventory) -> Vec<(Hold, Dig
     found
 }
 
-/// The selected manifests, and those that have a hold from them and none from the rest of the repository.
+/// The selected manifests, and those that only they keep, such as their platforms and signatures.
 ///
 /// `tags` has the manifest of each tag, and its subject if the tag makes it an attachment.
 pub fn manifests_to_delete(

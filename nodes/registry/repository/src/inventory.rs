@@ -42,12 +42,12 @@ struct KnownRepository {
 }
 
 impl Inventory {
-    /// The digest of a number, until the next call of [`retain`](Self::retain).
+    /// The digest that an id stands for. Ids are valid until the next call of [`retain`](Self::retain).
     pub fn digest(&self, id: DigestId) -> Digest {
         self.digests.digest(id)
     }
 
-    /// None for a manifest that was not read.
+    /// The references of a manifest; empty if it was not read.
     pub fn refs(&self, content: DigestId) -> &ManifestRefs {
         self.manifests.get(&content).unwrap_or(&self.no_refs)
     }
@@ -72,7 +72,7 @@ impl Inventory {
         Ok(views)
     }
 
-    /// The same for a report about one repository: an entry that would end a collection counts as unreadable. Unless
+    /// Lists one repository for a report. An entry that would end a collection only counts as unreadable. Without
     /// `is_strict`, some damage goes unnoticed.
     pub async fn read_repository(
         &mut self,
@@ -189,7 +189,7 @@ impl Inventory {
         Ok(())
     }
 
-    /// Saves the read of a manifest. The caller has compared its bytes with the digest.
+    /// Adds a manifest that the caller has read and verified, so that it is not read again.
     pub fn remember(&mut self, content: DigestId, references: &References) {
         let refs = ManifestRefs::new(references, &mut self.digests);
         self.manifests.insert(content, refs);

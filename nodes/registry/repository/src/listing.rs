@@ -1,4 +1,4 @@
-//! Lists the manifests and tags of a repository. The tags come second: a push writes them last, and must not look
+//! Lists the manifests and then the tags of a repository. A push writes them in that order, so an image does not look
 //! untagged for longer than it is.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Takes each link to a manifest for sound, and looks for no misnamed directories.
+    /// A cheap listing: it assumes that each link to a manifest is intact, and looks for no misnamed directories.
     pub(crate) async fn quick(store: &dyn Driver, name: &Name) -> Result<Self, CollectError> {
         let mut listing = Self::default();
         for (name, modified) in read_revisions(store, name).await? {
@@ -42,7 +42,7 @@ impl Listing {
         Ok(listing)
     }
 
-    /// The links below a directory that stands in place of `_manifests` or `revisions` keep their manifests, too.
+    /// Lists the links to manifests, including those below a misspelt `_manifests` or `revisions` directory.
     pub(crate) async fn of_manifests(
         store: &dyn Driver,
         repository: &StorePath,
@@ -66,7 +66,7 @@ impl Listing {
         Ok(listing)
     }
 
-    /// Misses no entry that may keep a manifest. `links` are those of the last listing.
+    /// A thorough listing, which misses no entry that may keep a manifest. `links` are known from the last listing.
     pub(crate) async fn strict(
         store: &dyn Driver,
         repository: &StorePath,

@@ -35,7 +35,8 @@ impl MirrorScope {
     }
 }
 
-/// The content of mirrors. Its digests are numbers of the [`Inventory`](crate::Inventory) that read it, until the next mark.
+/// The content of mirrors. Its digests are ids of the [`Inventory`](crate::Inventory) that read it, valid until the next
+/// mark.
 #[derive(Debug, Default)]
 pub struct CachedContent {
     pub repositories: Vec<CachedRepository>,

@@ -28,7 +28,7 @@ pub struct NodeFiles {
     pub limit: usize,
 }
 
-/// The sign that the node of a file has departed.
+/// How to tell that the node of a file has left, so that the file may be removed.
 #[derive(Debug, Clone, Copy)]
 pub enum Departed<'a> {
     /// It is not among these nodes. Read them after the listing: then a file's node is among them, or has left.

@@ -10,13 +10,13 @@ use crate::listing::Listing;
 use crate::refusal::CollectError;
 use crate::walk::{self, side_by_side};
 
-/// Lists the manifests of all repositories at the first question. It keeps eight bytes of each: two that collide keep
-/// a signature for too long.
+/// The manifests of all repositories, listed at the first use. It keeps eight bytes of each digest; a collision only
+/// keeps a signature for too long.
 #[derive(Debug, Default)]
 pub struct PresentManifests(OnceCell<Option<Vec<u64>>>);
 
 impl PresentManifests {
-    /// True for each digest if a directory cannot be read: a part of the registry proves no absence.
+    /// Whether any repository has this manifest. Always true if a directory cannot be read, since it may be there.
     pub async fn contains(&self, store: &dyn Driver, digest: &Digest) -> Result<bool, StoreError> {
         let keys = self.0.get_or_try_init(|| async {
             match Box::pin(sorted_keys(store)).await {

@@ -27,7 +27,8 @@ const LONGEST_GAP: Duration = Duration::from_hours(7 * 24);
 /// Listings after which a reader gives up: each time, a node replaced a file before it was read.
 const ATTEMPTS: usize = 16;
 
-/// Fields have eight bytes, big-endian, and entries are ordered by key. Times are milliseconds since 1970.
+/// The stored formats of pull times. Fields have eight bytes, big-endian, and entries are ordered by key. Times are
+/// milliseconds since 1970.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PullFormat {
     /// For retention and the collection, by the clock of the store. Each save merges and replaces all files.
@@ -48,7 +49,7 @@ pub enum PullFormat {
     Mirror,
 }
 
-/// Identifies a manifest in a repository, or a layer of a mirror. Two that collide keep each other for too long.
+/// A hash for a manifest in a repository, or a layer of a mirror. A collision only keeps content for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ManifestKey(pub(crate) u64);
 
@@ -129,7 +130,7 @@ impl PullTimes {
         }
     }
 
-    /// Whether a file has ends for another period than this one.
+    /// Whether a stored file was written for another `inuse` period than this one.
     pub async fn has_other_period(
         store: &dyn Driver,
         in_use: Duration,
@@ -138,7 +139,7 @@ impl PullTimes {
         Ok(files.iter().any(|it| period_of(it) != Some(in_use)))
     }
 
-    /// Reads all files in [`PullFormat::Manifests`], with the ends for this period, or else as they are stored.
+    /// Reads all files in [`PullFormat::Manifests`]. With a period, it recomputes until when each manifest is in use.
     pub async fn load(store: &dyn Driver, in_use: Option<Duration>) -> Result<Self, CollectError> {
         let mut times = Self {
             in_use,
@@ -233,7 +234,7 @@ impl PullTimes {
         Ok(())
     }
 
-    /// Earlier pulls may be unknown.
+    /// The time since which all pulls were recorded. Earlier pulls may be unknown.
     pub fn recorded_since(&self, now: Timestamp) -> Timestamp {
         if self.written.plus(LONGEST_GAP) < now {
             return now;
@@ -274,7 +275,8 @@ impl PullTimes {
         });
     }
 
-    /// A forgotten pull must not make an image look unused: the record then begins after it.
+    /// Drops the oldest pulls beyond the limit. The record then begins after them, so that no image wrongly looks
+    /// unused.
     pub(crate) fn forget_beyond(&mut self, limit: usize) {
         let excess = self.uses.len().saturating_sub(limit);
         if excess == 0 {

@@ -51,7 +51,7 @@ impl HoldRecords {
         Ok(records)
     }
 
-    /// Counts these manifests as pulled by digest just now. Without a period, any keeps them in this collection.
+    /// Counts these manifests as pulled by digest just now. Without a period, they are kept for a day.
     pub fn add_unsaved_uses(&mut self, keys: &[ManifestKey], periods: HoldPeriods) {
         let period = periods.in_use.unwrap_or(Duration::from_hours(24));
         let used = ManifestUse {
@@ -61,7 +61,7 @@ impl HoldRecords {
         self.pulls.add(keys.iter().map(|key| (*key, used)));
     }
 
-    /// Whether a removed tag of this repository can no longer be restored.
+    /// Whether the undo of any removed tag of this repository has ended, so that its image may be garbage.
     pub fn may_release(&self, name: &Name) -> bool {
         let mut removed = self.removed.get(name).into_iter().flatten();
         removed.any(|tag| tag.until <= self.now)

@@ -20,7 +20,7 @@ pub enum CollectError {
 }
 
 impl CollectError {
-    /// For a reader that goes on after a refusal.
+    /// Turns a refusal into a damaged entry, for a reader that continues after it.
     pub fn into_entry(self) -> Result<DamagedEntry, StoreError> {
         match self {
             Self::Refused { path, refusal } => Ok(refusal.entry(&path)),
@@ -81,7 +81,7 @@ impl CollectRefusal {
         }
     }
 
-    /// As [`at`](Self::at), where the collection goes on.
+    /// As [`at`](Self::at), but for damage that does not end the collection.
     pub fn entry(self, path: &impl ToString) -> DamagedEntry {
         DamagedEntry {
             path: path.to_string(),
@@ -91,7 +91,7 @@ impl CollectRefusal {
         }
     }
 
-    /// The consequence, if the collection goes on.
+    /// Tells the operator what a collection that continues does about this damage.
     pub(crate) fn consequence(&self) -> &'static str {
         match self {
             Self::TagWithoutManifest(_) => "all that the tag may mean stays",

@@ -28,7 +28,7 @@ const HEADER: &str = "roadstead removed tags 1\n";
 const LIST_SIZE: usize = 1 << 20;
 const LIST_LIMIT: usize = 64 << 20;
 
-/// The present settings. `None` if the configuration does not tell a period: then the stored ends hold.
+/// How long pulls and undo lists keep images. `None` if the configuration does not say: then the stored ends apply.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HoldPeriods {
     pub in_use: Option<Duration>,
@@ -37,7 +37,7 @@ pub struct HoldPeriods {
     pub history: Option<Duration>,
 }
 
-/// The name of a list tells its kind, so that earlier releases read all lists.
+/// The kind of an undo list. It is part of the file's name, not its content, so that earlier releases read all lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListKind {
     /// Removals of retention and replication. Afterwards their images may go, also where other untagged ones stay.
@@ -63,7 +63,7 @@ pub struct RemovedTag {
 }
 
 impl RemovedTag {
-    /// An entry that keeps and releases nothing yet.
+    /// An entry whose undo ends now, and that releases no manifest. The caller adjusts both.
     pub fn new(name: &Name, tag: Option<Tag>, digest: &Digest, now: Timestamp) -> Option<Self> {
         Some(Self {
             repository: name.clone(),
@@ -76,14 +76,14 @@ impl RemovedTag {
         })
     }
 
-    /// The entry for an image that gets the tag after it is listed.
+    /// Turns the entry into one for the image that a push is about to give the tag.
     #[must_use]
     pub fn into_push(mut self) -> Self {
         self.pushed = self.removed.plus(Duration::from_millis(1));
         self
     }
 
-    /// Whether this entry of an [`Undo`](ListKind::Undo) list is no loss, but guards against one that nothing lists.
+    /// Whether this entry of an [`Undo`](ListKind::Undo) list names a pushed image, which a concurrent push may overwrite.
     pub fn is_push(&self) -> bool {
         self.pushed > self.removed
     }
@@ -134,7 +134,7 @@ impl RemovedTag {
     }
 }
 
-/// A file with removed tags. Only those of clients gain tags, when they are merged.
+/// An undo list: a file with removed tags. It gains entries only when the lists of clients' changes are merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemovedTagList {
     path: StorePath,
@@ -148,7 +148,7 @@ impl RemovedTagList {
         files_in(store, &own::REMOVED_TAGS).await
     }
 
-    /// `None` if another node has removed it.
+    /// Reads a list. `None` if another node has removed it.
     pub async fn read(
         store: &dyn Driver,
         path: StorePath,
@@ -227,7 +227,7 @@ impl ListKind {
     }
 }
 
-/// All lists in the order of their names, with the ends that hold now.
+/// Reads all lists in the order of their names, and adjusts the end of each undo to the present settings.
 pub async fn removed_tags(
     store: &dyn Driver,
     periods: HoldPeriods,
@@ -285,7 +285,7 @@ fn end_forgotten(lists: &mut [RemovedTagList]) {
     }
 }
 
-/// A name that no path can hold is an error: its file may keep images.
+/// The files in a directory of records. An invalid name is an error, since its file may keep images.
 pub(crate) async fn files_in(
     store: &dyn Driver,
     directory: &StorePath,

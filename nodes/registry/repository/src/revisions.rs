@@ -23,7 +23,7 @@ pub async fn read_revisions(
     Ok(found)
 }
 
-/// The first SHA-256 digests whose hex digits begin like this. Their links are not looked for.
+/// The first SHA-256 digests of manifests whose hex digits begin with this text. Their links may be missing.
 pub async fn revisions_like(
     store: &dyn Driver,
     name: &Name,

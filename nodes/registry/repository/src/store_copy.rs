@@ -21,7 +21,7 @@ const LIMIT: usize = 1024;
 /// Files that are older or younger than the witness by more than this are not from the same copy.
 const LONGEST_COPY: Duration = Duration::from_hours(24);
 
-/// The file times that a copy has set.
+/// The range of file times that stem from a copy of the store, and so are no push times.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreCopy {
     pub from: Timestamp,
@@ -36,7 +36,7 @@ struct CopyRecord {
 }
 
 impl StoreCopy {
-    /// The last copy; it contains no time if there was none. Until it is [recorded](Self::record), it ends now.
+    /// Finds the last copy; the range is empty without one. Until a copy is [recorded](Self::record), it ends now.
     pub async fn find(store: &dyn Driver) -> Result<Self, StoreError> {
         let Some(record) = CopyRecord::load(store).await? else {
             return Ok(Self::default());
@@ -45,7 +45,7 @@ impl StoreCopy {
         Ok(present.unwrap_or(record).last)
     }
 
-    /// Records the end of a copy, before clients can push. It begins to watch a store that has no witness.
+    /// Records the end of a copy, and writes the witness file if there is none. Call it before clients can push.
     pub async fn record(store: &dyn Driver) -> Result<(), StoreError> {
         if let Some(record) = CopyRecord::load(store).await?
             && let Some(present) = record.present(store).await?

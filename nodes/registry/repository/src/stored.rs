@@ -1,4 +1,4 @@
-//! What a store holds, read as strictly as for a collection, for readers that remove nothing.
+//! Reads the links of a store as strictly as a collection does, for callers that remove nothing.
 
 use roadstead_storage_driver::{Driver, StorePath};
 

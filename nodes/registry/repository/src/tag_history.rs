@@ -25,7 +25,7 @@ pub async fn read_index(store: &dyn Driver, tag: &StorePath) -> Result<Vec<Diges
     Ok(found)
 }
 
-/// A survey of a large store takes long, so the manifests whose tags have moved since `until` count as tagged.
+/// Counts manifests as tagged if their tags moved after `until`: surveying a large store takes long.
 pub async fn keep_moved_since(
     store: &dyn Driver,
     repository: &mut RepositoryView,

@@ -7,7 +7,7 @@ use roadstead_storage_driver::{
     DirectoryEntry, Driver, Optional as _, ScanContent, StoreError, StorePath, layout,
 };
 
-/// A tag that has its link. A damaged one is reported too, and the caller decides about it.
+/// A tag whose link exists. The link may be damaged; the caller decides what that means.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TagEntry {
     /// Another program may have written a name that is no valid tag.
@@ -73,7 +73,7 @@ pub async fn list_tags(
     Ok(tags)
 }
 
-/// Cheaper than [`list_tags`], since no link is looked for: some of the names may be no tags.
+/// Cheaper than [`list_tags`], since it does not check the links: some of the names may not be tags.
 pub async fn tag_names(
     store: &dyn Driver,
     name: &Name,

@@ -1,4 +1,4 @@
-//! A repository as it was read. Its digests are numbers of an inventory.
+//! A repository as it was read. Digests appear as the small ids of an inventory.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use roadstead_storage_driver::StorePath;
 use crate::digest_ids::DigestId;
 use crate::refusal::DamagedEntry;
 
-/// Why a manifest stays, from the weakest reason to the strongest. Times are those that are left.
+/// The reason to keep a manifest, from the weakest to the strongest. A duration is the time that is left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hold {
     /// No reason: the only value with which a collection removes a manifest.
@@ -60,7 +60,7 @@ pub struct Revision {
     pub modified: Option<SystemTime>,
 }
 
-/// The manifests that tags and records name.
+/// The manifests that tags and records name directly. Other manifests are kept only through these.
 #[derive(Debug, Clone, Default)]
 pub struct Roots {
     pub tagged: Vec<DigestId>,
@@ -77,7 +77,7 @@ pub struct Roots {
     pub(crate) in_use: Vec<(Hold, DigestId)>,
 }
 
-/// The manifests of a repository that have no link.
+/// The manifests that a tag, an index or an undo list names, although the repository has no link to them.
 #[derive(Debug, Clone, Default)]
 pub struct ImpliedManifests {
     /// Those that tags name.

@@ -107,7 +107,7 @@ pub async fn read_link(
         .ok_or_else(|| CollectRefusal::TornLink.at(link))
 }
 
-/// An entry on the way from `directory` to `rest` whose name has one wrong byte.
+/// Looks for a directory on the path `rest` below `directory` whose name has one wrong byte.
 pub(crate) async fn misnamed(
     store: &dyn Driver,
     directory: &StorePath,

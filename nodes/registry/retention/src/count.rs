@@ -54,8 +54,8 @@ impl TagCount {
         }
     }
 
-    /// The repositories that a scheduled run cleans. It leaves out those above the limit, and if necessary the largest
-    /// other one. If the rest is still too much, the cause is not in one repository, and all wait.
+    /// Selects the repositories that a scheduled run cleans within `limit` removals. It skips those that exceed the
+    /// limit alone, and if necessary the largest other one. If the rest still exceeds it, all repositories wait.
     pub fn within(&self, limit: usize) -> BTreeMap<Name, Removals> {
         let amounts = self.unattended.values().map(|it| it.total());
         let up_to = |most: usize| amounts.clone().filter(move |it| *it <= most);

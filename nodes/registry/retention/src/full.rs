@@ -1,4 +1,4 @@
-//! A run in a storage that has no room for its records. Only `undo: 0s` lets tags go without their list.
+//! A run in a storage that is too full for its records. Only `undo: 0s` lets it remove tags without an undo list.
 
 use roadstead_admin::RetentionReply;
 use roadstead_config::RetentionSettings;
@@ -32,7 +32,7 @@ pub(crate) fn advice(
 }
 
 impl Retention {
-    /// Whether a run goes on after this failure of a list. Nothing then releases the images, which the operator learns.
+    /// Whether a run continues although it could not write an undo list. Warns that it then frees no images.
     pub(crate) fn goes_on_unlisted(
         &self,
         name: &Name,

@@ -1,4 +1,4 @@
-//! Marks for images that run: a machine may run an image for months without pulling it.
+//! Marks images as in use (`roadstead retention mark`): a machine may run an image for months without pulling it.
 
 use std::collections::HashSet;
 

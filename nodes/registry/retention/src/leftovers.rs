@@ -1,4 +1,4 @@
-//! Decides about what the rules for tags leave: attachments whose image is gone, and images without a tag.
+//! Decides about content that the rules for tags do not cover: attachments without their image, and untagged images.
 
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
@@ -24,7 +24,7 @@ enum Presence {
     Unknown,
 }
 
-/// The settings, for all walks.
+/// The settings for attachments and untagged images, which all walks share.
 #[derive(Debug)]
 pub(crate) struct LeftoverSettings {
     rules: LeftoverRules,
@@ -33,7 +33,7 @@ pub(crate) struct LeftoverSettings {
     window: Duration,
 }
 
-/// Decides during one walk over the repositories.
+/// Decides about attachments and untagged images during one walk over the repositories.
 #[derive(Debug)]
 pub(crate) struct Leftovers {
     reader: ImageReader,
@@ -44,7 +44,7 @@ pub(crate) struct Leftovers {
     released: OnceLock<HashSet<Digest>>,
 }
 
-/// An image without a tag.
+/// The decision about an image without a tag.
 #[derive(Debug)]
 pub struct UntaggedDecision {
     pub image: UntaggedImage,

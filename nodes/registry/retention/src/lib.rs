@@ -78,14 +78,14 @@ impl Retention {
         }
     }
 
-    /// Takes the push times from these records, so that the process has them in memory only once.
+    /// Shares replication's records of push times, so that the process has them in memory only once.
     pub fn share_records(&mut self, records: &roadstead_replication::Records) {
         if let Some(planner) = &mut self.planner {
             planner.records = records.clone();
         }
     }
 
-    /// The same, acting in the name of an HTTP request's user.
+    /// A handle that acts in the name of an HTTP request's user.
     #[must_use]
     pub fn for_requester(&self, requester: Option<roadstead_admin::Requester>) -> Self {
         Self {

@@ -33,7 +33,7 @@ use crate::unreliable_times::{UnreliableRecord, UnreliableTimes};
 /// A long run reads the pull times again.
 const PULLS_VALID: Duration = Duration::from_mins(1);
 
-/// Cheap to clone.
+/// Decides which tags the rules remove, without removing them. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("RetentionPlanner({:?})", scope.rules)]
 pub struct RetentionPlanner {
@@ -67,7 +67,7 @@ impl RepositoryFilter for RetentionPlanner {
     }
 }
 
-/// The tags of a repository.
+/// The decisions about the tags and untagged images of one repository.
 #[derive(Debug)]
 pub struct RepositoryDecisions {
     pub name: Name,
@@ -85,7 +85,7 @@ pub struct RepositoryDecisions {
 pub(crate) type TagToRemove<'a> = (&'a TaggedImage, &'a RemoveReason);
 
 impl RepositoryDecisions {
-    /// The untagged images that go.
+    /// The untagged images that the run leaves to the garbage collection.
     pub(crate) fn released(&self) -> impl Iterator<Item = &UntaggedDecision> {
         self.untagged.iter().filter(|it| it.removal.is_some())
     }
@@ -100,7 +100,7 @@ impl RepositoryDecisions {
     }
 }
 
-/// Passes the repositories in the order of their names.
+/// Iterates over the repositories in the order of their names, and decides about each.
 #[derive(Debug)]
 pub struct RepositoryWalk {
     planner: RetentionPlanner,
@@ -156,7 +156,7 @@ impl KnownPulls {
 }
 
 impl RetentionPlanner {
-    /// `None` without rules, and with doubtful ones.
+    /// `None` if the configuration has no rules, or if they seem mistyped.
     pub fn new(store: Arc<dyn Driver>, config: &Config) -> Option<Self> {
         let settings = config.retention.as_ref();
         let settings = settings.filter(|_| config.suspects.retention().is_none())?;
@@ -180,7 +180,7 @@ impl RetentionPlanner {
         })
     }
 
-    /// For a preview whose reader may see only these repositories.
+    /// A planner for a preview whose reader may see only these repositories.
     #[must_use]
     pub fn showing(&self, is_shown: impl Fn(&Name) -> bool + Send + Sync + 'static) -> Self {
         Self {

@@ -19,7 +19,7 @@ use crate::{AT_ONCE, Retention};
 const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Retention {
-    /// Notices whether the store was copied without its file times, or a period was changed. To be called before requests are served.
+    /// Updates the records after a copy of the store or a change of a period. Call it before serving requests.
     pub async fn record_copy(&self) {
         let check = async {
             StoreCopy::record(self.store()).await?;
@@ -34,7 +34,7 @@ impl Retention {
         tracing::warn!(%error, "retention: could not check whether the storage was copied, or a period was changed");
     }
 
-    /// Takes the manifests that were pushed again out of those that the garbage collection may remove.
+    /// Updates the undo lists, so that the garbage collection keeps manifests that were pushed again.
     pub(crate) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
         let store = self.store();
         let lists = self.undo_lists().await?;

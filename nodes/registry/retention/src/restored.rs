@@ -56,7 +56,7 @@ impl Restoration {
         }
     }
 
-    /// Returns its position.
+    /// Adds a tag, and returns its position.
     pub(crate) fn add(&mut self, tag: &Tag, digest: Digest, pushed: Option<Timestamp>) -> usize {
         self.tags.push(RestoredTag {
             tag: tag.to_string(),

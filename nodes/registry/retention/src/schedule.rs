@@ -1,4 +1,4 @@
-//! Retention as a job. Two nodes that both believe to lead do the same work twice.
+//! Retention as a scheduled job. If two nodes both act as the leader, they only do the same work twice.
 
 use std::time::{Duration, SystemTime};
 
@@ -95,7 +95,7 @@ pub struct ScheduledRun {
 }
 
 impl Retention {
-    /// By the state in the storage, so all nodes give the same answer. `None` if runs start only on request.
+    /// Reads the next run from the storage, so all nodes give the same answer. `None` if runs start only on request.
     pub async fn scheduled_run(&self) -> Result<Option<ScheduledRun>, RegistryError> {
         let settings = self.settings().filter(|_| !self.config().storage.read_only);
         let Some((settings, interval)) = settings.and_then(|it| Some((it, it.interval?))) else {
@@ -128,7 +128,8 @@ impl Retention {
         Ok(waiting.into_iter().chain(state.failure).collect())
     }
 
-    /// To be called when the job has ended: stores are mostly copied while they are not served.
+    /// Records the images that were pushed again, since a store is often copied after a stop. Call it after the job
+    /// ends.
     pub async fn prepare_exit(&self) {
         if self.settings().is_some()
             && let Ok(Err(error)) = timeout(LAST_CHECK_TIMEOUT, self.keep_pushed_again()).await

@@ -61,7 +61,7 @@ impl RetentionState {
     }
 }
 
-/// Changes with the rules, and with those for immutable tags, which keep tags, too.
+/// A hash of the rules, to notice that they changed. It includes those for immutable tags, which keep tags, too.
 pub(crate) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]) -> Digest {
     let rules = settings.rules.iter().map(|rule| {
         let RetentionRule {
@@ -87,7 +87,7 @@ pub(crate) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]
     Digest::of(Algorithm::Sha256, rules.as_bytes())
 }
 
-/// A rule without `except` has the identity that release 1.0.0 gives it.
+/// The part of that hash for immutable tags. For a rule without `except`, it is the same as in release 1.0.0.
 pub(crate) fn immutable_identity(rule: &ImmutableRule) -> serde_json::Value {
     let plain = serde_json::json!([rule.repositories, rule.tags, rule.deletable]);
     match rule.except.as_slice() {

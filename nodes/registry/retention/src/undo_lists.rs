@@ -53,7 +53,8 @@ impl Retention {
         Ok(removed_tags(self.store(), hold_periods(self.config())).await?)
     }
 
-    /// Only a server ends the undo by lacking the setting: the file of a command may lack it by mistake.
+    /// Removes clients' undo lists if `history.undo` is unset. Only a server may: a command's file may lack it by
+    /// mistake.
     pub(crate) async fn end_unset_undo(&self) -> Result<(), RegistryError> {
         let (store, config) = (self.store(), self.config());
         if config.history.undo.is_none() && config.suspects.collection().is_none() {
@@ -91,9 +92,9 @@ impl Retention {
         Ok(())
     }
 
-    /// Merges the lists of clients by the hour, without expired entries. With `all`, also forgets retention's images that
-    /// are gone, or are tagged again: only after a run, which sees in the lists that the image of a signature was there.
-    /// Entries of an unreadable repository stay.
+    /// Merges the undo lists of clients by the hour, and drops expired entries. With `all`, also drops retention's
+    /// entries whose images are gone or tagged again. Set that only after a run, which needs them to find orphaned
+    /// signatures. Entries of an unreadable repository stay.
     pub(crate) async fn clean_up(&self, all: bool) -> Result<(), RegistryError> {
         let store = self.store();
         let mut lists = self.undo_lists().await?;

@@ -1,6 +1,7 @@
 //! Unreliable push times, and the record of those that an operator has confirmed, in `/roadstead/retention/doubts`.
 //!
-//! A time in the future is recorded when it is first seen: it must not turn into a push when it comes.
+//! A time in the future is recorded when it is first seen, so that it does not look like a real push once it has
+//! passed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -26,7 +27,7 @@ struct RecordedSpan {
     confirmed: bool,
 }
 
-/// Two nodes may write the record at the same time. Then a repository waits once more.
+/// The stored record. If two nodes write it at the same time, a repository may need its confirmation again.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnreliableRecord(BTreeMap<String, Vec<RecordedSpan>>);
 
@@ -60,7 +61,7 @@ impl UnreliableRecord {
         RECORD.save(store, self).await
     }
 
-    /// Replaces the unreliable times of a repository. With `confirm`, an operator has confirmed the open ones.
+    /// Replaces the unreliable times of a repository. With `confirm`, they all count as confirmed by an operator.
     pub(crate) fn set(&mut self, name: &Name, unreliable: &UnreliableTimes, confirm: bool) {
         let open = unreliable.open.iter();
         let open = open.filter(|it| confirm || it.cause == UnreliableCause::Future);
@@ -79,7 +80,7 @@ impl UnreliableRecord {
         }
     }
 
-    /// Takes the tags with unreliable times out of the order of pushes.
+    /// Finds the tags with unreliable push times, and marks them so that their order decides no removal.
     pub(crate) async fn apply(
         &self,
         store: &dyn Driver,

@@ -1,4 +1,4 @@
-//! The cache as its users see it.
+//! The public interface of the disk cache.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -66,7 +66,7 @@ pub(crate) struct SharedCache {
     pub(crate) backlog: Arc<Semaphore>,
 }
 
-/// Limits concurrent work, so that small blobs do not wait behind large ones.
+/// Separate limits on concurrent work for small and large blobs, so that small ones do not wait behind large ones.
 pub(crate) struct Lanes([Semaphore; 2]);
 
 impl Lanes {
@@ -157,7 +157,7 @@ impl DiskCache {
         cache.volume.index.lock().get(digest).map(|blob| blob.size)
     }
 
-    /// As [`size_of`](Self::size_of).
+    /// Whether [`size_of`](Self::size_of) finds the blob.
     pub fn contains(&self, digest: &Digest) -> bool {
         self.size_of(digest).is_some()
     }

@@ -35,7 +35,7 @@ const LONGEST_LIST: u64 = 64 << 20;
 /// The cache leaves a twentieth of a file system free, up to this: the logs of uploads and events may lie on it.
 const MOST_LEFT_FREE: u64 = 256 << 20;
 
-/// Changes whenever a file is written or replaced.
+/// The metadata of a file that changes whenever the file is written or replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) size: u64,
@@ -58,7 +58,7 @@ impl Stamp {
 #[derive(Debug)]
 pub(crate) struct Directory(PathBuf);
 
-/// The right of this process to the directory.
+/// The lock by which this process owns the directory.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock(File);
 
@@ -177,7 +177,7 @@ impl Directory {
         Ok((path, file))
     }
 
-    /// The bytes by which the file system is too full for so many more.
+    /// How many bytes must be freed before the file system can take `bytes` more and keep its margin.
     pub(crate) fn lacking_on_disk(&self, bytes: u64) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.0)?;
         if disk.f_blocks == 0 {
@@ -189,7 +189,7 @@ impl Directory {
         Ok(bytes.saturating_add(left_free).saturating_sub(available))
     }
 
-    /// A list that is missing or torn has fewer lines.
+    /// Reads the pinned blobs. A missing or truncated list yields fewer, and no error.
     pub(crate) fn read_pinned(&self) -> HashMap<Digest, u64> {
         let mut text = String::new();
         let _as_far_as_it_goes = open(&self.0.join(PINNED))

@@ -44,7 +44,7 @@ impl Disk {
         }
     }
 
-    /// An error other than `TimedOut` concerns one file: the caller reports it.
+    /// Runs a read. An error other than `TimedOut` concerns one file, and the caller reports it.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -57,7 +57,7 @@ impl Disk {
         })
     }
 
-    /// `None` after a failure, which is reported.
+    /// Runs a write. Reports a failure, and then returns `None`.
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> io::Result<T> + Send + 'static,

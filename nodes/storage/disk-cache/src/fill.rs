@@ -45,7 +45,6 @@ pub(crate) enum Progress {
     Failed(FillError),
 }
 
-/// Where the bytes come from.
 #[derive(Debug)]
 pub(crate) enum Source {
     /// The bucket, at which the blob may be open already.
@@ -58,7 +57,7 @@ pub(crate) enum Source {
     Upload(CopiedUpload),
 }
 
-/// A blob that is being added. It is listed until it is dropped.
+/// A blob that is being added. Other clients can find and follow it until it is dropped.
 struct Fill {
     cache: Arc<SharedCache>,
     digest: Digest,
@@ -72,7 +71,7 @@ impl SharedCache {
         Some(self.fills.lock().get(&(digest.clone(), size))?.subscribe())
     }
 
-    /// Begins to add a blob, unless that has begun. It goes on without its followers.
+    /// Begins to add a blob, unless that is under way. The download continues if its clients disconnect.
     pub(crate) fn fill(
         self: &Arc<Self>,
         digest: &Digest,

@@ -17,7 +17,7 @@ pub(crate) enum Tier {
     Pinned,
 }
 
-/// A file that had the bytes of its digest.
+/// Records that a file matched its digest when it was last hashed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Verified {
     pub(crate) stamp: Stamp,
@@ -40,7 +40,7 @@ struct Entry {
     place: (Tier, u64),
 }
 
-/// The room to make.
+/// The space that an eviction must free.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Shortage {
     pub(crate) bytes: u64,

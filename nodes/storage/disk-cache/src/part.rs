@@ -28,7 +28,7 @@ pub(crate) struct HeldFile {
     pub(crate) space: Arc<Space>,
 }
 
-/// Removed when it is dropped.
+/// A file that is being written. Dropping it removes the file.
 #[derive(Debug)]
 pub(crate) struct Part {
     volume: Arc<Volume>,
@@ -96,7 +96,7 @@ impl Part {
         Ok(Some(self))
     }
 
-    /// Makes the file the blob of the digest; `None` if it has other bytes.
+    /// Adds the file to the cache under this digest; `None` if its bytes do not match.
     pub(crate) fn finish(mut self, digest: &Digest, reads: usize) -> io::Result<Option<HeldFile>> {
         let (volume, held) = (Arc::clone(&self.volume), self.held.clone());
         let is_sound = self.hasher.clone().finish() == *digest;

@@ -1,4 +1,4 @@
-//! The shares of `maxsize`, and the count of what files take.
+//! Divides `maxsize` among the kinds of files, and counts the space that they take.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,14 +14,14 @@ const BYTES_FOR_A_FILE: u64 = 16 * 1024;
 /// Bounds the index in memory to about 80 MB.
 const MOST_FILES: u64 = 250_000;
 
-/// The space that a file of this length takes: whole blocks, and blocks that list them.
+/// The space that a file of this length takes: whole blocks, and the file system's index of those blocks.
 pub(crate) fn on_disk(size: u64) -> u64 {
     let blocks = size.div_ceil(BLOCK);
     let lists = if blocks > 4 { blocks.div_ceil(256) } else { 0 };
     (blocks + lists).saturating_mul(BLOCK)
 }
 
-/// The shares of `maxsize`.
+/// The parts of `maxsize` that each kind of file may take.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     /// For finished and unfinished blobs.
@@ -63,7 +63,7 @@ impl Usage {
     }
 }
 
-/// The space of one file. The holder of its name and all its readers share it: a removed file takes space until it is closed.
+/// The space of one file. It counts until the index and all readers drop it: a removed file takes space while open.
 #[derive(Debug)]
 pub(crate) struct Space {
     usage: Arc<Usage>,
@@ -79,7 +79,7 @@ impl Space {
         })
     }
 
-    /// The bytes that are missing for a file of this length.
+    /// How many bytes must be freed for a file of this length.
     pub(crate) fn lacking(&self, size: u64) -> u64 {
         on_disk(size).saturating_sub(self.bytes.load(Ordering::SeqCst))
     }

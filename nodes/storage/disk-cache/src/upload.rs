@@ -68,7 +68,7 @@ impl UploadCopy {
         self.end();
     }
 
-    /// Copies a chunk while it is written to the stage.
+    /// Copies a chunk while it is written to the storage.
     pub fn beside(self, stage: Box<dyn UploadWriter>) -> Box<dyn UploadWriter> {
         if self.0.is_none() {
             return stage;
@@ -128,7 +128,7 @@ impl UploadWriter for CopyingWriter {
 }
 
 impl SharedCache {
-    /// Memory for so many bytes, unless the disk is behind or transfers need it.
+    /// Reserves queue memory for so many bytes. `None` if the disk is behind, or transfers need the memory.
     pub(crate) fn backlog(&self, bytes: usize) -> Option<Backlog> {
         let share = kib_of(&self.backlog, bytes.max(SMALL_BUFFER))?;
         let mut memory = BUFFERS.for_content();
@@ -138,7 +138,7 @@ impl SharedCache {
         })
     }
 
-    /// A chunk is copied if this node has all bytes before it.
+    /// Begins to copy a chunk, if this node has all earlier bytes of the upload.
     pub(crate) fn copy_chunk(
         self: &Arc<Self>,
         session: &str,

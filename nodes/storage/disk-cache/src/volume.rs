@@ -117,7 +117,7 @@ impl Volume {
         self.remove_garbage()
     }
 
-    /// Waits for other changes, and proves that the directory is still the locked one.
+    /// Waits for other changes to end, and checks that the directory is still the locked one.
     pub(crate) fn change(&self) -> io::Result<Changing<'_>> {
         let mut lock = self.lock.lock();
         let Some(held) = &*lock else {
@@ -146,8 +146,8 @@ impl Volume {
         saved.inspect_err(|_| self.has_unsaved_pins.store(true, Ordering::SeqCst))
     }
 
-    /// Grows the space for a file of this length. False, and nothing is evicted, if pinned, open and unfinished files
-    /// leave no room.
+    /// Reserves space for a file of this length, by evicting others. Returns false, and evicts nothing, if pinned, open
+    /// and unfinished files leave no room.
     pub(crate) fn reserve(
         &self,
         _changing: &Changing<'_>,

@@ -42,7 +42,7 @@ pub struct BudgetOptions {
     pub has_closed: Arc<AtomicBool>,
 }
 
-/// The state of a request that the storage has failed.
+/// Advice on retries for a request that failed because of the storage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreSetback {
     /// The store should get no retry before this time has passed.
@@ -189,7 +189,7 @@ impl RequestBudget {
         !self.has_closed() && pause.saturating_add(LEAST_RETRY) < self.time_left()
     }
 
-    /// The part of the limit that is used up.
+    /// How much of the time limit the request has used.
     pub fn waited(&self) -> Duration {
         self.0.options.limit.saturating_sub(self.time_left())
     }
@@ -214,7 +214,7 @@ impl RequestBudget {
         deadline.filter(|_| !state.is_expired)
     }
 
-    /// Waits until the deadline has passed during a wait for the store. For one task.
+    /// Returns when the deadline passes while the request waits for the store. Only one task may call it.
     pub async fn expired(&self) {
         self.0.expiry.notified().await;
     }

@@ -13,9 +13,9 @@
 //! that began within [`HELD_FOR`] succeeded. So a server that was paused for longer writes nothing before it has checked its
 //! claim; one write that began before may end late.
 //!
-//! An idle server on a bucket leaves the name out of most beats: while it has answered all probes in time, no server that
-//! asks can have taken over. For the others, it reads the name when it relies on the claim again: before a write, and with
-//! the next beat after a cache was used.
+//! An idle server on a bucket skips reading the name in most beats: while it answers all probes in time, no server that
+//! sends probes can take over. In case another kind has, it reads the name before a write, and in the next beat after a
+//! cache was used.
 
 mod guard;
 mod lease;
@@ -87,7 +87,6 @@ pub struct Claimant {
     pub is_command: bool,
 }
 
-/// Why a claim fails.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
     #[error("is in use by another roadstead on {host}")]
@@ -109,7 +108,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Whether the store has a claim, of a live server or not.
+    /// Whether the store has a claim, even if its server is dead.
     pub async fn is_made(store: &dyn Driver) -> Result<bool, ClaimError> {
         Ok(record::read(store).await?.is_some())
     }
@@ -237,7 +236,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// For guarding writes.
+    /// The validity of this claim, which a guard checks before each write.
     pub fn lease(&self) -> ClaimLease {
         self.lease.clone()
     }

@@ -48,7 +48,7 @@ impl From<PathError> for StoreError {
 }
 
 impl StoreError {
-    /// A failure of the action `what` without a remedy of its own.
+    /// A failure of the action `what` that fits no other variant.
     pub fn other(what: String, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         let source = io::Error::other(cause);
         Self::Io { what, source }

@@ -15,7 +15,7 @@ use crate::driver::{
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation, Operation as Op};
 use crate::{DiskSpace, StoreError, StoreHealth, StorePath};
 
-/// A driver whose calls pass an interceptor.
+/// A driver that passes each call through an interceptor.
 #[derive(Debug)]
 pub struct Intercepted<I> {
     driver: Arc<dyn Driver>,

@@ -81,7 +81,6 @@ pub enum Operation {
     Scan,
 }
 
-/// A call of a driver.
 #[derive(Debug, Clone, Copy)]
 pub struct DriverCall<'a> {
     pub driver: &'static str,

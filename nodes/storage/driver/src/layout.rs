@@ -1,4 +1,4 @@
-//! The reference registry's storage layout, as paths.
+//! The CNCF registry's storage layout, as paths.
 //!
 //! ```text
 //! /docker/registry/v2/
@@ -8,7 +8,7 @@
 //!         _manifests/revisions/<algorithm>/<hex>/link           the manifest is in this repository
 //!         _manifests/tags/<tag>/current/link                    what the tag points to
 //!         _manifests/tags/<tag>/index/<algorithm>/<hex>/link    what the tag ever pointed to
-//! /roadstead/                                                   Roadstead's own, which the reference never reads: see `own`
+//! /roadstead/                                                   Roadstead's own, which that registry never reads: see `own`
 //! ```
 //! A link's content is the digest it stands for, without a newline. Blobs and manifests share the blob store. A
 //! repository exists for the catalog when it has `_manifests`; names nest, and no component of a name starts with `_`.
@@ -25,7 +25,7 @@ const REPOSITORIES: &str = "/docker/registry/v2/repositories";
 /// The longest valid link: links hold a digest.
 pub const LINK_LIMIT: usize = 256;
 
-/// The digest that a link holds. `None` for other content, which a crash of a registry that writes in place leaves.
+/// The digest that a link holds. `None` for other content, as left by the crash of a registry that writes in place.
 pub fn link_target(content: &[u8]) -> Option<Digest> {
     std::str::from_utf8(content).ok()?.trim_end().parse().ok()
 }
@@ -64,7 +64,7 @@ pub fn repository(name: &Name) -> StorePath {
     StorePath::of_parts(&[REPOSITORIES, name.as_str()])
 }
 
-/// Exists if the repository does.
+/// The directory `_manifests`, which exists if the repository does.
 pub fn manifests(name: &Name) -> StorePath {
     StorePath::of(format_args!("{}/_manifests", repository(name)))
 }

@@ -1,4 +1,4 @@
-//! Storage: the [`Driver`] trait, the drivers, and the reference registry's layout.
+//! Storage: the [`Driver`] trait, the drivers, and the CNCF registry's layout.
 //!
 //! The suite in `contract` defines the behaviour of a driver.
 

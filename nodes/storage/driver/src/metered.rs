@@ -1,4 +1,4 @@
-//! The duration of each call of a driver, under the action names of the reference registry's metrics.
+//! The duration of each call of a driver, under the action names of the CNCF registry's metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation};
 /// Receives the driver's name, the action, and the duration of each call.
 pub type DriverMeter = Arc<dyn Fn(&'static str, &'static str, Duration) + Send + Sync>;
 
-/// A driver whose calls are measured.
 pub type MeteredDriver = Intercepted<CallTimer>;
 
 impl MeteredDriver {

@@ -9,7 +9,6 @@ use std::str::FromStr;
 #[debug("{_0}")]
 pub struct StorePath(Cow<'static, str>);
 
-/// A text that is not a valid path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a path of the store")]
 pub struct PathError(String);
@@ -50,7 +49,7 @@ impl StorePath {
         Self(Cow::Borrowed(path))
     }
 
-    /// For parts that are valid by their types (names, digests, tags).
+    /// Builds a path without checks, from parts that are valid by their types (names, digests, tags).
     pub(crate) fn of(parts: fmt::Arguments<'_>) -> Self {
         Self::valid(parts.to_string())
     }

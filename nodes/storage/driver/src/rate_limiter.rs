@@ -22,7 +22,6 @@ const REMOVAL: u64 = 2;
 /// Files read by one call.
 const READ: usize = 64;
 
-/// The highest rate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RateLimit {
     /// In a second.
@@ -44,7 +43,7 @@ impl RateLimitedDriver {
     }
 }
 
-/// Delays calls. The size of a result is known afterwards, so the next call pays for it.
+/// Delays calls. The size of a result is known only afterwards, so it delays the next call.
 #[derive(Debug)]
 pub struct RateLimiter {
     requests: RateBudget,
@@ -131,7 +130,7 @@ impl RateBudget {
         }
     }
 
-    /// Charges for so many, and returns when they may begin.
+    /// Counts so many requests or bytes, and returns the time at which they may begin.
     pub fn charge(&self, count: u64) -> Instant {
         let now = Instant::now();
         let Some(per_second) = self.per_second else {

@@ -45,7 +45,7 @@ impl dyn Driver + '_ {
         self.get(path, limit).await.optional()
     }
 
-    /// Also `None` for a file above the limit: only for records whose loss does no harm.
+    /// Reads a record; `None` if it is missing or above the limit. Only for records whose loss does no harm.
     pub async fn get_lenient(
         &self,
         path: &StorePath,
@@ -61,7 +61,7 @@ impl dyn Driver + '_ {
         self.stat(path).await.optional()
     }
 
-    /// `None` also where the store keeps no time.
+    /// The modification time of a file. `None` if it is missing, or the store keeps no time.
     pub async fn modified(&self, path: &StorePath) -> Result<Option<SystemTime>, StoreError> {
         Ok(self.stat_optional(path).await?.and_then(|it| it.modified))
     }
@@ -93,7 +93,7 @@ impl dyn Driver + '_ {
 }
 
 impl Put {
-    /// A file whose name says everything. It is not empty, since some copy tools skip empty objects.
+    /// A flag: a file that matters only by its name. It is not empty, since some copy tools skip empty objects.
     pub fn flag(path: StorePath) -> Self {
         let content = Bytes::from_static(b"\n");
         Self { path, content }

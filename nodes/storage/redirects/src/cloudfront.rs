@@ -54,7 +54,7 @@ impl CloudFront {
         })
     }
 
-    /// Whether the client is sent to the distribution. In doubt it is, since the bucket may refuse it.
+    /// Whether the client is sent to the CDN. If its network is unknown it is, since the bucket may refuse it.
     pub(crate) fn serves(&self, client: Option<IpAddr>) -> bool {
         let known = self.direct.as_ref().zip(client);
         !known.is_some_and(|(ranges, client)| ranges.contains(client))

@@ -18,7 +18,7 @@ const NOT_IN_URLS: &AsciiSet = &CONTROLS
 
 const NOT_IN_PATHS: &AsciiSet = &NOT_IN_URLS.add(b'%').add(b'?').add(b'#');
 
-/// A URL as it was typed, in the form that clients send.
+/// Percent-encodes a URL from the configuration, as clients would before they send it.
 pub(crate) fn encode_url(url: &str) -> String {
     utf8_percent_encode(url, NOT_IN_URLS).to_string()
 }

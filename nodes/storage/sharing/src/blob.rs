@@ -25,7 +25,7 @@ pub(crate) fn unique_id() -> u64 {
     NEXT_ID.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Lives while it has readers or blocks.
+/// One version of a blob. It stays in memory while it has readers or blocks.
 #[derive(Debug)]
 pub(crate) struct SharedBlob {
     pub(crate) id: u64,
@@ -59,7 +59,7 @@ impl SharedBlob {
         }
     }
 
-    /// Whether the store has just reported the same version again. Records that.
+    /// Whether `other` is the same version of the blob. If so, records that the store has just confirmed it.
     pub(crate) fn is_seen_in(&self, other: &OpenFile) -> bool {
         let own = &self.opened;
         let is_same = (own.size, own.modified, own.object.version())
@@ -74,7 +74,7 @@ impl SharedBlob {
         Arc::strong_count(&self.readers) - 1
     }
 
-    /// Whether a further reader may join without a request.
+    /// Whether the blob has a reader and a recently confirmed version, so that another reader needs no request.
     pub(crate) fn is_being_read(&self) -> bool {
         self.reader_count() > 0 && self.seen.lock().elapsed() < VERSION_LASTS
     }

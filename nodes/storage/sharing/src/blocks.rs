@@ -1,4 +1,4 @@
-//! Blocks of blobs in memory, within half of what transfers leave free of the budget for buffers.
+//! Blocks of blobs in memory. They use at most half of the buffer budget that transfers leave free.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
@@ -69,7 +69,7 @@ impl BlockMemory {
         self.state.lock().blobs.get(digest)?.upgrade()
     }
 
-    /// The known blob of this version, or else this one, which replaces any other.
+    /// Returns the known blob if it has the same version. Otherwise registers this one in its place.
     pub(crate) fn register(self: &Arc<Self>, blob: SharedBlob) -> Arc<SharedBlob> {
         let mut state = self.state.lock();
         let known = state.blobs.get(&blob.digest).and_then(Weak::upgrade);
@@ -83,7 +83,7 @@ impl BlockMemory {
         blob
     }
 
-    /// Later readers get no block from before. Present readers go on.
+    /// Forgets all blobs, so that later readers fetch them again. Present readers continue.
     pub(crate) fn forget_blobs(&self) {
         self.state.lock().blobs.clear();
     }

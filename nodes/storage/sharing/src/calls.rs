@@ -1,4 +1,4 @@
-//! Equal calls at the same time share one, and no caller gets an answer from before its arrival.
+//! Merges equal concurrent calls into one. By default, no caller gets an answer from before its arrival.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -38,7 +38,7 @@ impl SharedError for StoreError {
     }
 }
 
-/// The calls whose answer a caller may take.
+/// How recent a call must be for a caller to use its answer.
 #[derive(Debug, Clone, Copy)]
 struct Freshness {
     /// Any answer of this call or a later one.
@@ -46,7 +46,7 @@ struct Freshness {
     earlier: Earlier,
 }
 
-/// Whether a caller takes what a call has found that was running at its arrival. It never takes a miss or an error.
+/// Whether a caller may use the result of a call that began before it arrived. It never uses a miss or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Earlier {
     Refused,
@@ -70,7 +70,7 @@ impl Freshness {
     }
 }
 
-/// Callers share a call only if they would repeat it alike: `has_retry` and `is_retry` of their budget. Jobs have none.
+/// A key, with the `has_retry` and `is_retry` of the caller's budget: callers share a call only if they retry alike.
 type CallKey<K> = (K, Option<(bool, bool)>);
 type Running<K, V, E> = Mutex<HashMap<CallKey<K>, Weak<Call<V, E>>>>;
 type Answer<V, E> = Option<Result<V, E>>;
@@ -83,7 +83,7 @@ pub struct SharedCalls<K, V, E = StoreError> {
     observer: Observer,
 }
 
-/// Ends when its last caller drops it.
+/// A running call. It ends when its last caller drops it.
 struct Call<V, E> {
     number: u64,
     began: Instant,
@@ -113,7 +113,7 @@ where
         }
     }
 
-    /// The answer of a call that begins from now on: that of `read`, or an equal one of another caller.
+    /// Runs `read`, or shares an equal call of another caller that begins no earlier than now.
     pub async fn next<F>(&self, key: K, read: F) -> Result<V, E>
     where
         F: Future<Output = Result<V, E>> + Send + 'static,

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-/// Work that the store was spared, and the memory that this takes.
+/// An event for metrics: a read or bytes that sharing has saved, or the memory that it takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SharingEvent {
     /// A read got the answer to another read.

@@ -14,10 +14,10 @@ use crate::calls::{Earlier, SharedCalls, SharedError};
 use crate::observer::{Observer, SharingEvent};
 use crate::reader::SharedContent;
 
-/// Reads of a store that equal reads at the same time share. Cheap to clone.
+/// Reads a store, and merges equal concurrent reads into one. Cheap to clone.
 ///
-/// A read gets an answer that the store gave after the read began. A *generation* widens that: it is a number that changes
-/// whenever the file may have been removed, and with it a read also takes what an earlier read with the same one finds.
+/// A read gets an answer that the store gave after the read began. It may also use an earlier read's answer if both have
+/// the same *generation*: a number that changes whenever the file may have been removed.
 #[derive(Debug, Clone)]
 pub struct SharedReads {
     store: Arc<dyn Driver>,
@@ -59,7 +59,7 @@ impl SharedReads {
         }
     }
 
-    /// A table for answers that take several reads. `None` if this store's reads are not shared.
+    /// A table in which callers can share work that takes several reads. `None` if this store's reads are not shared.
     pub fn calls<K, V, E>(&self) -> Option<SharedCalls<K, V, E>>
     where
         K: Clone + Eq + Hash + Send + Sync + 'static,

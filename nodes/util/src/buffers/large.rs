@@ -1,4 +1,4 @@
-//! Large buffers for a stream that moves, small ones for all others.
+//! Gives large buffers to streams that are fast, and small ones to all others.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Serves the servers and clients of release 1.0.0, and goes when they need no longer be understood.
+//! The encoding that servers and clients of release 1.0.0 use. It can be removed when support for them ends.
 //!
 //! | commands | at the socket | file in the store | replies |
 //! |---|---|---|---|
@@ -173,7 +173,7 @@ fn frame(content: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&length.to_be_bytes(), content].concat())
 }
 
-/// `None` if text follows: the length of a frame begins with a byte below all its characters.
+/// Reads a frame, or returns `None` if text follows. The first byte of a frame is lower than any character of text.
 pub(crate) async fn read_frame(
     codec: Codec,
     reader: Reader<'_>,

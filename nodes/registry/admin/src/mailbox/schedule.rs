@@ -15,7 +15,8 @@ const LIST_INTERVAL: Duration = Duration::from_millis(500);
 /// A wake-up may be lost, and clients give up after a minute.
 const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(45);
 
-/// At each interval. In a bucket only at the leader, and once the directory is empty, only after a wake-up or rarely.
+/// Decides when a node checks the mailbox. In a directory, that is at each interval. In a bucket only the leader
+/// checks, and once the mailbox is empty, only after a wake-up or a long pause.
 pub(super) struct CheckSchedule {
     backend: Backend,
     interval: Duration,

@@ -17,7 +17,7 @@ use crate::backend::Backend;
 use crate::error::RegistryError;
 use crate::missing::Missing;
 
-/// The cache knows content by repository, and many repositories share a blob: so all of it goes when a record changes.
+/// Creates the records of damage. Each change of them clears the whole cache, since any repository may have the blob.
 pub(crate) fn records(
     store: &Arc<dyn Driver>,
     config: &Config,
@@ -49,7 +49,7 @@ impl Backend {
             || self.damage.has_wrong_size(digest, stored, stated).await?)
     }
 
-    /// Call it when a read gave wrong bytes, or another size than before. Fails unless the content is damaged or gone.
+    /// Examines content after a read gave wrong bytes or another size. Fails unless it is damaged or missing.
     pub(crate) async fn confirm_damage(&self, digest: &Digest) -> Result<Missing, RegistryError> {
         match self.damage.examine(digest).await? {
             ContentState::Damaged => Ok(Missing::Damaged),
@@ -60,7 +60,7 @@ impl Backend {
         }
     }
 
-    /// Makes verified segments the content of their digest. A file that is there stays only if it is sound.
+    /// Stores verified segments under their digest. An existing file is kept only if it is intact.
     pub(crate) async fn publish_verified(
         &self,
         digest: &Digest,
@@ -88,8 +88,8 @@ impl Backend {
         Ok(())
     }
 
-    /// A file that cannot be read is replaced, too. Another request may replace it at the same time, and move the segments:
-    /// so the bytes decide whether it succeeded.
+    /// Replaces the stored file if it is damaged or unreadable. Another request may do the same at the same time and move
+    /// the segments, so success is judged by the stored bytes.
     pub(crate) async fn replace_unless_sound(
         &self,
         digest: &Digest,

@@ -1,4 +1,4 @@
-//! Admits requests past the garbage collection: it must not remove an object while a request references it.
+//! Keeps the garbage collection from removing an object while a request references it.
 //!
 //! ```text
 //! register (1) ──▶ admit (2) ──▶ act (3) ──▶ is_valid (4) ──▶ respond
@@ -68,7 +68,7 @@ impl GcGuard {
         true
     }
 
-    /// The read generation to fill the cache with.
+    /// The cache generation from before the admission. The cache ignores entries with it if it was cleared since.
     pub fn read_generation(&self) -> ReadGeneration {
         self.generation
     }

@@ -47,7 +47,7 @@ impl Backend {
         Ok(found)
     }
 
-    /// The digest in a tag, for a pull. A hot tag of a bucket comes from memory.
+    /// The digest in a tag, for a pull. In a bucket, a frequently pulled (*hot*) tag comes from memory.
     pub async fn pull_tag(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
         let read = || {
             let (reads, link) = (self.reads.clone(), layout::tag_current(name, tag));
@@ -56,7 +56,7 @@ impl Backend {
         self.cache.tag(name, tag, read).await
     }
 
-    /// The digest under which the blob is stored.
+    /// The digest in the repository's link to this blob, under which the bytes are stored.
     pub async fn linked_blob(
         &self,
         name: &Name,
@@ -65,7 +65,7 @@ impl Backend {
         self.read_link(&layout::layer_link(name, digest)).await
     }
 
-    /// The digest under which the manifest is stored.
+    /// The digest in the repository's link to this manifest, under which the bytes are stored.
     pub async fn linked_manifest(
         &self,
         name: &Name,

@@ -18,8 +18,8 @@ impl Backend {
         ))
     }
 
-    /// Announces the removal of a link to the other nodes of a cluster. Afterwards no write to this link, or of a tag
-    /// to it, is left from before: neither under a valid lease nor under an expired one.
+    /// Announces the removal of a link to the other nodes of a cluster. Afterwards no earlier write to this link, or of
+    /// a tag to it, can still take effect, whether its node's lease is valid or has expired.
     pub(crate) async fn announce_removal(
         &self,
         object: GcObject,

@@ -8,7 +8,7 @@ use roadstead_storage_driver::{ByteStream, FileContent, OpenFile};
 
 use crate::in_flight::InFlightGuard;
 
-/// The request counts as in flight until its client has the content: so the collecting node does not remove it.
+/// Keeps the request registered as in flight until the client has the content, so that no collection removes it.
 #[derive(Debug)]
 struct HeldContent {
     content: Box<dyn FileContent>,
@@ -30,7 +30,7 @@ impl FileContent for HeldContent {
     }
 }
 
-/// An open local file can be read after its removal, but an object of a bucket cannot.
+/// Protects a bucket's object from collections while it is read. An open local file survives its removal anyway.
 pub(super) fn held(opened: OpenFile, in_flight: Option<Arc<InFlightGuard>>) -> OpenFile {
     match in_flight {
         Some(in_flight) if opened.object.file().is_none() => {

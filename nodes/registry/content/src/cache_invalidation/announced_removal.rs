@@ -44,8 +44,8 @@ enum RemovalProgress {
 }
 
 impl CacheInvalidation {
-    /// Announces a removal. Afterwards no node serves the link from its cache, and no write to it is left from before
-    /// under a valid lease.
+    /// Announces a removal. Afterwards no node serves the link from its cache, and all earlier writes to it under a
+    /// valid lease have ended.
     pub(crate) async fn announce_removal(
         &self,
         lease: &Lease,

@@ -40,7 +40,7 @@ impl TagUpdate<'_> {
         target
     }
 
-    /// The line belongs to the span of the request, which has the user, the access token, the client's address and the
+    /// Writes the audit line. The request's span adds the user, the access token, the client's address and the
     /// request's id.
     pub fn audit(&self, change: &LinkChange) {
         let (repository, reference, cause) = (self.name, &change.reference, self.origin.cause);

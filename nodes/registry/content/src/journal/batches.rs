@@ -103,7 +103,7 @@ impl Journal {
         Ok(self.batch_names(1).await?.pop().and_then(|it| time_in(&it)))
     }
 
-    /// All batches that may concern a repository, or else the oldest [`PAGE`](Self::PAGE).
+    /// With a repository, all batches that may concern it. Without one, the oldest [`PAGE`](Self::PAGE) batches.
     pub async fn batches(&self, of: Option<&Name>) -> Result<Vec<Batch>, StoreError> {
         let limit = of.map_or(Self::PAGE, |_| usize::MAX);
         let mut names = self.batch_names(limit).await?;
@@ -139,8 +139,8 @@ impl Journal {
         Ok(Some((name, changes)))
     }
 
-    /// Moves the entries into segments, and removes the batches. Those of a repository that fails stay; returns whether
-    /// there is none.
+    /// Moves the entries into segments, and removes the batches. If a repository fails, its batches stay. Returns
+    /// whether all succeeded.
     pub async fn compact(&self, mut batches: Vec<Batch>) -> Result<bool, StoreError> {
         let mut added = HashMap::<Name, Vec<JournalEntry>>::new();
         for edit in changes_in(&batches).filter(|it| !it.entries.is_empty()) {

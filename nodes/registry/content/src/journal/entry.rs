@@ -69,17 +69,17 @@ impl JournalEntry {
         }
     }
 
-    /// A push of the image that the tag had. It only renews the push time.
+    /// Whether the tag had this image already. Such a push only renews the push time.
     pub fn is_repetition(&self) -> bool {
         self.new.is_some() && self.old == self.new
     }
 
-    /// A push by digest, as of each platform before its index.
+    /// Whether this is a push by digest, such as that of a platform before its index.
     pub(super) fn is_untagged_push(&self) -> bool {
         self.tag().is_none() && self.new.is_some() && self.cause != Cause::Restore
     }
 
-    /// `None` for the change of another program.
+    /// The time of the change. `None` if another program made it.
     pub fn time(&self) -> Option<SystemTime> {
         (self.cause != Cause::Outside).then(|| self.at.into())
     }
@@ -92,7 +92,7 @@ impl JournalEntry {
         }
     }
 
-    /// `None` for anonymous clients, commands and jobs.
+    /// The user who made the change. `None` for anonymous clients, commands and jobs.
     pub fn actor(&self) -> Option<String> {
         let actor = match (&self.user, &self.token) {
             (Some(user), Some(token)) => format!("{user} (token {token})"),

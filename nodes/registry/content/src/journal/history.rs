@@ -1,4 +1,4 @@
-//! The entries of one repository: its push times, its changes, and their bounds. Without I/O.
+//! Computes push times and visible changes from the journal of one repository, and limits its size. Without I/O.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
@@ -40,7 +40,7 @@ fn key(reference: &Reference) -> &str {
     }
 }
 
-/// Also removes duplicates: an entry is in two files while it is compacted.
+/// Sorts entries and removes duplicates: an entry is in two files while it is compacted.
 pub(super) fn sort(entries: &mut Vec<JournalEntry>) {
     fn order(it: &JournalEntry) -> impl Ord {
         (key(&it.reference), it.at, it.serial, &it.new)
@@ -83,7 +83,7 @@ impl History {
         }
     }
 
-    /// The oldest first.
+    /// The entries of a tag or digest, the oldest first.
     pub fn of(&self, reference: &Reference) -> &[JournalEntry] {
         let (all, wanted) = (&self.entries, key(reference));
         let rest = &all[all.partition_point(|it| key(&it.reference) < wanted)..];
@@ -94,7 +94,7 @@ impl History {
         self.of(&Reference::Tag(tag.clone()))
     }
 
-    /// The push time of a present or former state.
+    /// When this image was last pushed under this tag.
     pub fn last_push(&self, tag: &Tag, digest: &Digest) -> Option<Timestamp> {
         let mut entries = self.of_tag(tag).iter();
         let entry = entries.rfind(|it| it.new.as_ref() == Some(digest))?;
@@ -113,8 +113,8 @@ impl History {
         pushes.rfind(|it| it.new.as_ref() == Some(digest))?.actor()
     }
 
-    /// The entry of a link with this digest and file time. A time that is neither the entry's nor that of a copy is from
-    /// another program, which may have pushed the same image again.
+    /// The entry that explains a link with this digest and file time. `None` if the time fits neither the entry nor a
+    /// copy of the storage: another program may have pushed the same image again.
     pub fn entry_of(&self, tag: &Tag, digest: &Digest, file: SystemTime) -> Option<&JournalEntry> {
         let (entry, file) = (self.present(tag, digest)?, Timestamp::from(file));
         // The file of an ordinary push has the right time anyway.
@@ -123,7 +123,7 @@ impl History {
         (written.contains(&file) || self.copy.contains(file)).then_some(entry)
     }
 
-    /// The change of another program, if no entry explains a link whose reading began at the time `read`.
+    /// If no entry explains the link, whose reading began at `read`, returns an entry for a change by another program.
     pub(super) fn unexplained(
         &self,
         tag: &Tag,
@@ -176,7 +176,7 @@ fn outside(
     JournalEntry::new(&Origin::of(Cause::Outside), change, at, at)
 }
 
-/// Applies the bounds to all entries of a repository, which are sorted.
+/// Drops the entries beyond the limits of the history. `entries` are all those of a repository, sorted.
 pub(super) fn prune(entries: &mut Vec<JournalEntry>, now: Timestamp, undo: Duration) {
     // When the state of each entry ended, from the last entry on. `None` drops it.
     let (mut ends, guaranteed) = (Vec::new(), now.minus(undo));

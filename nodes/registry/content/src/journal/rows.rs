@@ -48,7 +48,7 @@ impl HistoryRow {
         self.change.former().filter(|_| is_lost)
     }
 
-    /// The tag; that of an attachment with a short digest.
+    /// The tag as it is shown: the digest in an attachment's tag is shortened.
     pub fn tag_label(&self) -> Option<String> {
         let tag = self.change.tag()?;
         Some(
@@ -69,7 +69,7 @@ pub(super) fn image(change: &JournalEntry) -> Option<&Digest> {
     change.new.as_ref().or_else(|| change.former())
 }
 
-/// Whether another change may stand for this one. An overwrite keeps its row, from which it can be undone.
+/// Whether this change may be folded into its image's row. An overwrite keeps its own row, to be undone from there.
 pub(super) fn may_be_part(change: &JournalEntry) -> bool {
     let is_overwrite = change.old.is_some() && change.new.is_some();
     let tag = change.tag();
@@ -81,7 +81,7 @@ pub(super) fn is_same_action(later: &JournalEntry, earlier: &JournalEntry) -> bo
     kind(later) == kind(earlier) && later.began <= earlier.at.plus(PAUSE)
 }
 
-/// Splits the changes into actions, and large actions into batches. A tag stands for its manifest.
+/// Splits changes into actions, and large actions into batches. A manifest's entry is dropped if its tag has one.
 pub(super) fn batches(changes: &[JournalEntry]) -> Vec<Vec<JournalEntry>> {
     let mut batches = Vec::new();
     for action in changes.chunk_by(is_same_action) {

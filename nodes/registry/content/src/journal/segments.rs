@@ -99,7 +99,7 @@ impl Journal {
         }
     }
 
-    /// Adds entries. A segment joins them unless it is more than twice as large, so each entry is rewritten a few times only.
+    /// Writes entries to a new segment, together with each segment up to twice as large: so entries are rarely rewritten.
     pub(super) async fn merge(
         &self,
         directory: &StorePath,
@@ -137,7 +137,7 @@ impl Journal {
         self.remove_all(merged).await
     }
 
-    /// Applies the bounds to the repositories that no longer change.
+    /// Drops old entries of the repositories that no longer change, and so have no merges.
     pub(super) async fn sweep(&self) -> Result<(), StoreError> {
         for directory in self.store.list_paths(&JOURNAL).await? {
             self.merge(&directory, Vec::new()).await?;

@@ -109,8 +109,8 @@ impl PendingEdit {
 }
 
 impl Journal {
-    /// Returns when the changes of an edit are saved, or the store has refused them. Those that `has_entry` passes enter
-    /// the history.
+    /// Records the changes of an edit, and returns when they are saved or the store has refused them. `has_entry`
+    /// selects the changes that enter the history.
     pub(crate) async fn record(
         self: &Arc<Self>,
         (update, changes): (&TagUpdate<'_>, &[LinkChange]),
@@ -162,7 +162,7 @@ impl Journal {
         async move { tried.wait_for(|it| *it >= number).await.is_ok() }
     }
 
-    /// Reports the batches of this process.
+    /// Signals each attempt of this process to save a batch.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.queue.tried.subscribe()
     }
@@ -255,7 +255,7 @@ impl Journal {
         }
     }
 
-    /// Saves and compacts at the end of a process, so that short ones leave no heap of batches.
+    /// Saves and compacts at the end of a process, so that short-lived processes do not pile up batches.
     pub(crate) async fn close(self: &Arc<Self>) {
         let closing = async {
             self.flush().await;

@@ -1,4 +1,4 @@
-//! A large manifest on its way from the store to a client. Its file may have been damaged since the cache got its bytes.
+//! Verifies a large manifest while it streams to a client. Its file may have been damaged since it was cached.
 
 use std::ops::Range;
 use std::sync::Arc;

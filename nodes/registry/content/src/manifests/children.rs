@@ -100,7 +100,6 @@ impl Manifests {
     }
 }
 
-/// The result of a look-up.
 enum ChildLookup {
     /// The digest under which the bytes are stored.
     Found(Digest),

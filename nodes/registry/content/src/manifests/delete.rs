@@ -29,7 +29,6 @@ pub(crate) struct Deletions {
     under_way: Mutex<Vec<Weak<Deletion>>>,
 }
 
-/// A deletion in progress.
 #[derive(Debug)]
 struct Deletion {
     name: Name,
@@ -62,7 +61,7 @@ impl Deletions {
     }
 }
 
-/// The manifests that go one after the other, and the tags that were considered for that decision.
+/// The manifests to delete, in order, and the tags that the repository had when they were chosen.
 type DeletionPlan<'a> = (&'a [Digest], &'a BTreeMap<String, Digest>);
 
 /// Tags that are removed in one step.

@@ -13,9 +13,8 @@ use crate::error::RegistryError;
 const AT_ONCE: usize = 8;
 
 impl Manifests {
-    /// Removes each tag and each manifest as a request of its own would, so that the same fences hold for concurrent
-    /// pushes. Ends early when a tag appears after the tags were removed, and when `is_stopping`; the call can be
-    /// repeated.
+    /// Removes each tag and each manifest as a separate request would, so that concurrent pushes are equally safe. Ends
+    /// early if a new tag appears after the tags were removed, or if `is_stopping`; the call can be repeated.
     pub async fn delete_repository(
         &self,
         name: &Name,

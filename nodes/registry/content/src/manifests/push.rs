@@ -51,7 +51,6 @@ impl ManifestPush<'_> {
     }
 }
 
-/// A parsed push.
 #[derive(Clone, Copy)]
 struct ParsedPush<'a> {
     name: &'a Name,
@@ -62,7 +61,6 @@ struct ParsedPush<'a> {
     origin: &'a Origin,
 }
 
-/// The result of a push.
 #[derive(Debug)]
 pub struct PushedManifest {
     pub digest: Digest,

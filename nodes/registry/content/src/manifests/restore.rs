@@ -14,8 +14,8 @@ use crate::changes::Origin;
 use crate::error::RegistryError;
 use crate::usage_report::ContentId;
 
-/// The manifests that a repository had, as far as its history proves. All repositories share the bytes, and a manifest
-/// can name any digest: so neither is a proof.
+/// The manifests that a repository provably had, by its history. Stored bytes prove nothing, since all repositories
+/// share them, and neither does a reference, since a manifest can name any digest.
 #[derive(Debug, Default)]
 pub struct FormerManifests {
     pub all: HashSet<Digest>,
@@ -71,7 +71,7 @@ impl<'a> ImageRestorer<'a> {
         }
     }
 
-    /// Each step is that of a push, with its GC guard and its fence.
+    /// Restores an image by the steps of a push, so it is as safe from collections and paused nodes.
     pub async fn restore(&self, digest: &Digest, tag: Option<&Tag>) -> Result<(), RegistryError> {
         let (manifests, name) = (self.manifests, self.name);
         if let Some(former) = self.former {

@@ -47,7 +47,7 @@ fn checksum(outlines: &[(Digest, Outline)], others: &[Digest]) -> Digest {
     Digest::of(Algorithm::Sha256, &json)
 }
 
-/// A manifest's subject, and the manifests in it: `None` if they are many, or if it names some in an unusual place.
+/// A manifest's subject, and the manifests that it lists. The list is `None` if it is long, or not in the usual field.
 pub(super) type Outline = (Option<Digest>, Option<Vec<Digest>>);
 
 fn directory(name: &Name) -> Result<StorePath, PathError> {
@@ -106,7 +106,8 @@ pub(crate) async fn remove_unused(store: &dyn Driver) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// A push writes the link and then the entry: so the entry of a referrer that is pushed again meanwhile comes back.
+/// Removes a deleted referrer's entry. If the link is back afterwards, a push came between, and the entry is written
+/// again.
 pub(super) async fn remove_entry(
     store: &dyn Driver,
     name: &Name,

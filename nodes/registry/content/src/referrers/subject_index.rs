@@ -66,7 +66,7 @@ pub(crate) struct SubjectIndex {
     pushes: AtomicUsize,
 }
 
-/// The index of one repository.
+/// The subject index of one repository.
 #[derive(derive_more::Debug)]
 #[debug("RepositorySubjects")]
 pub struct RepositorySubjects {
@@ -80,7 +80,7 @@ struct Search {
     modified: Option<Vec<SystemTime>>,
 }
 
-/// Some may be deleted since the last search.
+/// The manifests that the index has read. Some may have been deleted since the last search.
 #[derive(Default)]
 struct KnownManifests {
     /// With the artifact type, if it is known: enough to skip most manifests that a filter excludes.
@@ -149,8 +149,8 @@ impl SubjectIndex {
         Ok(())
     }
 
-    /// `None` if the repository has no manifests. Unless `is_exact`, the index of a large one may lack manifests of other
-    /// programs, and in a bucket those that have an entry.
+    /// The index of a repository, after a search if one is due; `None` without manifests. Unless `is_exact`, a large
+    /// index may lack manifests that other programs stored, and in a bucket those that have an entry file.
     pub(crate) async fn searched(
         self: &Arc<Self>,
         name: &Name,

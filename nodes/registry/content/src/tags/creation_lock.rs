@@ -66,7 +66,7 @@ impl CreationLock {
         ))
     }
 
-    /// For a holder that has no write under way. After a failed write, drop the lock instead.
+    /// Releases the lock, once no write is under way. After a failed write, which may still happen, drop the lock instead.
     pub(super) async fn release(mut self) {
         if let Some(file) = &self.file
             && self.backend.store.remove_if_exists(file).await.is_ok()

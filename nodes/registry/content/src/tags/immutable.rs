@@ -1,4 +1,4 @@
-//! Immutable tags: of all pushes of a tag, one chooses its image.
+//! Immutable tags: only the first push of such a tag sets its image.
 //!
 //! The store decides, also between nodes: it creates the tag's file only if none exists, however long a node was paused
 //! after it had looked. Each push reads the tag afterwards, and so learns which one succeeded. Where a store cannot
@@ -17,7 +17,7 @@ use crate::backend::gc_guard::GcGuard;
 use crate::error::RegistryError;
 use crate::stripes::StripedLocks;
 
-/// Separates the pushes of this process.
+/// Makes the pushes of this process take turns in creating immutable tags.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TagCreations {
     locks: Arc<StripedLocks>,

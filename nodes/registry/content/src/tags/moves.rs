@@ -32,7 +32,7 @@ pub struct TagMoves {
 }
 
 impl TagMoves {
-    /// Of one tag with this version. A tag that was written since then stays.
+    /// The move of one tag whose version the caller has read. If the tag was written since then, it stays.
     pub fn from_version(seen: FileVersion) -> Self {
         Self {
             seen: vec![seen],
@@ -40,7 +40,7 @@ impl TagMoves {
         }
     }
 
-    /// Saves the push a read, where the caller knows the digest of its one tag.
+    /// Supplies the present digest of the one tag, which saves the push a read.
     #[must_use]
     pub fn replacing(mut self, old: Option<Digest>) -> Self {
         self.old = vec![old];
@@ -58,7 +58,7 @@ impl TagMoves {
 }
 
 impl Tags {
-    /// Call it before the push is admitted. A process that is alone on its store needs no versions.
+    /// Reads the versions of the tags, which a single registry does not need. Call it before the push is admitted.
     pub fn begin_moves(&self, name: &Name, tags: &[Tag]) -> TagMoves {
         let is_needed = !tags.is_empty() && !self.backend.lease.is_unlimited();
         let versions = is_needed.then(|| {
@@ -73,8 +73,8 @@ impl Tags {
         }
     }
 
-    /// Reads the digests that a push replaces, once. A link that cannot be read refuses the push only if its image must
-    /// stay for an undo: the push repairs it.
+    /// Reads the digests that a push replaces, once. An unreadable link fails the push only if its image must be kept
+    /// for an undo; otherwise the push repairs it.
     pub(crate) async fn read_old(
         &self,
         moves: &mut TagMoves,

@@ -11,8 +11,8 @@ use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
 
 impl Tags {
-    /// Points a tag whose link is damaged to the manifest that it provably had; with `pushed`, only if that is the one.
-    /// Returns whether it points there now. A tag that a push moves meanwhile stays moved.
+    /// Points a tag with a damaged link to the manifest that it provably had; with `pushed`, only if that is this
+    /// manifest. Returns whether the tag points there now. A concurrent push wins.
     pub async fn repair_link(
         &self,
         name: &Name,

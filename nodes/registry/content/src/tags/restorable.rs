@@ -1,5 +1,5 @@
-//! The undo lists in pushes and deletions: these list the images that they displace, and an immutable tag that retention
-//! removed takes no other image while it can be restored.
+//! Pushes and deletions enter the images that they displace in undo lists. While an immutable tag that retention removed can be
+//! restored, pushes cannot give it another image.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Tags {
         period.filter(|it| !it.is_zero() && !self.backend.mirrored.contains(name))
     }
 
-    /// Lists images before their tags or, without a tag, their links change.
+    /// Enters images in an undo list. Call it before their tags or, for untagged images, their links change.
     pub(crate) async fn keep_undoable(
         &self,
         name: &Name,
@@ -42,7 +42,7 @@ impl Tags {
         self.list_images(name, lost, Vec::new()).await
     }
 
-    /// Lists the images that a push takes from its tags, and its own: a simultaneous push may replace that without having seen it.
+    /// Enters the images that a push displaces in an undo list, and its own, which a concurrent push may overwrite unseen.
     pub(super) async fn keep_moves_undoable(
         &self,
         (name, digest): (&Name, &Digest),

@@ -1,5 +1,5 @@
-//! Immutable tags as deletions see them. Those of a mirror follow the mirrored registry, but `deletable: false` holds
-//! for clients there, too: the image may have been pushed before.
+//! Protects immutable tags from deletion. A mirror's tags follow the mirrored registry, but `deletable: false` still
+//! binds clients there, since the image may have been pushed earlier.
 
 use roadstead_oci::{Name, Tag};
 use roadstead_repository::list_tags;
@@ -14,7 +14,7 @@ impl Tags {
             || (self.is_immutable(name, tag) && !self.backend.mirrored.contains(name))
     }
 
-    /// For a tag that goes with its manifest. A mirror gets no pushes, and evicts what it has fetched.
+    /// As `check_deletable`, for a tag that is removed with its manifest. Mirrors are exempt, since they must evict.
     pub(crate) fn check_removable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
         if self.backend.mirrored.contains(name) {
             return Ok(());

@@ -123,12 +123,12 @@ impl Tags {
         }
     }
 
-    /// No manifest has this digest. An announced removal of it stands for that of any tags of the repository.
+    /// A digest that no manifest has. Announcing its removal tells other nodes that any tag of the repository may go.
     pub fn any_manifest() -> Digest {
         Digest::of(Algorithm::Sha256, b"")
     }
 
-    /// The announcement for the removals of a job: none where nodes read each tag from the store.
+    /// The digest to announce before a job removes tags. `None` if nodes cache no tags.
     pub fn any_tags(&self) -> Option<Digest> {
         self.backend.cache.has_leases().then(Self::any_manifest)
     }
@@ -213,7 +213,7 @@ impl TagEditor<'_> {
         }
     }
 
-    /// Records nothing: call it directly only for a torn link, which counts as absent.
+    /// Removes a link without recording a change. Call it directly only for a damaged link, which counts as absent.
     pub(super) async fn remove_link(
         &self,
         tag: &Tag,

@@ -47,7 +47,7 @@ pub struct ResumePoint {
 }
 
 impl Uploads {
-    /// The bytes of a session that receives more.
+    /// The progress of a session that still accepts bytes.
     pub async fn progress(&self, name: &Name, id: &str) -> Result<ResumePoint, RegistryError> {
         let origin = self.origin(name, id)?;
         let UploadPhase::Receiving { offset, hasher } =
@@ -103,7 +103,7 @@ impl Uploads {
         Ok(UploadSession { origin, state })
     }
 
-    /// A session without a record is at its beginning, and hashes with the algorithm of its token.
+    /// How far a session is. Without a record it is at its beginning, and hashes with the algorithm of its token.
     pub(crate) async fn phase(
         &self,
         origin: &SessionOrigin,

@@ -31,7 +31,7 @@ const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
 /// The end of a staging key without a file.
 pub(super) const UNSTAGED: &str = ".unstaged";
 
-/// Whether these are the segments of a session that was sealed for a small blob, whose bytes may be missing.
+/// Whether the session was sealed for a small blob, without a staged file. The blob's bytes may then be missing.
 pub(super) fn is_unstaged(segments: &[Segment]) -> bool {
     matches!(segments, [only] if only.staging_key.ends_with(UNSTAGED))
 }
@@ -44,7 +44,8 @@ pub(super) struct SmallBlob<'a> {
 }
 
 impl<'a> SmallBlob<'a> {
-    /// `None` for a body that is empty, large, slow or wrong. The body keeps its bytes.
+    /// Takes the blob from a body, without consuming it. `None` if the body is empty, large or slow, or has another
+    /// digest.
     pub(super) async fn in_body(
         body: &mut Body,
         origin: &'a SessionOrigin,
@@ -112,7 +113,7 @@ impl Uploads {
         Ok(())
     }
 
-    /// If the session refuses `seal`, the bytes stay without a link until a garbage collection.
+    /// Stores and links the blob. If the session refuses `seal`, the bytes stay without a link until a garbage collection.
     pub(super) async fn publish_small(
         &self,
         blob: &SmallBlob<'_>,

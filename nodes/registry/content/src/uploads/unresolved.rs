@@ -32,7 +32,7 @@ impl UnresolvedSegments {
 }
 
 impl Uploads {
-    /// Resolves segments for ever.
+    /// Discards the segments that turn out to belong to no upload. Never returns.
     pub async fn resolve_segments(&self) {
         loop {
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -16,7 +16,7 @@ use crate::images::{ImageReader, RepositoryImages, UntaggedImage};
 use crate::reference_uploads::unfinished_bytes;
 use crate::usage_report::ContentId;
 
-/// Shared content counts for the first of these that has it.
+/// Bytes by the reason for which they are kept. Shared content counts once, for the first field that applies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub struct HeldBytes {
     pub tagged: u64,
@@ -30,7 +30,7 @@ pub struct HeldBytes {
 }
 
 impl HeldBytes {
-    /// With their names for operators.
+    /// The fields, with the names that operators see.
     pub fn parts(&self) -> [(&'static str, u64); 6] {
         [
             ("Tagged", self.tagged),
@@ -86,7 +86,7 @@ impl KeptContent {
 }
 
 impl UsageCounter {
-    /// To be called after [`count`](Self::count), which reads the sizes.
+    /// Counts the space by the reason for which it is kept. Call [`count`](Self::count) first, which reads the sizes.
     pub async fn count_untagged(&self, config: &Config) -> Result<SpaceReport, RegistryError> {
         let reader = ImageReader::new(&self.store, &self.reader, config);
         let mut unlinked = Vec::new();
@@ -143,7 +143,7 @@ impl UsageCounter {
         Ok(unfinished_bytes(store).await?)
     }
 
-    /// Returns the bytes of this repository.
+    /// Adds the content of a repository to `total`, and returns the repository's own bytes.
     pub(super) async fn add_holds(
         &self,
         images: &RepositoryImages,

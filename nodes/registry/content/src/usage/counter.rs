@@ -151,7 +151,7 @@ impl UsageCounter {
         Ok(sum)
     }
 
-    /// The content of a manifest, itself included.
+    /// The sizes of a manifest and of the content that it references.
     pub(super) async fn content_of(
         &self,
         digest: &Digest,
@@ -181,7 +181,7 @@ impl UsageCounter {
     }
 }
 
-/// Each digest once.
+/// The digests that a manifest references, each once.
 pub(super) fn children(manifest: &Manifest) -> Vec<Digest> {
     let children = manifest.children().into_iter();
     let mut digests: Vec<Digest> = children.map(|it| it.descriptor().digest.clone()).collect();

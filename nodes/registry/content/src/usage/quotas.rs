@@ -75,7 +75,7 @@ struct QuotaPush {
     ended: OnceLock<Instant>,
 }
 
-/// Holds the space of a push. After it is dropped, the next count tells whether the push has succeeded.
+/// Reserves quota for a push. After it is dropped, the space stays reserved until the next count.
 #[derive(Debug)]
 pub struct SpaceReservation(Arc<QuotaPush>);
 
@@ -112,7 +112,7 @@ impl Quotas {
         self.0.iter().filter(|it| it.counter.has(name)).collect()
     }
 
-    /// By the sizes that a quota of the repository has read.
+    /// A repository's bytes by the reason for which they are kept. `None` without a quota, which supplies the sizes.
     pub async fn untagged_bytes(&self, images: &RepositoryImages) -> Option<HeldBytes> {
         let quota = self.of(images.view.name.as_ref()?).pop()?;
         let total = &mut KeptContent::default();
@@ -124,7 +124,7 @@ impl Quotas {
         join_all(rows).await
     }
 
-    /// A sentence for each quota that still has no room for the last image at this node.
+    /// A sentence for each quota that has refused an image at this node, and still has no room for it.
     pub fn refusals(&self) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(|quota| {
             let needed = Some(quota.refused.load(Ordering::Relaxed)).filter(|it| *it > 0)?;
@@ -154,8 +154,8 @@ impl Quotas {
         self.reserve_sizes(name, content).await.map(Some)
     }
 
-    /// Holds the space of an image before its parts are stored, so that none of them stays if the whole does not fit. The
-    /// sizes may be false: each manifest is still admitted by those in the store.
+    /// Reserves quota for a whole image before its parts are stored, so that an image that does not fit leaves no parts.
+    /// These sizes may be false, so each manifest is checked again by the sizes in the store.
     pub async fn reserve_sizes(
         &self,
         name: &Name,

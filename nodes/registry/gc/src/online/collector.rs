@@ -33,7 +33,7 @@ pub struct Collector {
     pub evictor: Evictor,
     pub(super) periods: HoldPeriods,
     pub(super) settings: GcSettings,
-    /// The doubtful settings that have switched collections off.
+    /// The settings that seem mistyped, and have switched collections off.
     pub(super) refusal: Option<String>,
     pub(super) metrics: CollectionMetrics,
     /// Cancels the present collection.
@@ -79,7 +79,7 @@ impl Collector {
         }
     }
 
-    /// Only the leader of a term changes the record, so it is read once in each.
+    /// The requested collections. Only the leader changes their record, so it is read once in each term.
     pub(super) async fn requests(
         &self,
         term: u64,
@@ -91,7 +91,7 @@ impl Collector {
         Ok(record)
     }
 
-    /// A collection goes on after a failure of this, since it may be what makes room.
+    /// Saves the requests. A failure does not stop the collection, which may be what frees space for them.
     pub(super) async fn save(&self, record: &mut RequestRecord) -> Result<(), StopReason> {
         let view = self.state.view();
         if !self.lease.is_held() || record.term < Some(view.stamp.term) {
@@ -101,12 +101,12 @@ impl Collector {
         Ok(record.save(&*self.store).await?)
     }
 
-    /// Continues the requests of the former leader. For a node that may lead.
+    /// Loads the requests that the former leader has left. Call it at a node that may lead.
     pub async fn resume(&self) -> Result<(), StopReason> {
         self.requests(self.state.view().stamp.term).await.map(drop)
     }
 
-    /// Requests a collection, and waits for its end. A command that is known already gets the rest of its output.
+    /// Requests a collection, and waits for its end. A command that was read before rejoins its request.
     pub(super) async fn collect(
         &self,
         untagged: bool,
@@ -178,7 +178,7 @@ impl Collector {
         saved
     }
 
-    /// Saves the end of requests before their commands learn of it.
+    /// Ends requests successfully. Saves that before their commands learn of it.
     pub(super) async fn succeed(&self, record: &mut RequestRecord, results: Vec<ResultSender>) {
         let _logged = self.save(record).await;
         for result in results {

@@ -148,7 +148,7 @@ impl Coordinator {
             return Ok(NextStep::Continue);
         }
         let is_requested = !self.collector.requests(term).await?.open.is_empty();
-        // The run or the request may have begun with the doubtful settings.
+        // The run or the request may have begun with the settings that seem mistyped.
         if self.collector.refusal.is_some() && (is_requested || collection.run().is_some()) {
             self.collector.cancel(None).await?;
             return Err(StopReason::Cancelled);
@@ -248,8 +248,8 @@ impl Coordinator {
         Ok(NextStep::Continue)
     }
 
-    /// A request begins a run only for garbage above the grace age. The run then covers its whole scope: after the wait,
-    /// nothing is too young.
+    /// Marks the garbage for a run. If any of it is older than the grace period, the result includes the younger objects
+    /// of `scope`, since those are old enough after the wait.
     pub(super) async fn mark_trees(
         &mut self,
         scope: Option<&BTreeSet<u64>>,
@@ -383,8 +383,8 @@ impl Coordinator {
         Err(StopReason::Cancelled)
     }
 
-    /// Removes the condemned objects that are still unneeded, from the top: each mark finds what the last removals have
-    /// left, so a rescued manifest keeps all below it. `until` is the time of the last request for untagged manifests.
+    /// Removes the condemned objects that are still unneeded, one level of each image per mark, so that a rescued
+    /// manifest keeps all below it. Images that lost their tag after `until` stay.
     pub(super) async fn reap(
         &mut self,
         collection: &CollectionState,
@@ -445,7 +445,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The objects that are still condemned stay.
+    /// Finishes the run. Objects that are still condemned are kept.
     pub(super) async fn end_run(&self, collection: &CollectionState) -> Result<(), StopReason> {
         let (term, version) = (collection.term(), collection.version());
         let finish = CollectCommand::Finish { term, version };

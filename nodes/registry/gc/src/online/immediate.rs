@@ -18,7 +18,7 @@ use crate::{MarkExtent, MarkResult};
 /// Covers short pushes at nodes that remember no look-ups: after a restart, or of an earlier release.
 const WAIT: Duration = Duration::from_secs(10);
 
-/// What is left of an ordinary run. If this is lost, its objects begin their wait again.
+/// The rest of an ordinary run that `--now` interrupted. If this is lost, its objects begin their wait again.
 struct InterruptedRun {
     objects: Vec<GcObject>,
     end: Timestamp,
@@ -26,7 +26,7 @@ struct InterruptedRun {
     keys: Option<BTreeSet<u64>>,
 }
 
-/// Returns an event if that has freed space. A failure must not stop the collection.
+/// Ends idle uploads, and returns an event if that has freed space. A failure must not stop the collection.
 pub async fn end_abandoned_uploads(backend: &Backend) -> Option<CollectEvent> {
     let maintenance = (!backend.is_read_only()).then(|| Maintenance::new(backend.clone()))?;
     let freed = Box::pin(maintenance.end_idle_uploads(open_pushes::PERIOD)).await;
@@ -38,14 +38,14 @@ pub async fn end_abandoned_uploads(backend: &Backend) -> Option<CollectEvent> {
         .map(CollectEvent::UploadsEnded)
 }
 
-/// What a dry run says in place of that.
+/// For a dry run: an event with the size of the open uploads, if there are any.
 pub async fn open_uploads(store: &dyn Driver) -> Option<CollectEvent> {
     let bytes = unfinished_bytes(store).await.ok();
     bytes.filter(|it| *it > 0).map(CollectEvent::UploadsOpen)
 }
 
 impl Coordinator {
-    /// A run whose wait is as short comes first.
+    /// Whether a `--now` request should run. An open run with an equally short wait finishes first.
     pub(super) async fn is_immediate_due(&self, term: u64) -> Result<bool, StopReason> {
         let requests = self.collector.requests(term).await?;
         if !requests.open.iter().any(|it| it.now) {
@@ -56,7 +56,7 @@ impl Coordinator {
         Ok(wait.is_none_or(|it| it > scaled(WAIT) + RESPONSE_TIME))
     }
 
-    /// One run for the surveyed requests. It has no state of its own: the next leader begins it again.
+    /// Runs one immediate collection for the surveyed requests. It saves no state: the next leader begins it again.
     pub(super) async fn collect_now(&mut self, term: u64) -> Result<(), StopReason> {
         let collector = self.collector.clone();
         let requests = collector.requests(term).await?;
@@ -192,7 +192,7 @@ impl Coordinator {
         }
     }
 
-    /// Both are numbers of objects and bytes.
+    /// Reports the garbage that was spared for pushes in progress. Each pair is a number of objects and their bytes.
     pub(super) fn report_spared(&self, found: (usize, u64), removed: (usize, u64)) {
         if found.0 > removed.0 {
             self.report.event(&CollectEvent::Spared {

@@ -16,12 +16,12 @@ pub(super) const PERIOD: Duration = Duration::from_mins(10);
 /// The times of files may be ahead of the journal's by this much.
 const CLOCK_SKEW: Duration = Duration::from_secs(2);
 
-/// An immediate run spares no more than an ordinary one.
+/// How long a link counts as part of a push in progress: never longer than the wait of an ordinary run.
 pub(super) fn period(backend: &Backend) -> Duration {
     PERIOD.min(backend.config.gc.window.max(backend.config.gc.grace))
 }
 
-/// This node's vetoes in a run whose wait is too short for pushes.
+/// The condemned links that pushes at this node still need, if the run's wait is too short to protect them.
 pub(super) async fn vetoes(backend: &Backend, view: Arc<CollectionView>) -> Vec<GcObject> {
     if view.wait >= period(backend) {
         return Vec::new();
@@ -30,7 +30,7 @@ pub(super) async fn vetoes(backend: &Backend, view: Arc<CollectionView>) -> Vec<
     Vec::from_iter(links(backend, objects).await)
 }
 
-/// Among these objects, which come with the times of their files.
+/// Selects the links of pushes in progress among these objects, which come with the times of their files.
 pub(super) async fn links(
     backend: &Backend,
     objects: Vec<(&GcObject, Option<SystemTime>)>,

@@ -71,8 +71,8 @@ impl RequestRecord {
         Ok(record)
     }
 
-    /// If it cannot be written, a record without a request that has begun is
-    /// removed instead, so that the next leader does not act on it.
+    /// Saves the record. If that fails and no request has begun, removes the stored record instead, so that the next
+    /// leader does not act on outdated requests.
     pub(super) async fn save(&mut self, store: &dyn Driver) -> Result<(), StoreError> {
         if self.open.is_empty() {
             self.condemned = None;
@@ -112,7 +112,7 @@ impl RequestRecord {
         self.scope()
     }
 
-    /// Beyond the limit, a request replaces the last equal one that has no command, whose garbage it covers.
+    /// Adds a request. At the limit, it replaces the last request with equal options that no command waits for.
     pub(super) fn add(&mut self, new: CollectRequest) -> Result<(), StopReason> {
         if self.open.len() >= OPEN_REQUESTS {
             let is_covered = |it: &CollectRequest| {
@@ -148,7 +148,7 @@ impl RequestRecord {
         results
     }
 
-    /// The same for their commands only.
+    /// Answers the commands of the selected requests, but leaves the requests open.
     pub(super) fn answer(
         &mut self,
         error: Option<&StopReason>,

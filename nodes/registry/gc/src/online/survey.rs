@@ -1,4 +1,4 @@
-//! The leading node fixes what a requested collection covers, and ends it when nothing of that is left.
+//! The *survey*: records what was garbage when a collection was requested. The request ends when none of that is left.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::sync::mpsc::WeakUnboundedSender;
 use crate::MarkExtent;
 
 impl Coordinator {
-    /// Gives new requests their scope, and adopts the options and outputs of all.
+    /// Records which garbage each new request covers, and applies the options and outputs of all requests to this run.
     pub(super) async fn survey(&mut self, term: u64) -> Result<(), StopReason> {
         let collector = self.collector.clone();
         loop {
@@ -99,7 +99,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// A request does not wait for its survey: it would cover what becomes unneeded meanwhile.
+    /// Waits for `pause`, and surveys new requests at once: a later survey would also cover later garbage.
     pub(super) async fn surveying_during<T>(
         &mut self,
         term: u64,
@@ -114,8 +114,8 @@ impl Coordinator {
         }
     }
 
-    /// Records the run with this version and these objects. If they are all that could go, requests without any have
-    /// ended.
+    /// Records the objects that the run with this version has condemned. Unless `has_more`, ends requests with none of
+    /// them.
     pub(super) async fn record_run(
         &self,
         term: u64,

@@ -1,4 +1,4 @@
-//! Removes evicted data to which no link leads, without the grace period and the push window.
+//! Removes evicted data to which no link leads, without waiting for `gc.grace` or `gc.window`.
 //!
 //! ```text
 //! mark ──▶ CondemnUnlinked ──▶ all nodes have acknowledged ──▶ mark again ──▶ ReapUnlinked ──▶ remove

@@ -1,4 +1,4 @@
-//! Protects images whose pulls only this node knows: a full bucket saves none.
+//! Protects images whose pulls only this node knows, because a full bucket refused to save them.
 
 use std::collections::HashSet;
 

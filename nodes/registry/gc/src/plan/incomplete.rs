@@ -1,4 +1,4 @@
-//! Images that lack a part: the listings of a mark show them at no further cost.
+//! Reports images that lack a part. The listings of a mark show them without further requests.
 
 use std::collections::HashSet;
 

@@ -11,7 +11,7 @@ use roadstead_repository::{ListKind, RemovedTag};
 /// Clients delete an image and its signatures by separate requests, in any order, with shorter pauses than this.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// A tag has lost its image or, without a tag, the repository a manifest.
+/// A tag that lost its image or, if `tag` is `None`, a manifest that was deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub(crate) tag: Option<Tag>,
@@ -50,8 +50,8 @@ impl Loss {
     }
 }
 
-/// The losses of a repository, the oldest first. The undo lists add those of earlier releases, and of a node that ended
-/// before it wrote the journal.
+/// The losses of a repository, the oldest first. They come from the journal, and from the undo lists where the journal
+/// lacks them: after an earlier release, or a node that crashed before it wrote its entry.
 pub(crate) fn find(
     journal: &[JournalEntry],
     listed: &[(ListKind, RemovedTag)],
@@ -103,7 +103,7 @@ pub(crate) fn first_of_each(losses: &mut dyn Iterator<Item = &Loss>) -> Vec<Loss
     first.into_values().cloned().collect()
 }
 
-/// The last losses that came with this one, or after it. An earlier deletion, as of a revoked signature, was meant.
+/// The losses that happened with this one or later. Earlier deletions, as of a revoked signature, were intended.
 pub(crate) fn with_or_after(losses: &[Loss], loss: &Loss) -> Vec<Loss> {
     let mut began = loss.at;
     for other in losses.iter().rev().filter(|it| it.deleter.is_some()) {
@@ -114,7 +114,7 @@ pub(crate) fn with_or_after(losses: &[Loss], loss: &Loss) -> Vec<Loss> {
     first_of_each(&mut losses.iter().rev().filter(|it| it.at >= began))
 }
 
-/// The tags that went with a manifest: those of the same request, if there are any.
+/// The tags that were lost with a manifest: those of the same request, if there are any.
 pub(crate) fn tags_of(losses: &[Loss], loss: &Loss) -> Vec<Loss> {
     let mut tags = with_or_after(losses, loss);
     tags.retain(|it| it.tag.is_some() && it.digest == loss.digest);

@@ -181,7 +181,7 @@ impl Retention {
         Ok(())
     }
 
-    /// Ends the undo of a manifest, of the indexes that would keep it, and of its platforms and referrers.
+    /// Ends the undo period of a manifest, of the indexes that would keep it, and of its platforms and referrers.
     pub(super) async fn forget(
         &self,
         name: &Name,

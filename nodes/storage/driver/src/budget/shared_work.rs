@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::{BudgetOptions, BudgetState, RequestBudget};
 
 impl RequestBudget {
-    /// The budget of work that this request begins, and that others may join. It lasts as long as the longest of theirs,
-    /// its client has left when all of theirs have, and they all learn of its progress and its failures.
+    /// Creates a budget for work that this request begins and others may join. It has the latest of their deadlines,
+    /// counts as abandoned when all their clients have left, and reports progress and failures to each of them.
     #[must_use]
     pub fn for_shared_work(&self) -> Self {
         let shared = Self::new(BudgetOptions {

@@ -1,4 +1,4 @@
-//! The validity of a claim, as its beats, its writers and the caches share it.
+//! The validity of a claim. Its periodic checks (*beats*) renew it; writers and caches rely on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,7 +44,7 @@ pub(super) struct UnreadName {
 }
 
 impl ClaimLease {
-    /// Not held until a claim renews it: see [`Claim::with_lease`](super::Claim::with_lease).
+    /// A lease that is not held until a claim renews it: see [`Claim::with_lease`](super::Claim::with_lease).
     pub fn pending() -> Self {
         Self(Arc::default())
     }
@@ -87,7 +87,7 @@ impl ClaimLease {
         *self.0.renewed.lock() = renewed;
     }
 
-    /// The instance that the store has to name before the next write, if the name has not been read for too long.
+    /// If the claim's file has not been read for too long: the instance that it must name before the next write.
     pub(super) fn overdue_name(&self) -> Option<String> {
         let unread = self.0.unread_name.lock();
         let overdue = unread
@@ -96,7 +96,7 @@ impl ClaimLease {
         overdue.map(|it| it.instance.clone())
     }
 
-    /// Brings the next beat forward.
+    /// Asks for the next beat to come early, since a request waits to write.
     pub(super) fn want(&self) {
         self.0.wanted.notify_one();
     }

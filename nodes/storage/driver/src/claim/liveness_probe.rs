@@ -10,7 +10,6 @@ use crate::driver::ScanContent;
 use crate::layout::own;
 use crate::{Driver, StoreError, StorePath};
 
-/// A probe that was written.
 #[derive(Debug)]
 pub(super) struct LivenessProbe(StorePath);
 
@@ -32,7 +31,7 @@ impl LivenessProbe {
     }
 }
 
-/// Answers all open probes, except for that to the leader if this process is not it. Returns whether there were any.
+/// Answers all open probes by removing them; only the leader removes its wake-up. Returns whether there were any.
 pub(super) async fn answer(store: &dyn Driver, leads: bool) -> Result<bool, ClaimError> {
     let directory = own::LIVENESS_PROBES;
     let mut entries = store.scan(&directory, "none", ScanContent::Nothing).await?;

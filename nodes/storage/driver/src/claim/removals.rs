@@ -1,4 +1,4 @@
-//! Tells the next owner of a full bucket that a process removes content without a claim. It can only do so by a removal.
+//! A process that frees a full bucket cannot write a claim, so it warns the next owner by removing a flag file.
 //!
 //! ```text
 //! /roadstead/removals/watched     a server has written the other flag before
@@ -38,7 +38,7 @@ impl UnclaimedRemovals {
         store.remove_if_exists(&flag).await
     }
 
-    /// In this order, so that no reader takes the first flags for begun removals.
+    /// Writes both flags, in an order in which no reader can mistake the first one for begun removals.
     pub(super) async fn end(store: &dyn Driver) -> Result<(), StoreError> {
         for name in [NONE, WATCHED] {
             let flag = Put::flag(UNCLAIMED_REMOVALS.join(name)?);

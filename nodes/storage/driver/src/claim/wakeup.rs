@@ -16,7 +16,7 @@ use crate::{Driver, Put, StorePath};
 /// Interval of the checks of a bucket that only find lost files or update reports, while a server is idle.
 pub const IDLE_CHECK_INTERVAL: Duration = Duration::from_mins(5);
 
-/// The server that has to look.
+/// The server that a wake-up is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addressee {
     /// The server that takes commands. It may fail after it has removed the file: write it again while waiting.
@@ -25,7 +25,6 @@ pub enum Addressee {
 }
 
 impl Addressee {
-    /// The name of the wake-up file.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Leader => "for-the-leader",
@@ -49,7 +48,7 @@ impl Wakeup {
         Self(lease)
     }
 
-    /// Call it after the file is written. A failure only delays the server. Servers of a directory poll it.
+    /// Wakes the addressee, after the file for it was written. A failure only delays it. A directory needs no wake-up.
     pub async fn send(store: &dyn Driver, addressee: Addressee) {
         if store.name() == "filesystem" {
             return;
@@ -82,7 +81,7 @@ impl Wakeup {
         }
     }
 
-    /// Whether another node is known to lead, and this one has made the check in question not long ago.
+    /// Whether a routine check may be skipped: another node is known to lead, and the last one, `checked`, is recent.
     pub fn may_leave_to_leader(&self, checked: Instant) -> bool {
         *self.0.0.leads.lock() == Some(false) && checked.elapsed() < IDLE_CHECK_INTERVAL
     }

@@ -34,9 +34,9 @@ pub trait BulkReads: FileStore {
         .await
     }
 
-    /// Names as [`list`](FileStore::list) gives them, and whether each has a file of that path in it; none for an absent
-    /// directory. A driver may pass over names without the file. For files that go only together with their name, as a
-    /// tag's do: a driver may answer from what it saw moments ago.
+    /// Lists names as [`list`](FileStore::list) does, and whether each contains `file`; none for an absent directory. A
+    /// driver may skip names without the file, and may answer from what it saw moments ago. So use it only for files that are
+    /// removed together with their directory, such as a tag's link.
     async fn list_holding(
         &self,
         directory: &StorePath,
@@ -45,8 +45,8 @@ pub trait BulkReads: FileStore {
         limit: usize,
     ) -> Result<Vec<(String, bool)>, StoreError>;
 
-    /// Whether files that existed moments ago still do, where another process may have removed them and a check costs next to
-    /// nothing. A store that would need a request answers yes.
+    /// Whether files that existed moments ago still do, although another process may have removed them. Only a store that can
+    /// check this almost for free does so; a store that would need a request answers yes.
     async fn are_still_there(&self, _paths: &[StorePath]) -> Result<bool, StoreError> {
         Ok(true)
     }
@@ -64,8 +64,8 @@ pub trait BulkReads: FileStore {
         .await
     }
 
-    /// All names in a directory, in no order, and for each that is a directory the file of that path in it. Empty when the
-    /// directory does not exist.
+    /// All names in a directory, in no order, each with the `file` that it contains, if any. Empty when the directory does
+    /// not exist.
     async fn scan(
         &self,
         directory: &StorePath,

@@ -1,4 +1,4 @@
-//! Writes and removals that hit only the file they were meant for, and that a paused process cannot carry out late.
+//! Conditional writes and removals, and *fenced* ones, which a process cannot carry out after its lease (*epoch*) has ended.
 //!
 //! A lease can end between any check and the write that follows it. So the store refuses the write itself: a file system because
 //! the epoch's directory is gone, a bucket because the signed request expired.
@@ -93,11 +93,10 @@ pub trait FencedWrites: FileStore {
         writes: Vec<FencedPut>,
     ) -> Result<(), StoreError>;
 
-    /// Removes directories and the content they had when `still` answered yes; all of them for one question, since asking
-    /// costs. `Fenced` when the answer is no: then nothing was removed. A file that another request writes there after the
-    /// question stays, where the store can tell. Elsewhere requests expire, within the time that
-    /// [`end_epochs`](Self::end_epochs) returns: a successor waits that long before it allows writes there, and so does a
-    /// caller that dropped this future.
+    /// Removes directories with the content that they had when `still` confirmed the removal. It is asked once for all, since
+    /// that costs a request. If it refuses, the result is `Fenced`, and nothing was removed. A file that is written there later
+    /// stays, if the store can tell. In other stores the requests expire within the time that [`end_epochs`](Self::end_epochs)
+    /// returns: a successor, or a caller that dropped this future, must wait that long before it allows writes there.
     async fn remove_fenced(
         &self,
         directories: &[StorePath],
@@ -108,7 +107,7 @@ pub trait FencedWrites: FileStore {
     async fn prove_fences(&self) -> Result<(), StoreError>;
 }
 
-/// The right to write links and tags.
+/// The right to write links and tags: the epoch of a lease, and a check that the lease is still held.
 #[derive(Clone, Copy, derive_more::Debug)]
 #[debug("FencingToken({epoch:?})")]
 pub struct FencingToken<'a> {
@@ -186,7 +185,7 @@ pub struct FileVersion {
 }
 
 impl FileVersion {
-    /// No file exists. `at` is a moment before the lookup, by the store's clock: that goes on while this machine is suspended.
+    /// The version of an absent file. `at` is a time before the lookup, by the store's clock, which runs during a suspend.
     pub fn nothing(at: SystemTime) -> Self {
         Self { version: None, at }
     }

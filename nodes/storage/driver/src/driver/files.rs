@@ -21,12 +21,12 @@ pub trait FileStore: Send + Sync + fmt::Debug {
     /// The name under which configurations know the driver.
     fn name(&self) -> &'static str;
 
-    /// Whether the store is failing as a whole. Only buckets tell.
+    /// Whether the store is failing as a whole. Only drivers for buckets report that.
     fn health(&self) -> StoreHealth {
         StoreHealth::default()
     }
 
-    /// The free space on the fullest of the store's disks. Only directories tell.
+    /// The free space on the fullest of the store's disks. Only the driver for directories reports it.
     async fn disk_space(&self) -> Option<DiskSpace> {
         None
     }

@@ -65,7 +65,7 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
         Ok(bytes)
     }
 
-    /// Removes such parts of the uploads that the reference began before this time.
+    /// Aborts the unlisted parts of uploads that the CNCF registry began before this time.
     async fn abort_reference_uploads(&self, _before: SystemTime) -> Result<(), StoreError> {
         Ok(())
     }

@@ -16,7 +16,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 /// smallest page of any kernel.
 const SMALL: usize = 4096;
 
-/// Whether such reads succeed at all: not on network file systems, which always wait.
+/// Remembers whether such reads can succeed: on network file systems they never do.
 #[derive(Debug)]
 pub(super) struct Cached(AtomicBool);
 

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use crate::driver::DirectoryEntry;
 
-/// Names of a directory that follow one another.
+/// Consecutive names of a directory.
 #[derive(Debug)]
 pub(super) struct Listed {
     /// In byte order.

@@ -53,7 +53,7 @@ const SURELY_TICKED: Duration = Duration::from_millis(50);
 /// The most handles kept open for that. Beyond it the oldest inode is forgotten.
 const KEPT_OPEN: usize = 256;
 
-/// A bounded set: when a generation is full, the one before it is forgotten. Forgetting costs a sync, no more.
+/// The inodes that are known to be durable. The set is bounded: forgetting an inode only costs another sync.
 #[derive(Debug, Default)]
 pub(super) struct KnownDurable(Arc<Mutex<DurableSet>>);
 
@@ -81,7 +81,7 @@ impl KnownDurable {
             .any(|generation| generation.contains(identity))
     }
 
-    /// `handle` refers to the inode.
+    /// Records the inode that `handle` refers to as durable.
     pub(super) fn insert(&self, identity: InodeId, handle: OwnedFd) {
         let mut known = self.0.lock();
         known.insert(Young {

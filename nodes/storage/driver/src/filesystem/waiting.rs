@@ -1,5 +1,5 @@
-//! Waits for a disk that may hang. A system call cannot be cancelled: at the deadline of a request its client gets an error,
-//! and the call continues, with all that the request holds.
+//! Waits for a disk that may hang. A system call cannot be cancelled: at the request's deadline the client gets an error,
+//! while the call continues and keeps the request's resources.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ impl Writeback {
         Ok(())
     }
 
-    /// The kernel reports a failed write to one sync only: a later one would succeed without the bytes.
+    /// Waits for the running sync. Its error must be returned: the kernel reports a failed write to one sync only.
     pub(super) async fn wait(&mut self) -> Result<(), StoreError> {
         let Some(sync) = &mut self.sync else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Reads replies from the sentences of release 1.0.0. Those that a client only prints may remain warnings.
+//! Parses the English sentences of release 1.0.0 into replies. A sentence that is only printed may stay a warning.
 
 use roadstead_config::parse_period;
 use roadstead_repository::CollectEvent;

@@ -1,8 +1,8 @@
 //! File systems below the root: mounted disks, and links to other disks.
 //!
 //! A rename works within one file system only. So a file is staged on the file system of its target, in a directory of
-//! Roadstead's own: `/roadstead` on the root's, `_roadstead` at the top of each other. Both this registry and the reference
-//! skip names that begin with `_`.
+//! Roadstead's own: `/roadstead` on the root's, `_roadstead` at the top of each other. Roadstead and the CNCF registry skip
+//! names that begin with `_`.
 
 use std::collections::HashSet;
 use std::path::Path;

@@ -37,7 +37,7 @@ impl Tree {
         self.reserve().lend(bytes, StoreError::is_full, work)
     }
 
-    /// Writes a file on its volume. Records may use the reserve; content, and the index that pulls build, wait until it is whole.
+    /// Writes a file on its volume. Records may use the reserve; content and the referrers index fail unless it is complete.
     pub(super) fn with_room<T>(
         &self,
         Put { path, content }: &Put,
@@ -183,7 +183,7 @@ impl Tree {
         self.settle_directory(directory).map(drop)
     }
 
-    /// Creates a file with this content, synced, but not its name.
+    /// Creates a file with this content, and syncs it. Its directory is not synced.
     pub(super) fn write_in(&self, directory: &str, content: &[u8]) -> Result<String, StoreError> {
         let (name, mut file) = self.create_in(directory)?;
         let written = file.write_all(content).and_then(|()| file.sync_data());
