@@ -20,6 +20,7 @@ use roadstead_http_server::{
 use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
+use crate::deadline::CallDeadline;
 use crate::headers;
 use crate::options::GatewayOptions;
 use crate::route::ProxyRoute;
@@ -54,6 +55,8 @@ pub(crate) struct GatewayCall {
     pub(crate) length: Option<u64>,
     /// Whether the client waits for `100 Continue`.
     pub(crate) expects_continue: bool,
+    /// The rest of the deadline, if the node in this process has failed the request, maybe after it had an effect.
+    pub(crate) failed_here: Option<CallDeadline>,
 }
 
 /// The values that the access log reports at the end.
@@ -136,6 +139,7 @@ impl GatewayCall {
             stats: Arc::default(),
             length,
             expects_continue,
+            failed_here: parts.extensions.remove(),
         };
         let body = call.has_body().then(|| call.incoming(options, body));
         (call, body)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::response::IntoResponse as _;
 use futures::stream;
 use http::{Method, Response, header};
 use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
@@ -14,7 +15,6 @@ use roadstead_api::{Api, ApiRequest, Viewer, authorize, enter_admission, read_fo
 use roadstead_auth::RequiredAccess;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_http_server::responses::set;
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_tokens::AccessTokenAdmin;
 use serde_json::Value;
@@ -29,8 +29,10 @@ use super::{content, history, retention, session, status};
 use crate::frame::Frame;
 use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
 
-/// Commands at a time: of administrators, and as many of all other users. Each takes a thread.
-const AT_ONCE: usize = 8;
+/// Commands at a time; each takes a thread. Those of administrators may wait for hours, as `replication wait` in each
+/// job of a pipeline, and a waiting thread takes little memory.
+const OF_ADMINISTRATORS: usize = 512;
+const OF_OTHERS: usize = 8;
 
 /// The stack of a program's main thread, on which commands run otherwise.
 const STACK: usize = 8 << 20;
@@ -56,8 +58,8 @@ impl Commands {
     pub(super) fn new(runner: CommandRunner) -> Self {
         Self {
             runner,
-            of_administrators: Arc::new(Semaphore::new(AT_ONCE)),
-            of_others: Arc::new(Semaphore::new(AT_ONCE)),
+            of_administrators: Arc::new(Semaphore::new(OF_ADMINISTRATORS)),
+            of_others: Arc::new(Semaphore::new(OF_OTHERS)),
         }
     }
 
@@ -128,16 +130,13 @@ fn response(queued: mpsc::Receiver<CommandEvent>) -> Response<Body> {
         let line = serde_json::to_string(&event).ok()? + "\n";
         Some((Ok::<_, Infallible>(line), queued))
     });
-    let mut response = Response::new(Body::from_stream(lines));
-    for (name, value) in [
+    let headers = [
         (COMMAND_HEADER, "1"),
         (header::CONTENT_TYPE, "application/x-ndjson"),
         (header::CACHE_CONTROL, "no-store"),
         (UNBUFFERED, "no"),
-    ] {
-        set(&mut response, name, value);
-    }
-    response
+    ];
+    (headers, Body::from_stream(lines)).into_response()
 }
 
 /// What a command needs. Each is checked by the function that the web UI calls for it.
@@ -226,7 +225,7 @@ impl Caller {
     /// The content of the page "Status".
     pub async fn status(&self) -> Value {
         let viewer = Viewer::of(&self.api, &self.request);
-        let view = Box::pin(status::status(&self.api, &viewer, &self.frame));
+        let view = Box::pin(status::status(&self.api, Some(&viewer), &self.frame));
         view.await.document()
     }
 

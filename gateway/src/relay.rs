@@ -1,0 +1,231 @@
+//! A gateway inside a node. The node answers each request that it can; the gateway relays the others to another node.
+//!
+//! A request that a gateway has sent is never relayed, so none passes through more than two nodes.
+
+mod kept_body;
+
+use std::convert::Infallible;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use axum::body::Body;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use roadstead_http_server::{ATTEMPT_BUDGET, HttpService, STORAGE_FAILURE, StorageFailure};
+use tokio::time::{Instant, sleep};
+use tower::util::Either;
+
+use crate::deadline::CallDeadline;
+use crate::exchange::is_refusal;
+use crate::headers::NO_PUSHES;
+use crate::pool::NodePool;
+use crate::route::{ProxyRoute, RouteKind};
+use crate::upstream_node::{NodeReadiness, UpstreamNode};
+use crate::{Gateway, forward};
+use kept_body::KeptBody;
+
+/// For so long after the gateway's start, requests wait for it to find and check the nodes, also without a member.
+const FINDS_NODES_WITHIN: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The interval at which a node looks whether it will need its gateway.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+/// Whether a node can take a push.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PushAbility {
+    Able,
+    /// The storage has refused a write. Only another write shows whether it still does.
+    Doubtful,
+    Unable,
+    /// The node refuses on purpose, so no other node may answer in its place.
+    SwitchedOff,
+}
+
+/// The node in this process.
+#[derive(derive_more::Debug)]
+#[debug("LocalNode")]
+pub struct LocalNode {
+    /// `http.prefix`.
+    pub prefix: String,
+    /// A machine of `cluster.machines` retries whatever a separate gateway would.
+    pub is_machine: bool,
+    pub ability: Box<dyn Fn() -> PushAbility + Send + Sync>,
+}
+
+type StartedGateway = (Arc<Gateway>, Instant);
+
+/// Decides which node answers a request.
+#[derive(derive_more::Debug)]
+#[debug("Relay")]
+pub struct Relay {
+    node: LocalNode,
+    /// Starts at its first use: with many separate nodes, each would otherwise check all others.
+    gateway: LazyLock<StartedGateway, Box<dyn FnOnce() -> StartedGateway + Send>>,
+}
+
+impl Relay {
+    pub fn new(
+        node: LocalNode,
+        start: impl FnOnce() -> Arc<Gateway> + Send + 'static,
+    ) -> Arc<Self> {
+        let start: Box<dyn FnOnce() -> StartedGateway + Send> =
+            Box::new(|| (start(), Instant::now()));
+        let gateway = LazyLock::new(start);
+        Arc::new(Self { node, gateway })
+    }
+
+    /// Starts the gateway if it does not run yet.
+    pub fn gateway(&self) -> &Arc<Gateway> {
+        &self.gateway.0
+    }
+
+    /// Starts the gateway as soon as pushes would fail, so that the first one need not wait for it.
+    pub async fn watch(self: Arc<Self>) {
+        use PushAbility::{Able, SwitchedOff};
+        while !self.node.is_machine && matches!((self.node.ability)(), Able | SwitchedOff) {
+            sleep(WATCH_EVERY).await;
+        }
+        self.gateway();
+    }
+
+    /// The node's service, with the relay in front of it. A single registry has none.
+    pub fn around<S: HttpService>(relay: Option<Arc<Self>>, local: S) -> impl HttpService + use<S> {
+        let Some(relay) = relay else {
+            return Either::Left(local);
+        };
+        Either::Right(tower::service_fn(move |request| {
+            let answer = Arc::clone(&relay).answer(local.clone(), request);
+            answer.map(Ok::<_, Infallible>).boxed()
+        }))
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        local: impl HttpService,
+        request: Request<Body>,
+    ) -> Response<Body> {
+        let path = request.uri().path();
+        if path == "/readyz" {
+            let mut response = call(local, request).await;
+            if (self.node.ability)() != PushAbility::Able {
+                let headers = response.headers_mut();
+                headers.insert(NO_PUSHES, HeaderValue::from_static("1"));
+            }
+            return response;
+        }
+        // Not `/v2/` itself, by which balancers check this node.
+        let below = path.strip_prefix(&self.node.prefix);
+        let is_api = below.is_some_and(|it| it.starts_with("v2/") && it != "v2/");
+        if !is_api {
+            return call(local, request).await;
+        }
+        if request.headers().contains_key(ATTEMPT_BUDGET) {
+            let response = call(local, request).await;
+            self.expect_failures(&response);
+            return response;
+        }
+        if self.would_fail(&request) && self.finds(UpstreamNode::takes_pushes).await {
+            return self.relay(request).await;
+        }
+        self.try_here(local, request).await
+    }
+
+    /// The node has the first share of the request's deadline and retries, as behind a separate gateway.
+    async fn try_here(&self, local: impl HttpService, request: Request<Body>) -> Response<Body> {
+        let (mut head, body) = request.into_parts();
+        let (mut deadline, began) = (CallDeadline::default(), Instant::now());
+        let has_other = |pool: &NodePool| pool.has_other(UpstreamNode::takes_pushes);
+        let may_hand_over = KeptBody::has_room(&body) && self.pool().is_some_and(has_other);
+        deadline.share(may_hand_over).write(&mut head.headers);
+        let (kept, body) = KeptBody::of(body);
+        let mut response = call(local, Request::from_parts(head.clone(), body)).await;
+        if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+            return response;
+        }
+        self.expect_failures(&response);
+        let failure = StorageFailure::read(response.headers());
+        response.headers_mut().remove(STORAGE_FAILURE);
+        let is_retry_left = may_hand_over && failure.is_some();
+        let may_improve = is_retry_left || self.may_improve(&head.method);
+        if is_refusal(&response) || !may_improve || !deadline.hand_over(failure, began.elapsed()) {
+            return response;
+        }
+        let Some(body) = kept.take_back(&mut head.headers) else {
+            return response;
+        };
+        // As at a separate gateway, the retries bridge a short outage of all nodes, and ask each degraded one.
+        let is_machine = self.node.is_machine;
+        if !self.finds(|node| is_machine || node.takes_pushes()).await {
+            kept_body::discard(body, &head.headers);
+            return response;
+        }
+        drop(response);
+        sleep(deadline.take_pause()).await;
+        head.extensions.insert(deadline);
+        self.relay(Request::from_parts(head, body)).await
+    }
+
+    /// The nodes, if the gateway runs.
+    fn pool(&self) -> Option<&NodePool> {
+        LazyLock::get(&self.gateway).map(|(gateway, _)| &*gateway.pool)
+    }
+
+    /// Starts the gateway after a failure of the storage, since more may follow.
+    fn expect_failures(&self, response: &Response<Body>) {
+        if response.headers().contains_key(STORAGE_FAILURE) {
+            self.gateway();
+        }
+    }
+
+    /// Whether this node should not even try.
+    fn would_fail(&self, request: &Request<Body>) -> bool {
+        let own = self.pool().and_then(NodePool::own);
+        let is_unready = own.is_some_and(|it| it.penalties.readiness() == NodeReadiness::Unready);
+        if request.method().is_safe() {
+            return is_unready;
+        }
+        match (self.node.ability)() {
+            PushAbility::Able => is_unready,
+            // A manifest can be repeated at another node, and shows whether the storage works again.
+            PushAbility::Doubtful => {
+                let (method, path) = (request.method(), request.uri().path());
+                ProxyRoute::of(method, &self.node.prefix, path, None).kind != RouteKind::ManifestPut
+            }
+            PushAbility::Unable => true,
+            PushAbility::SwitchedOff => false,
+        }
+    }
+
+    /// Whether another node may have a better response than this one's 503. A push needs `HEAD`, too.
+    fn may_improve(&self, method: &Method) -> bool {
+        match (self.node.ability)() {
+            PushAbility::Able => self.node.is_machine || method != Method::GET,
+            PushAbility::Doubtful | PushAbility::Unable => true,
+            PushAbility::SwitchedOff => false,
+        }
+    }
+
+    /// Whether another node meets the condition.
+    async fn finds(&self, condition: impl Fn(&UpstreamNode) -> bool) -> bool {
+        let (gateway, started) = &*self.gateway;
+        while !gateway.pool.has_other(&condition) {
+            if started.elapsed() > FINDS_NODES_WITHIN {
+                return false;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        true
+    }
+
+    /// Boxed, so that the future of each request stays small.
+    fn relay(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+        forward::answer(Arc::clone(self.gateway()), request).boxed()
+    }
+}
+
+async fn call(local: impl HttpService, request: Request<Body>) -> Response<Body> {
+    let Ok(response) = tower::ServiceExt::oneshot(local, request).await;
+    response
+}
