@@ -28,12 +28,11 @@ const ORPHANED_AFTER: Duration = Duration::from_hours(24);
 /// Metrics are scraped less often than this.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// A storage that was full is tried again after this time, unless its free space shows a change sooner. So long, Status
-/// shows that a single large blob did not fit.
+/// A storage that was full is tried again after this time, unless its free space shows a change sooner. Until then,
+/// Status shows that a single large blob did not fit.
 const TRY_FULL_AFTER: Duration = Duration::from_mins(1);
 const TRIAL_BYTES: usize = 1 << 20;
 
-/// The result of a clean-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reclaimed {
     pub temporary_files: usize,
