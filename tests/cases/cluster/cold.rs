@@ -67,7 +67,7 @@ fn push(node: &Node, authorization: &str) -> Answer {
     let bytes = node.url().into_bytes();
     let digest = Digest::of(Algorithm::Sha256, &bytes);
     let path = format!("/v2/private/blobs/uploads/?digest={digest}");
-    let call = node.client().call("POST", &path).body(bytes);
+    let call = node.client().unrelayed().call("POST", &path).body(bytes);
     call.header("authorization", authorization).send()
 }
 
