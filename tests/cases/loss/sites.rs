@@ -191,7 +191,8 @@ impl History {
 
     fn move_prod(&mut self, at: usize) {
         self.catch_up();
-        let is_other = |all: &Self, it: usize| all.releases[it].has_tag() && all.prod.last() != Some(&it);
+        let is_other =
+            |all: &Self, it: usize| all.releases[it].has_tag() && all.prod.last() != Some(&it);
         if let Some(release) = self.any_release(is_other) {
             self.sites[at].push("prod", &self.releases[release].content);
             self.prod.push(release);
@@ -200,7 +201,8 @@ impl History {
 
     fn delete(&mut self, at: usize) {
         self.catch_up();
-        let is_plain = |all: &Self, it: usize| all.releases[it].has_tag() && !all.prod.contains(&it);
+        let is_plain =
+            |all: &Self, it: usize| all.releases[it].has_tag() && !all.prod.contains(&it);
         if let Some(release) = self.any_release(is_plain) {
             let release = &mut self.releases[release];
             self.sites[at].delete(release.digest());

@@ -213,7 +213,9 @@ impl ClusterState {
         nodes.extend(unleased().map(|it| node(&it.address, &it.version, it.clone())));
         nodes.sort_by(|one, other| one.address.cmp(&other.address));
         let is_forgotten = |id: &String| !id.is_empty() && statuses().all(|it| it.cluster != *id);
-        let is_new_group = is_confirmed && unleased().any(|it| is_forgotten(&it.cluster));
+        let is_blank = statuses().count() == members.len() && statuses().all(|it| it.blank);
+        let is_new_group =
+            (is_confirmed || is_blank) && unleased().any(|it| is_forgotten(&it.cluster));
         Self {
             is_group_lost: (is_new_group && leases.is_empty()) || are_most_disks_lost(members),
             nodes,

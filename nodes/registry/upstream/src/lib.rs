@@ -29,9 +29,9 @@ use roadstead_config::MirrorSettings;
 pub use blob::BlobDownload;
 pub use error::{InvalidUpstream, PullError};
 pub use exchange::LoginTrial;
+pub use login::basic_login;
 pub use login::docker::docker_login;
 pub use manifest::{FetchedManifest, ResolvedManifest};
-pub use token::basic_login;
 
 /// The limit for the head of each response, and for the body of a document. It is longer than clients wait: their next
 /// attempt gets the result. Callers that have a cached copy set their own limit.

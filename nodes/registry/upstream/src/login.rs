@@ -6,6 +6,9 @@ mod helper;
 use std::path::Path;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use http::HeaderValue;
 use parking_lot::Mutex;
 use roadstead_config::{MirrorCredentials, Secret};
 use tokio::time::Instant;
@@ -13,6 +16,15 @@ use tokio::time::Instant;
 /// A helper is asked again after a refusal only if its credentials are older: a registry also refuses what the login may
 /// not read.
 const RENEW_AFTER: Duration = Duration::from_mins(1);
+
+/// The header `Authorization` for a user and a password.
+pub fn basic_login(username: &str, password: &str) -> HeaderValue {
+    let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
+    let mut value = HeaderValue::try_from(format!("Basic {encoded}"))
+        .unwrap_or(HeaderValue::from_static("Basic Og=="));
+    value.set_sensitive(true);
+    value
+}
 
 /// Credentials for a token server or a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]

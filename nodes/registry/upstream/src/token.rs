@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::Engine as _;
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::challenge::BearerChallenge;
-use crate::login::Credentials;
+use crate::login::{Credentials, basic_login};
 use crate::origin::Origin;
 use crate::secrets::{RESERVED, SentSecrets};
 use crate::{PullError, REQUEST_TIMEOUT, document, refusal, within};
@@ -189,15 +189,6 @@ fn exchange(
     let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, kind)]);
     realm.request(Method::POST, headers, body)
-}
-
-/// The header `Authorization` for a user and a password.
-pub fn basic_login(username: &str, password: &str) -> HeaderValue {
-    let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
-    let mut value = HeaderValue::try_from(format!("Basic {encoded}"))
-        .unwrap_or(HeaderValue::from_static("Basic Og=="));
-    value.set_sensitive(true);
-    value
 }
 
 fn form(fields: &[(&str, &str)]) -> String {

@@ -47,9 +47,7 @@ fn head(view: &ClusterReport) -> String {
             "NO LEADER: {answering} of {all} voting members answer, but there is no leader with a quorum.\n\
              An election takes a second or two: ask again. If this persists, the members cannot reach each other."
         ),
-        GroupState::Blank => {
-            "NO GROUP YET: it starts when all members in metadata.peers answer".to_owned()
-        }
+        GroupState::Blank => "NO GROUP YET: it starts when all listed members answer".to_owned(),
         GroupState::Silent => {
             return "NO MEMBER ANSWERS: check that they run, and that cluster.metadata and the secret are correct."
                 .to_owned();

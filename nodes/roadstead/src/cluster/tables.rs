@@ -36,7 +36,10 @@ fn machines(view: &ClusterReport) -> Option<String> {
     let addresses: BTreeSet<_> = view.machines().collect();
     let rows = addresses.into_iter().map(|address| {
         let member = view.members().iter().find(|it| it.addr == *address);
+        // A machine with a new disk answers under another id.
+        let asked = view.answers.iter().find(|it| it.0 == *address);
         let status = member.and_then(|it| view.status_of(it.id));
+        let status = status.or_else(|| asked?.1.as_ref().ok());
         let node = nodes
             .iter()
             .find(|it| it.announced.machine.as_ref() == Some(address));

@@ -128,7 +128,7 @@ impl AccessSource {
                 "the registry takes a user name and a password, not an identity token".to_owned(),
             )),
             Some(Credentials::Password { username, password }) => Ok(Access {
-                header: token::basic_login(&username, password.expose()),
+                header: crate::login::basic_login(&username, password.expose()),
                 received_at: Instant::now(),
                 expires_at: self.login.expires_at(),
                 login_error: None,

@@ -80,7 +80,7 @@ impl UpstreamRegistry {
             }
             AuthChallenge::Basic => match credentials(settings, &exchange.origin).await? {
                 Credentials::Password { username, password } => {
-                    token::basic_login(&username, password.expose())
+                    crate::login::basic_login(&username, password.expose())
                 }
                 Credentials::IdentityToken(_) => {
                     return Err(PullError::LoginRefused(

@@ -7,8 +7,7 @@ use std::path::Path;
 use http::HeaderValue;
 use serde::Deserialize;
 
-use super::{Credentials, helper};
-use crate::token::basic_login;
+use super::{Credentials, basic_login, helper};
 
 /// Docker's `config.json`.
 #[derive(Default, Deserialize)]
