@@ -167,8 +167,8 @@ fn the_web_ui_offers_no_file_of_a_blocked_attachment() {
     app.push("v1", &image);
     app.push(sbom.root().digest.as_str(), &sbom);
     let page = client.get("/ui/app:v1").text();
-    let link = &page[page.find("/ui/-/download/").expect("a link")..];
-    let link = link[..link.find('"').unwrap()].replace("&#38;", "&");
+    let link = page.split('"').find(|it| it.starts_with("/ui/-/download/"));
+    let link = link.expect("a link").replace("&#38;", "&");
     client.get(&link).expect_status(200);
     block(&mut registry, sbom.root());
     client.get(&link).expect_status(403);

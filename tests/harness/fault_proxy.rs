@@ -218,11 +218,8 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             }),
         }
     };
-    if method == "POST"
-        && target.contains("uploadId=")
-        && delay_completion(shared)
-        && is_gone(&client)?
-    {
+    let is_completion = method == "POST" && target.contains("uploadId=");
+    if is_completion && delay_completion(shared) && is_gone(&client)? {
         return Ok(());
     }
     if let Some(response) = refused {

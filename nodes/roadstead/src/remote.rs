@@ -99,7 +99,9 @@ async fn login(url: &Uri) -> Result<HeaderValue> {
             return Ok(login);
         }
     }
-    bail!("no login for {host}: run `docker login {host}`, or set ROADSTEAD_TOKEN")
+    bail!(
+        "no login for {host}: run `docker login {host}`, or set ROADSTEAD_TOKEN. A registry without auth takes no remote commands: run this one on its machine"
+    )
 }
 
 async fn refusal(response: Response<Incoming>) -> String {

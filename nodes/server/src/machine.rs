@@ -71,7 +71,8 @@ fn is_local(address: SocketAddr) -> bool {
     } else {
         "[::]:0"
     };
-    let source = UdpSocket::bind(any).and_then(|it| it.connect(address).and(it.local_addr()));
+    let source =
+        UdpSocket::bind(any).and_then(|it| it.connect(address).and_then(|()| it.local_addr()));
     address.ip().is_loopback() || source.is_ok_and(|source| source.ip() == address.ip())
 }
 

@@ -3,13 +3,16 @@
 use std::net::Ipv6Addr;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roadstead_config::{Config, HostPort, ListenAddr, MetadataMember};
+use roadstead_content::Backend;
 use roadstead_listen::BindError;
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{BUDGET, RemoteMetadata, boot_clock};
 use roadstead_metadata_server::{MemberFailure, MemberList, MemberOptions, Server};
+use roadstead_storage_driver::DiskSpace;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_util::system_clock;
 use tokio::net::TcpListener;
@@ -22,6 +25,9 @@ use crate::{debug, machine, signals};
 
 /// The member's log in its directory.
 const LOG: &str = "raft.redb";
+
+/// As for the storage.
+const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
 /// Serves until the drain.
 pub async fn serve(
@@ -129,6 +135,28 @@ impl Embedded {
         let ended = self.runtime.block_on(self.running);
         self.runtime.shutdown_background();
         ended.context("the member")?
+    }
+}
+
+/// Shows in Status that the member of this machine is about to stop: it cannot run without room for its log.
+pub(crate) async fn watch_space(backend: Backend) {
+    let directory = machine::directory(&backend.config);
+    let Some(machine) = backend.config.machine() else {
+        return;
+    };
+    loop {
+        let path = directory.clone();
+        let space = tokio::task::spawn_blocking(move || DiskSpace::of(&path)).await;
+        let low = space.ok().flatten().filter(DiskSpace::is_low);
+        let sentence = low.map(|space| {
+            let directory = directory.display();
+            format!("Machine {machine} has little free space in {directory}: {space}. It stops when none is left")
+        });
+        let count = usize::from(sentence.is_some());
+        backend
+            .problems
+            .set("metadata disk", count, sentence.unwrap_or_default());
+        tokio::time::sleep(MEASURE_EVERY).await;
     }
 }
 

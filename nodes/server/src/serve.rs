@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use roadstead_admin::AdminSocket;
-use roadstead_api::{ApiService, Health, Registry};
+use roadstead_api::{ApiService, Health, HttpOptions, Registry};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::{Backend, Content};
 use roadstead_gateway::Relay;
@@ -22,7 +22,7 @@ use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
 use roadstead_util::Supervisor;
-use roadstead_web::Web;
+use roadstead_web::{CommandRunner, Web};
 
 use crate::cluster::StartingNode;
 use crate::debug::{self, DebugSources};
@@ -83,7 +83,7 @@ pub struct ServerProcess {
     /// Starts the trial of a push.
     pub watch_pushes: fn(&Backend, Option<ObjectDriver>, &Supervisor),
     /// Runs a command of `roadstead --server`.
-    pub run_command: roadstead_web::CommandRunner,
+    pub run_command: CommandRunner,
 }
 
 async fn serve(config: Config, process: ServerProcess, signals: Signals) -> Result<ExitCode> {
@@ -114,7 +114,8 @@ async fn serve(config: Config, process: ServerProcess, signals: Signals) -> Resu
     let keeping = claim_task::keep(&mut store, drain, claim.stop.clone());
     let kept = claim.spawn_graceful("storage claim", keeping);
     let keyed = (tls, redirects);
-    let served = serve_from(store, &config, process, keyed, &telemetry, signals).await;
+    let serving = serve_from(store, &config, process, keyed, &telemetry, signals);
+    let served = Box::pin(serving).await;
     // The claim is released after a failed start, too, so that the next start need not wait for it.
     claim.end().await;
     let code = kept.await?.unwrap_or(ExitCode::FAILURE);
@@ -183,10 +184,7 @@ async fn serve_from(
     end_interrupted_downloads(&registry, store.local_log.as_deref());
     let webhooks = Supervisor::default();
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
-    let web = Web::new(&registry, Some(process.run_command));
-    let service = ApiService::new(Arc::clone(&registry), api, Some(web));
-    outages::announce(&membership, &service, config, workers)?;
-    membership.begin_serving(&registry.content.backend);
+    let service = begin_serving(&registry, api, process.run_command, &membership, workers)?;
     let service = Relay::around(relay, service);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
@@ -196,6 +194,21 @@ async fn serve_from(
     // After the last event.
     webhooks.end().await;
     left.map(|()| drained)
+}
+
+/// Builds the routes, and tells the cluster that this node serves.
+fn begin_serving(
+    registry: &Arc<Registry>,
+    api: HttpOptions,
+    runner: CommandRunner,
+    membership: &ClusterMembership,
+    workers: &Supervisor,
+) -> Result<ApiService> {
+    let web = Web::new(registry, Some(runner));
+    let service = ApiService::new(Arc::clone(registry), api, Some(web));
+    outages::announce(membership, &service, registry.config(), workers)?;
+    membership.begin_serving(&registry.content.backend);
+    Ok(service)
 }
 
 async fn open_backend(
@@ -281,6 +294,10 @@ async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &
     }
     let measuring = content.maintenance.clone().keep_measuring(metrics.clone());
     workers.spawn("storage metrics", measuring);
+    workers.spawn(
+        "metadata disk",
+        member::watch_space(content.backend.clone()),
+    );
     if config.storage.read_only {
         return;
     }

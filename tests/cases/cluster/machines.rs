@@ -7,7 +7,9 @@ use roadstead_tests::process::Process;
 use roadstead_tests::proxy::certificate;
 use roadstead_tests::registry::{self, announced};
 use roadstead_tests::tools::curl;
-use roadstead_tests::{Client, Image, Machines, Options, Registry, Run, scratch, wait_until};
+use roadstead_tests::{
+    Client, Image, Machines, Options, Registry, Run, scratch, wait_for, wait_until,
+};
 
 use super::nodes::DEADLINE;
 use crate::auth::access_tokens::{status, token};
@@ -29,17 +31,9 @@ fn a_single_registry_becomes_three_machines_with_its_images_and_tokens() {
         .push("v1", &image);
     let mut alone = Registry::roadstead(options().yaml(&auth));
     let create = |config: &std::path::Path, name: &str| {
-        let scope = [
-            "--repositories",
-            "**",
-            "--actions",
-            "pull",
-            "--expires",
-            "1d",
-        ];
-        token(config, &[&["create", name], &scope[..]].concat())
-            .ok()
-            .text()
+        let words = format!("create {name} --repositories ** --actions pull --expires 1d");
+        let words: Vec<_> = words.split(' ').collect();
+        token(config, &words).ok().text()
     };
     let [kept, revoked] = ["kept", "revoked"].map(|name| create(&alone.config(), name));
     token(&alone.config(), &["revoke", "revoked"]).ok();
@@ -67,7 +61,10 @@ fn a_single_registry_becomes_three_machines_with_its_images_and_tokens() {
             [&kept, &new, &revoked].map(|it| status(&url, it, "GET", "/v2/app/tags/list"));
         assert_eq!(statuses, [200, 200, 401], "machine {n}");
     }
-    let listed = machines.command(&["cluster", "status"]).ok().text();
+    let listed = wait_for("all machines serve", DEADLINE, || {
+        let ended = machines.command(&["cluster", "status"]).output();
+        ended.status.success().then(|| ended.text())
+    });
     assert!(
         machines.entries.iter().all(|it| listed.contains(it)),
         "{listed}"

@@ -175,6 +175,17 @@ fn nodes_without_a_lease_and_a_lost_group_are_named() {
 }
 
 #[test]
+fn a_machine_names_the_full_disk_of_its_member() {
+    let disk = SmallDisk::with_inodes(1000);
+    let (mut machines, directory) = (Machines::new(1, ""), disk.root().display().to_string());
+    machines.variables[0].push(("REGISTRY_METADATA_DIR".to_owned(), directory));
+    machines.run([0]);
+    disk.fill();
+    let cause = "has little free space in";
+    wait_for_status(&machines.config(), true, &[cause]);
+}
+
+#[test]
 fn each_machine_has_one_row_and_lost_disks_name_the_recovery() {
     let mut machines = Machines::start(3, "");
     let config = machines.config();
@@ -186,9 +197,14 @@ fn each_machine_has_one_row_and_lost_disks_name_the_recovery() {
         !text.contains("ADDRESS") && !text.contains("STATE"),
         "{text}"
     );
-    for n in [1, 2] {
-        machines.process(n).kill();
-    }
+    assert!(!text.contains("Gateway "), "{text}");
+    machines.process(1).kill();
+    let ended = command()
+        .args(["cluster", "status", "--config"])
+        .arg(&config)
+        .fails();
+    assert!(ended.text().matches("serving").count() < 3, "{ended:?}");
+    machines.process(2).kill();
     wait_for_status(&config, false, &["NO QUORUM", "no answer"]);
     for n in [1, 2] {
         std::fs::remove_dir_all(machines.dir(n)).expect("a directory");

@@ -301,7 +301,7 @@ impl History {
         for site in &self.sites {
             for (at, release) in self.releases.iter().enumerate() {
                 let is_prod = self.prod.last() == Some(&at);
-                let by_tag = release.has_tag().then_some(&release.tag[..]);
+                let by_tag = release.has_tag().then_some(release.tag.as_str());
                 let by_digest =
                     (release.is_pinned && !release.is_deleted).then(|| release.digest());
                 let names: Vec<_> = [by_tag, by_digest, is_prod.then_some("prod")]
@@ -342,7 +342,6 @@ fn steps(seed: u64) -> Vec<Step> {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "the steps of a history that fails")]
 fn no_history_of_two_sites_loses_an_image_that_was_reported_as_arrived() {
     roadstead_tests::shorten_protocol_times();
     for seed in seeds() {

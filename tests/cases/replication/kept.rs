@@ -29,7 +29,7 @@ pub(super) fn collect(site: &mut Site, flags: &[&str]) {
         site.root().display().to_string(),
     );
     let storage = format!("version: 0.1\nstorage: {{filesystem: {{rootdirectory: '{root}'}}}}\n");
-    fs::write(&file, storage).unwrap();
+    fs::write(&file, storage).expect("a file");
     site.stop();
     command().arg("garbage-collect").args(flags).arg(file).ok();
     site.restart();

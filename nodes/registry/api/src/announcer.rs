@@ -40,15 +40,10 @@ pub struct Announcer {
 impl Announcer {
     /// Runs for ever. Neither the storage nor the members can keep it from using the other.
     pub async fn run(self) {
+        let config = self.service.0.registry.config();
         let state = Mutex::new(Announcement {
             address: self.address.clone(),
-            machine: self
-                .service
-                .0
-                .registry
-                .config()
-                .machine()
-                .map(str::to_owned),
+            machine: config.machine().map(str::to_owned),
             version: roadstead_telemetry::program_version().to_owned(),
             ..Announcement::default()
         });
@@ -116,7 +111,10 @@ impl Announcer {
     async fn tell_storage(&self, state: &Mutex<Announcement>) {
         let backend = self.service.0.backend();
         let (mut last_beat, mut file) = (None, None);
-        while !backend.config.storage.read_only {
+        if backend.config.storage.read_only {
+            return;
+        }
+        loop {
             sleep(INTERVAL).await;
             let announcement = state.lock().clone();
             let is_needed = announcement.is_cut_off && announcement.lacks_lease;

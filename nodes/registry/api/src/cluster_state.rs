@@ -85,6 +85,8 @@ pub struct NodeStatus {
     pub announced: Announcement,
     /// The gateways whose checks it fails.
     down_at: Vec<String>,
+    /// It is part of a machine whose member does not answer, so its lease and its last announcement prove nothing.
+    is_silent: bool,
 }
 
 impl NodeStatus {
@@ -117,45 +119,54 @@ impl NodeStatus {
             own.report.failing_checks.join(", "),
             self.down_at.join(", "),
         );
-        Some(if own.lacks_storage {
-            let cause = "hangs or is gone, so it serves nothing: check its disk or mount";
-            (
-                "no storage",
-                format!("The storage of node {address} {cause}"),
-            )
-        } else if own.lacks_lease {
-            let cause = if own.is_cut_off {
-                "it reaches no member. Check its list of members, its secret, and firewalls"
+        Some(
+            if let (true, Some(machine)) = (self.is_silent, &own.machine) {
+                let remedy = "check that it runs, and that its port is reachable";
+                (
+                    "no answer",
+                    format!("Machine {machine} does not answer: {remedy}"),
+                )
+            } else if own.lacks_storage {
+                let cause = "hangs or is gone, so it serves nothing: check its disk or mount";
+                (
+                    "no storage",
+                    format!("The storage of node {address} {cause}"),
+                )
+            } else if own.lacks_lease {
+                let cause = if own.is_cut_off {
+                    "it reaches no member. Check its list of members, its secret, and firewalls"
+                } else {
+                    "no leader renews it. Its log has the cause"
+                };
+                (
+                    "no lease",
+                    format!("Node {address} has no lease, and stores no pushes: {cause}"),
+                )
+            } else if self.is_degraded {
+                let effect =
+                    "it serves last-known content, and refuses pushes that no other node can take";
+                (
+                    "degraded",
+                    format!("The storage fails at node {address}: {effect}"),
+                )
+            } else if !checks.is_empty() {
+                let sentence =
+                    format!("Node {address} is out of service; failing health checks: {checks}");
+                ("out of service", sentence)
+            } else if !gateways.is_empty() {
+                let remedy = "If it runs, check its `cluster.advertise`, and firewalls";
+                (
+                    "unreachable",
+                    format!("Gateway {gateways} finds no node at {address}. {remedy}"),
+                )
+            } else if own.report.refuses_pushes {
+                let sentence =
+                    format!("The storage refuses node {address} an operation that pushes need");
+                ("refuses pushes", sentence)
             } else {
-                "no leader renews it. Its log has the cause"
-            };
-            (
-                "no lease",
-                format!("Node {address} has no lease, and stores no pushes: {cause}"),
-            )
-        } else if self.is_degraded {
-            let effect = "it serves last-known content, and refuses pushes";
-            (
-                "degraded",
-                format!("The storage fails at node {address}: {effect}"),
-            )
-        } else if !checks.is_empty() {
-            let sentence =
-                format!("Node {address} is out of service; failing health checks: {checks}");
-            ("out of service", sentence)
-        } else if !gateways.is_empty() {
-            let remedy = "If it runs, check its `cluster.advertise`, and firewalls";
-            (
-                "unreachable",
-                format!("Gateway {gateways} finds no node at {address}. {remedy}"),
-            )
-        } else if own.report.refuses_pushes {
-            let sentence =
-                format!("The storage refuses node {address} an operation that pushes need");
-            ("refuses pushes", sentence)
-        } else {
-            return None;
-        })
+                return None;
+            },
+        )
     }
 }
 
@@ -184,9 +195,11 @@ impl ClusterState {
         all.retain(|it| !it.address.is_empty());
         let mut latest: BTreeMap<_, _> =
             all.into_iter().map(|it| (it.address.clone(), it)).collect();
-        let node = |address: &String, version: &String, announced| {
+        let node = |address: &String, version: &String, announced: Announcement| {
             let failing = gateways.iter().filter(|it| it.down.contains(address));
+            let mut silent = members.iter().filter(|(_, answer)| answer.is_err());
             NodeStatus {
+                is_silent: silent.any(|(at, _)| announced.machine.as_ref() == Some(at)),
                 address: address.clone(),
                 version: version.clone(),
                 lease: None,
@@ -222,6 +235,13 @@ impl ClusterState {
             gateways,
         }
     }
+
+    pub fn gateway_problems(&self) -> impl Iterator<Item = String> {
+        let is_listed = |address: &str| self.nodes.iter().any(|it| it.address == address);
+        self.gateways
+            .iter()
+            .filter_map(move |it| it.problem(is_listed))
+    }
 }
 
 /// A gateway's own word counts most, and then that of a node which hears it.
@@ -232,8 +252,12 @@ fn gateways(announcements: &[Announcement]) -> Vec<GatewayStatus> {
         all.extend(announcement.gateways.iter().map(|it| (is_own, it)));
     }
     all.sort_by_key(|(is_own, it)| (*is_own, it.silent.is_none()));
-    let by_name: BTreeMap<_, _> = all.into_iter().map(|(_, it)| (&it.name, it)).collect();
-    by_name.into_values().cloned().collect()
+    let by_name: BTreeMap<_, _> = all.into_iter().map(|it| (&it.1.name, it)).collect();
+    let status = |(is_announced, known): (bool, &GatewayStatus)| GatewayStatus {
+        is_announced,
+        ..known.clone()
+    };
+    by_name.into_values().map(status).collect()
 }
 
 /// Whether so many voters run on an empty disk that the others are no majority.

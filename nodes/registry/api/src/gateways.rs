@@ -31,6 +31,9 @@ pub struct GatewayStatus {
     pub silent: Option<Duration>,
     /// The addresses of the nodes that fail its checks. Only an announcement has them.
     pub down: Vec<String>,
+    /// It is known by its own announcement.
+    #[serde(skip)]
+    pub(crate) is_announced: bool,
 }
 
 impl GatewayStatus {
@@ -42,13 +45,15 @@ impl GatewayStatus {
         }
     }
 
-    /// A gateway that was draining has been stopped on purpose.
-    pub(crate) fn problem(&self) -> Option<String> {
+    /// A gateway that was draining has been stopped on purpose. A listed node that is down has its own sentence.
+    pub(crate) fn problem(&self, is_listed: impl Fn(&str) -> bool) -> Option<String> {
+        let is_starting = self.is_announced && self.nodes > 0 && self.down.is_empty();
+        let is_explained = self.is_announced && self.down.iter().all(|it| is_listed(it));
         let problem = match (self.silent, self.healthy_nodes) {
-            _ if self.is_draining => return None,
+            _ if self.is_draining || is_starting => return None,
             (Some(_), _) => "has stopped checking a node",
             (None, 0) => "has no node",
-            (None, healthy) if healthy < self.nodes => "finds some of its nodes down",
+            (None, up) if up < self.nodes && !is_explained => "finds some of its nodes down",
             (None, _) => return None,
         };
         Some(format!("Gateway {} {problem}", self.name))
@@ -84,7 +89,7 @@ impl Gateways {
                 healthy_nodes: report.healthy_nodes,
                 nodes: report.nodes,
                 silent: Some(heard.elapsed()).filter(|since| *since > overdue),
-                down: Vec::new(),
+                ..GatewayStatus::default()
             }
         };
         self.recent().values().map(status).collect()

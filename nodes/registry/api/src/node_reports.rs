@@ -12,7 +12,6 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::gateways::GatewayStatus;
 use crate::state::Api;
 
 /// Enough for a sentence about each of the gateways that a node remembers.
@@ -44,7 +43,6 @@ impl NodeReport {
             let prefix = it.prefix.as_ref().map(ToString::to_string);
             Some((prefix.unwrap_or_default(), works?))
         });
-        let gateways = api.gateways.states();
         let rules = api.options.authenticator.access_rules();
         let is_corrected = rules.is_some_and(|it| it.is_corrected());
         let suspects = api.registry.config().suspects.all().iter();
@@ -53,10 +51,9 @@ impl NodeReport {
             let section = suspect.section();
             format!("The section {section} of the configuration has a doubtful setting, which roadstead check names")
         });
-        let problems = gateways.iter().filter_map(GatewayStatus::problem);
         let content = &api.registry.content;
         let refusal = content.backend.problems.push_refusal();
-        let mut problems: BTreeSet<_> = problems.chain(suspects).collect();
+        let mut problems: BTreeSet<_> = suspects.collect();
         problems.extend(refusal.as_ref().map(PushRefusal::sentence));
         problems.extend(content.quotas.refusals());
         let counted = content.backend.problems.all().into_values();

@@ -95,7 +95,7 @@ fn degraded_nodes(view: &ClusterReport) -> Option<String> {
     let degraded = nodes.filter(|node| node.is_degraded).count();
     (degraded > 0).then(|| {
         format!(
-            "DEGRADED: the storage fails at {degraded} of {all} nodes. They serve what they last knew, and refuse pushes.\n  \
+            "DEGRADED: the storage fails at {degraded} of {all} nodes. They serve what they last knew, and refuse pushes that no other node can take.\n  \
              Their logs have the cause, under \"storage outage\"."
         )
     })
@@ -111,10 +111,12 @@ fn node_problems(view: &ClusterReport) -> Vec<String> {
     });
     let mut problems = Vec::from_iter(degraded_nodes(view));
     problems.extend(unexplained.filter_map(NodeStatus::problem));
+    problems.extend(view.state.gateway_problems());
     let low = nodes.iter().find_map(|it| it.announced.low_space.as_ref());
     problems.extend(low.map(|space| format!("The storage has little free space: {space}")));
     let reported = nodes.iter().flat_map(|it| &it.announced.report.problems);
-    problems.extend(reported.cloned().collect::<BTreeSet<_>>());
+    let distinct: BTreeSet<_> = reported.collect();
+    problems.extend(distinct.into_iter().cloned());
     problems
 }
 

@@ -44,6 +44,7 @@ fn machines(view: &ClusterReport) -> Option<String> {
             .iter()
             .find(|it| it.announced.machine.as_ref() == Some(address));
         let gateway = gateways.iter().find(|it| it.name == *address);
+        let gateway = gateway.filter(|_| !view.is_silent(address));
         let up = status.map(|it| it.up_seconds);
         let version = match member {
             Some(_) => status.map(|it| it.version.as_str()),

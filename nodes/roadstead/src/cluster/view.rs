@@ -68,12 +68,19 @@ impl ClusterReport {
         self
     }
 
-    /// Whether there is a quorum, each listed node serves or drains, and no member that answers has failed.
+    /// Whether there is a quorum, each listed node serves or drains, each machine answers, and no member has failed.
     pub(super) fn is_well(&self) -> bool {
         let works = |node: &NodeStatus| node.is_draining() || node.problem().is_none();
         self.has_quorum
             && self.state.nodes.iter().all(works)
+            && !self.machines().any(|it| self.is_silent(it))
             && self.statuses().all(|status| status.failure.is_empty())
+    }
+
+    /// Whether the member at this address was asked, and has not answered.
+    pub(super) fn is_silent(&self, address: &str) -> bool {
+        let mut answers = self.answers.iter();
+        answers.any(|(at, answer)| at == address && answer.is_err())
     }
 
     /// Whether this is an entry of `cluster.machines`, in the command's configuration or in that of a node.

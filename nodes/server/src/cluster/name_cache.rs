@@ -2,7 +2,7 @@
 
 use std::fs::{File, read_dir, read_to_string, remove_file};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use roadstead_config::DriverKind;
 use roadstead_content::Backend;
@@ -15,7 +15,7 @@ pub const EFFECT: &str = "the mount caches names, so it misses files that other 
 pub const REMEDY: &str = "mount NFS with the option noac, and other file systems without their cache of names and attributes";
 
 /// Running nodes look for questions four times a second.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const POLLS: usize = 40;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// With any of these, the client of NFS asks the server for each name. The second is how `actimeo=0` is shown.
@@ -70,9 +70,9 @@ fn hides_answer(directory: &Path) -> bool {
     if File::create(&question).is_err() {
         return false;
     }
-    let (_missed, began) = (answer.try_exists(), Instant::now());
-    while File::open(&question).is_ok() && began.elapsed() < ANSWER_WITHIN {
-        std::thread::sleep(POLL_INTERVAL);
+    let _missed = answer.try_exists();
+    for _poll in (0..POLLS).take_while(|_| File::open(&question).is_ok()) {
+        std::thread::park_timeout(POLL_INTERVAL);
     }
     let is_hidden = File::open(&question).is_err()
         && matches!(answer.try_exists(), Ok(false))

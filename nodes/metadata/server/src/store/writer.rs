@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
@@ -129,12 +129,12 @@ impl Drop for LogWriter {
     /// Closes the file with the last handle, so that it can be opened again. A disk that hangs is left behind.
     fn drop(&mut self) {
         self.requests = None;
-        let (thread, began) = (self.thread.take(), Instant::now());
+        let (thread, mut pauses) = (self.thread.take(), 0..HANGS_AFTER.as_millis());
         while thread.as_ref().is_some_and(|it| !it.is_finished()) {
-            if began.elapsed() > HANGS_AFTER {
+            if pauses.next().is_none() {
                 return;
             }
-            std::thread::sleep(Duration::from_millis(1));
+            std::thread::park_timeout(Duration::from_millis(1));
         }
         if thread.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread that writes the raft log has failed");

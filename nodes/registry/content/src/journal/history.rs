@@ -49,6 +49,36 @@ pub(super) fn sort(entries: &mut Vec<JournalEntry>) {
     entries.dedup();
 }
 
+/// Corrects the order of one tag's entries after a clock was wrong. Where an entry does not continue from the one before it,
+/// and a later run of entries fits exactly into that gap but not into its own place, the run moves there.
+fn follow_digests(entries: &mut [JournalEntry]) {
+    let follows = |entries: &[JournalEntry], at: usize| {
+        entries[at].old == at.checked_sub(1).and_then(|it| entries[it].new.clone())
+    };
+    let recent = entries.len().saturating_sub(STATES_OF_TAG);
+    for gap in recent..entries.len() {
+        let before = gap.checked_sub(1).map(|it| &entries[it]);
+        let (from, to) = (before.and_then(|it| it.new.as_ref()), &entries[gap]);
+        // Pushes at the same time may have seen the same digest.
+        if follows(entries, gap) || before.is_some_and(|it| it.at > to.began) {
+            continue;
+        }
+        let begins = |at: &usize| entries[*at].old.as_ref() == from && !follows(entries, *at);
+        let Some(first) = (gap + 1..entries.len()).find(begins) else {
+            continue;
+        };
+        let mut run = (first..entries.len()).take_while(|at| *at == first || follows(entries, *at));
+        let Some(last) = run.find(|at| entries[*at].new == to.old) else {
+            continue;
+        };
+        let time = to.began;
+        for entry in &mut entries[first..=last] {
+            (entry.began, entry.at) = (time, time);
+        }
+        entries[gap..=last].rotate_right(last + 1 - first);
+    }
+}
+
 /// The last change of a tag, and those that overlapped it: the store has kept any one of them.
 fn latest(entries: &[JournalEntry]) -> impl Iterator<Item = &JournalEntry> {
     let (last, all) = (entries.last(), entries.iter().rev());
@@ -76,6 +106,10 @@ fn explains(
 impl History {
     pub(super) fn new(name: &Name, mut entries: Vec<JournalEntry>) -> Self {
         sort(&mut entries);
+        let references = entries.chunk_by_mut(|one, next| one.reference == next.reference);
+        references
+            .filter(|it| it[0].tag().is_some())
+            .for_each(follow_digests);
         Self {
             name: name.clone(),
             entries,

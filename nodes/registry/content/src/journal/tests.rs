@@ -56,6 +56,20 @@ fn only_a_link_that_no_entry_explains_has_changed_outside() {
 }
 
 #[test]
+fn changes_at_a_wrong_clock_take_the_place_that_their_digests_prove() {
+    for moves in [
+        [(0, 1, 10), (1, 2, DAY), (2, 3, 30), (3, 4, 40)],
+        [(0, 1, 10), (1, 2, DAY), (2, 3, DAY + 10), (3, 4, 40)],
+        [(0, 1, DAY), (1, 2, 20), (2, 3, 30), (3, 4, 40)],
+        [(0, 1, DAY), (1, 2, DAY + 10), (2, 3, 10), (3, 4, DAY + 30)],
+    ] {
+        let changes = history(&moves).changes();
+        let images: Vec<_> = changes.into_iter().map(|it| it.new).collect();
+        assert_eq!(images, [4, 3, 2, 1].map(image), "{moves:?}");
+    }
+}
+
+#[test]
 fn an_entry_dates_its_own_file_and_a_copy_but_no_later_push() {
     let (mut history, tag) = (history(&[(0, 1, DAY)]), "v1".parse().unwrap());
     (history.copy.from, history.copy.to) = (Timestamp(3 * DAY), Timestamp(4 * DAY));

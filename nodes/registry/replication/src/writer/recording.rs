@@ -161,11 +161,8 @@ impl Step<'_> {
                 if image.1.tag().is_none() && before.state.target == Target::Deleted => {}
             Action::Removed => {
                 let mut record = before.without_link(Target::Removed);
-                record.removed = image
-                    .1
-                    .tag()
-                    .and(before.digest().cloned())
-                    .or(record.removed);
+                let tagged = before.digest().filter(|_| image.1.tag().is_some());
+                record.removed = tagged.cloned().or(record.removed);
                 self.set(image, record);
             }
         }

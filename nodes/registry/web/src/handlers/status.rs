@@ -61,6 +61,7 @@ pub(super) async fn status<'a>(
         // A single registry announces nothing.
         cluster.gateways = api.gateways.states();
     }
+    problems.extend(cluster.gateway_problems());
     if is_store_read && !backend.lease.is_unlimited() {
         problems.extend(Box::pin(retention_problems(api, &view)).await);
     }
