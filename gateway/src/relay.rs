@@ -52,6 +52,8 @@ pub struct LocalNode {
     /// A machine of `cluster.machines` retries whatever a separate gateway would.
     pub is_machine: bool,
     pub ability: Box<dyn Fn() -> PushAbility + Send + Sync>,
+    /// Whether the process has just been paused.
+    pub was_paused: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 type StartedGateway = (Arc<Gateway>, Instant);
@@ -126,7 +128,10 @@ impl Relay {
             self.expect_failures(&response);
             return response;
         }
-        if self.would_fail(&request) && self.finds(UpstreamNode::takes_pushes).await {
+        if self.would_fail(&request)
+            && self.finds(UpstreamNode::takes_pushes).await
+            && !self.is_outdated(request.method(), request.uri().path())
+        {
             return self.relay(request).await;
         }
         self.try_here(local, request).await
@@ -157,7 +162,9 @@ impl Relay {
         };
         // As at a separate gateway, the retries bridge a short outage of all nodes, and ask each degraded one.
         let is_machine = self.node.is_machine;
-        if !self.finds(|node| is_machine || node.takes_pushes()).await {
+        if !self.finds(|node| is_machine || node.takes_pushes()).await
+            || self.is_outdated(&head.method, head.uri.path())
+        {
             kept_body::discard(body, &head.headers);
             return response;
         }
@@ -177,6 +184,13 @@ impl Relay {
         if response.headers().contains_key(STORAGE_FAILURE) {
             self.gateway();
         }
+    }
+
+    /// Whether the request changes a tag, and its client may have changed it again while this process was paused. The
+    /// node's own write is fenced then, but that of another node would not be.
+    fn is_outdated(&self, method: &Method, path: &str) -> bool {
+        let kind = ProxyRoute::of(method, &self.node.prefix, path, None).kind;
+        (kind == RouteKind::ManifestPut || method == Method::DELETE) && (self.node.was_paused)()
     }
 
     /// Whether this node should not even try.

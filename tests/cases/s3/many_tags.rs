@@ -131,6 +131,27 @@ fn a_history_reads_only_the_tags_that_it_shows() {
 }
 
 #[test]
+fn a_collection_finds_the_entries_of_a_removed_image_by_listings() {
+    let bucket = filled(BucketOptions::default(), 2);
+    let (kept, (text, lost)) = (manifest(1).1, manifest(7));
+    for tag in (0..300).map(|it| format!("build-{it}")) {
+        bucket.put(&current(&tag), kept.as_str());
+        bucket.put(&history(&tag, &kept), kept.as_str());
+    }
+    store(&bucket, text.as_bytes(), &lost);
+    bucket.put(&history("build-7", &lost), lost.as_str());
+    let mut registry = serve_mock(&bucket, "");
+    registry.stop();
+    let collect = registry::command().args(["garbage-collect", "-m", "--config"]);
+    within(&bucket, 150, || collect.arg(registry.config()).ok());
+    let client = Client::new(&format!("http://{}", bucket.server.addr()));
+    for (digest, status) in [(&lost, 404), (&kept, 200)] {
+        let entry = client.get(&format!("/bucket/{}", history("build-7", digest)));
+        entry.expect_status(status);
+    }
+}
+
+#[test]
 fn a_deletion_at_a_node_costs_listings() {
     let bucket = filled(BucketOptions::default(), 1000);
     bucket.put(&current("alias"), manifest(15).1.as_str());

@@ -155,7 +155,7 @@ impl Bootstrap {
         let Some(recorded) = recorded.filter(|_| !is_settled) else {
             return Ok(());
         };
-        // A leader reaches itself at any address, also at one that is useless to the others.
+        // A leader reaches itself at any address, also at an address that is useless to the others.
         let asked = if survey.group.is_empty() && others().next().is_some() {
             Err(format!("no answer from {}", survey.missing.join(", ")))
         } else {

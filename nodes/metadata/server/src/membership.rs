@@ -128,7 +128,7 @@ impl MembershipAdmin {
             }
         }
         for old in displaced.into_keys() {
-            // If this leader fails after the removal, only the invitation tells the member from one that an operator removed.
+            // If this leader fails after the removal, only the invitation tells the member from a removed one.
             let invitation = wire::IdentifyRequest {
                 invites: member.incarnation.to_vec(),
                 ..wire::IdentifyRequest::default()

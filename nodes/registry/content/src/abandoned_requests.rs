@@ -24,8 +24,7 @@ pub async fn refuse_abandoned(
     backend: &Backend,
     client: Option<SocketAddr>,
 ) -> Result<(), RegistryError> {
-    let pauses = backend.collection.invalidation().pauses();
-    let Some(client) = client.filter(|_| !backend.lease.is_unlimited() && pauses.ended_recently())
+    let Some(client) = client.filter(|_| !backend.lease.is_unlimited() && backend.was_paused())
     else {
         return Ok(());
     };

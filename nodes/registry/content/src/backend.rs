@@ -193,6 +193,11 @@ impl Backend {
         }
     }
 
+    /// Whether a request may have waited through a pause of this process, in which its client turned to another node.
+    pub fn was_paused(&self) -> bool {
+        self.collection.invalidation().pauses().ended_recently()
+    }
+
     /// Whether all writes are refused.
     pub fn is_read_only(&self) -> bool {
         self.config.storage.read_only || self.refuses_writes.load(Ordering::Relaxed)

@@ -167,15 +167,14 @@ impl TagIndexEntries {
         digests: &BTreeSet<Digest>,
     ) -> Result<Self, CollectError> {
         let mut found = Self::default();
-        let tags = walk::tag_directories(store, repository).await?;
-        for tags in tags.chunks(CHUNK) {
+        for indexes in read_indexes(store, repository, digests)
+            .await?
+            .chunks(CHUNK)
+        {
             let mut others = Vec::new();
-            let reads: Vec<_> = tags.iter().map(|(_, tag)| read_index(store, tag)).collect();
-            let mut reads = stream::iter(reads).buffered(CONCURRENT_READS).enumerate();
-            while let Some((at, listed)) = reads.next().await {
-                let tag = &tags[at].1;
+            for (tag, listed) in indexes {
                 let (removed, staying): (Vec<Digest>, Vec<Digest>) =
-                    listed?.into_iter().partition(|it| digests.contains(it));
+                    listed.iter().cloned().partition(|it| digests.contains(it));
                 for digest in removed {
                     let entry = index_entry(tag, &digest)?;
                     let manifest = (repository.clone(), digest);
@@ -207,6 +206,41 @@ impl TagIndexEntries {
         all.extend(self.orphaned);
         all
     }
+}
+
+/// The directories of a repository's tags with the manifests in their indexes. Those of a tag that is known to exist are
+/// left out, unless they are `removed`.
+async fn read_indexes(
+    store: &dyn Driver,
+    repository: &StorePath,
+    removed: &BTreeSet<Digest>,
+) -> Result<Vec<(StorePath, Vec<Digest>)>, CollectError> {
+    let tags = below(repository, walk::TAGS)?;
+    let Some(files) = store.list_tree(&tags).await? else {
+        let directories = walk::tag_directories(store, repository).await?;
+        let read = |(_, tag)| async move { read_index(store, &tag).await.map(|it| (tag, it)) };
+        let reads: Vec<_> = directories.into_iter().map(read).collect();
+        return stream::iter(reads)
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await;
+    };
+    let files = files.iter().filter_map(|it| it.split_once('/'));
+    let links = files.clone().filter(|it| it.1 == layout::CURRENT_LINK);
+    let existing: BTreeSet<&str> = links.map(|it| it.0).collect();
+    let mut indexes = BTreeMap::<&str, Vec<Digest>>::new();
+    for (tag, file) in files {
+        if let [layout::INDEXES, algorithm, hex, "link"] = file.split('/').collect::<Vec<_>>()[..]
+            && let Ok(digest) = format!("{algorithm}:{hex}").parse()
+            && (removed.contains(&digest) || !existing.contains(tag))
+        {
+            indexes.entry(tag).or_default().push(digest);
+        }
+    }
+    let indexes = indexes.into_iter();
+    indexes
+        .map(|(tag, it)| Ok((below(&tags, tag)?, it)))
+        .collect()
 }
 
 fn index_entry(tag: &StorePath, digest: &Digest) -> Result<StorePath, CollectError> {

@@ -182,7 +182,7 @@ pub(crate) async fn check_file(store: &dyn Driver, path: &StorePath) -> Result<(
 /// Directories of a repository.
 pub const LAYERS: &str = "_layers";
 pub const REVISIONS: &str = "_manifests/revisions";
-pub(crate) const TAGS: &str = "_manifests/tags";
+pub const TAGS: &str = "_manifests/tags";
 
 /// The name of a repository, also of one with an invalid name.
 pub fn repository_name(repository: &StorePath) -> &str {

@@ -12,7 +12,6 @@ use super::*;
 const WITHOUT_CONFIG: &[(&str, &str)] = &[
     ("htpasswd", "has the options of Apache's tool"),
     ("probe", "needs only a URL"),
-    ("status", "asks a running registry"),
     ("completions", "describes the program"),
     ("manual", "describes the program"),
 ];

@@ -65,7 +65,9 @@ pub(super) async fn start(
         access_log: telemetry.access_log.clone(),
     };
     let (of_node, health, drain) = (backend.clone(), health.clone(), workers.stop.clone());
+    let paused = backend.clone();
     let local = LocalNode {
+        was_paused: Box::new(move || paused.was_paused()),
         prefix: config.http.prefix.clone(),
         is_machine,
         ability: Box::new(move || ability(&of_node, &health)),

@@ -384,6 +384,11 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
             .await
     }
 
+    async fn list_tree(&self, directory: &StorePath) -> Result<Option<Vec<String>>, StoreError> {
+        let files = self.driver.list_tree(directory);
+        self.run(self.one(Op::Scan, directory), files).await
+    }
+
     async fn scan(
         &self,
         directory: &StorePath,

@@ -348,6 +348,13 @@ impl BulkReads for ObjectDriver {
         self.read(listed.map_err(Failure::into_error)).await
     }
 
+    async fn list_tree(&self, directory: &StorePath) -> Result<Option<Vec<String>>, StoreError> {
+        let listed = list::tree(self.service(), self.keys().directory(directory));
+        self.read(listed.map_err(Failure::into_error))
+            .await
+            .map(Some)
+    }
+
     async fn scan(
         &self,
         directory: &StorePath,

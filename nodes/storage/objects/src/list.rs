@@ -122,6 +122,22 @@ impl<'a> ListPages<'a> {
     }
 }
 
+/// All keys with this prefix, without it.
+pub(crate) async fn tree(
+    service: &dyn ObjectService,
+    prefix: String,
+) -> Result<Vec<String>, Failure> {
+    let (mut pages, mut files) = (ListPages::below(service, prefix.clone()), Vec::new());
+    while let Some(page) = pages.next_page().await? {
+        let keys = page
+            .objects
+            .iter()
+            .filter_map(|it| it.key.strip_prefix(&prefix));
+        files.extend(keys.map(str::to_owned));
+    }
+    Ok(files)
+}
+
 fn end_of_long_history(tags: &str, page: &[ObjectInfo]) -> Option<String> {
     let (tag, _) = page.last()?.key.strip_prefix(tags)?.split_once('/')?;
     let history = format!("{tags}{tag}/{}", layout::INDEXES);

@@ -9,7 +9,7 @@ use roadstead_objects::{Failure, ObjectService as _, all_unordered};
 
 use crate::attempts::Pace;
 use crate::failure::{classified, describe, invalid};
-use crate::objects::{PAGE, etag};
+use crate::objects::etag;
 use crate::service::S3Service;
 use crate::{checksum, unfinished};
 
@@ -32,12 +32,15 @@ pub(crate) async fn object(
     }
 }
 
+/// S3 allows 1,000. But some stores remove them one by one, and a busy one then misses the time limit of a request.
+const IN_REQUEST: usize = 200;
+
 /// Removes objects. Missing ones are no error.
 pub(crate) async fn objects(store: &S3Service, keys: &[String]) -> Result<(), Failure> {
     if keys.len() == 1 {
         return store.delete_each(keys).await;
     }
-    for keys in keys.chunks(PAGE) {
+    for keys in keys.chunks(IN_REQUEST) {
         many(store, keys).await?;
     }
     Ok(())

@@ -40,7 +40,7 @@ pub(crate) struct EntryNames {
     pub(super) substitutes: Option<String>,
     /// From `cosign save`: whether this is the image, its signatures or its attestations.
     pub(crate) kind: Option<String>,
-    /// The repository from which containerd has pulled the image. Docker gives no other name to one that it saves by digest.
+    /// The repository from which containerd has pulled the image. Docker gives no other name to an image saved by digest.
     #[serde(flatten, deserialize_with = "only_source")]
     pub(crate) source: Option<String>,
 }

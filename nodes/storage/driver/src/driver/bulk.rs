@@ -64,6 +64,11 @@ pub trait BulkReads: FileStore {
         .await
     }
 
+    /// All files below a directory, by their paths from there. `None` if the store can only list one directory at a time.
+    async fn list_tree(&self, _directory: &StorePath) -> Result<Option<Vec<String>>, StoreError> {
+        Ok(None)
+    }
+
     /// All names in a directory, in no order, each with the `file` that it contains, if any. Empty when the directory does
     /// not exist.
     async fn scan(
