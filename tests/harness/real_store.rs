@@ -1,4 +1,4 @@
-//! `MinIO` and Garage from conda-forge, each with the bucket of [`seaweed::bucket`](crate::seaweed::bucket).
+//! `MinIO` and Garage from conda-forge, each with the bucket of [`seaweed::bucket`].
 
 use std::net::SocketAddr;
 use std::process::Command;
