@@ -86,6 +86,8 @@ fn marked_refusals_are_passed_on_and_a_registry_without_readyz_is_rarely_asked()
         .map(|it| it.header_values("roadstead-budget").join("; "))
         .collect();
     assert_eq!(budgets, ["deadline=15000, turn=first"; 3]);
+    let chunks = upstreams.iter().flat_map(|it| it.requests_to(sent[2].1));
+    assert_eq!(chunks.map(|it| it.body).collect::<Vec<_>>(), [b"x"]);
     for addr in addrs {
         assert_eq!(gateway.node_state(addr), "up");
     }

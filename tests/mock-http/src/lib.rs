@@ -1,7 +1,6 @@
 //! The HTTP/1.1 server of all tests: a function turns each [`Request`] into a [`Response`].
 //!
-//! Each connection has a thread, so the server needs no runtime, and a paused clock does not affect it. Request bodies
-//! need a `Content-Length`.
+//! Each connection has a thread, so the server needs no runtime, and a paused clock does not affect it.
 
 mod bucket;
 mod request;

@@ -44,6 +44,10 @@ impl Request {
             let header = (name.to_ascii_lowercase(), value.trim().to_owned());
             request.headers.push(header);
         }
+        if request.header("transfer-encoding") == Some("chunked") {
+            request.body = read_chunks(reader)?;
+            return Ok(request);
+        }
         let length = request.header("content-length").unwrap_or("0").parse();
         request.body = vec![0; length.or(Err(ErrorKind::InvalidData))?];
         reader.read_exact(&mut request.body)?;
@@ -98,6 +102,23 @@ impl Request {
     /// The first of [`fields`](Self::fields).
     pub fn field(&self, name: &str) -> Option<String> {
         self.fields(name).into_iter().next()
+    }
+}
+
+/// A chunked body without trailers.
+fn read_chunks(reader: &mut dyn BufRead) -> io::Result<Vec<u8>> {
+    let mut body = Vec::new();
+    loop {
+        let length = usize::from_str_radix(&read_line(reader)?, 16);
+        let mut chunk = vec![0; length.or(Err(ErrorKind::InvalidData))?];
+        reader.read_exact(&mut chunk)?;
+        if !read_line(reader)?.is_empty() {
+            return Err(ErrorKind::InvalidData.into());
+        }
+        if chunk.is_empty() {
+            return Ok(body);
+        }
+        body.extend(chunk);
     }
 }
 
