@@ -21,7 +21,7 @@ use crate::exchange::UpstreamBody;
 use crate::replay::ForwardResult;
 use crate::route::RouteKind;
 use crate::upstream_node::NodeState;
-use resume_plan::ResumePlan;
+pub(crate) use resume_plan::ResumePlan;
 
 /// The interval of checks on a stalled body.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,25 +49,48 @@ pub(crate) fn proxied(
         Err(own) => return own,
     };
     let is_blob = call.route.kind == RouteKind::Blob;
-    let plan = is_blob.then(|| ResumePlan::of(&response, gateway, call));
+    let length = response.body().size_hint().exact().filter(|_| is_blob);
+    let plan = length.and_then(|length| ResumePlan::of(&response, length));
     response.map(|body| {
         Body::new(ProxiedBody {
-            plan: plan.flatten(),
+            plan,
             length: body.size_hint(),
             state: DownloadPhase::Reading(body),
-            idle: gateway.options.settings.timeouts.idle,
+            gateway: Arc::clone(gateway),
             call: Arc::clone(call),
             silence: None,
         })
     })
 }
 
+/// The rest of a blob whose beginning the node in this process has sent.
+pub(crate) fn continued(
+    gateway: &Arc<Gateway>,
+    call: Arc<GatewayCall>,
+    resuming: Resumption,
+    silent_since: Instant,
+) -> Body {
+    Body::new(ProxiedBody {
+        plan: None,
+        length: SizeHint::default(),
+        state: DownloadPhase::Resuming(resuming),
+        gateway: Arc::clone(gateway),
+        call,
+        silence: Some(Silence {
+            give_up_at: Some(silent_since + GIVE_UP_AFTER),
+            ..Silence::begin()
+        }),
+    })
+}
+
+type Resumption = BoxFuture<'static, Result<(UpstreamBody, ResumePlan), DownloadError>>;
+
 /// A node's response body on its way to the client.
 struct ProxiedBody {
     state: DownloadPhase,
     plan: Option<ResumePlan>,
     length: SizeHint,
-    idle: Duration,
+    gateway: Arc<Gateway>,
     call: Arc<GatewayCall>,
     /// `None` while data arrives.
     silence: Option<Silence>,
@@ -109,7 +132,7 @@ enum ReadStep {
 enum DownloadPhase {
     Reading(UpstreamBody),
     /// Requests the rest from another node.
-    Resuming(BoxFuture<'static, Result<(UpstreamBody, ResumePlan), DownloadError>>),
+    Resuming(Resumption),
     Over,
 }
 
@@ -169,7 +192,8 @@ impl ProxiedBody {
                 node.state() == NodeState::Down
                     || (node.penalties.is_degraded() && silent >= FAILING_IDLE)
             });
-            if silent >= self.idle || (has_failed && self.plan.is_some()) {
+            let idle = self.gateway.options.settings.timeouts.idle;
+            if silent >= idle || (has_failed && self.plan.is_some()) {
                 return Poll::Ready(self.resume());
             }
         }
@@ -198,7 +222,8 @@ impl ProxiedBody {
             node.suspect();
         }
         let plan = self.plan.take().ok_or(DownloadError::Aborted)?;
-        self.state = DownloadPhase::Resuming(Box::pin(plan.resume(node)));
+        let resuming = plan.resume(Arc::clone(&self.gateway), Arc::clone(&self.call), node);
+        self.state = DownloadPhase::Resuming(Box::pin(resuming));
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 //! A request that a gateway has sent is never relayed, so none passes through more than two nodes.
 
 mod kept_body;
+mod local_download;
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -138,7 +139,11 @@ impl Relay {
     }
 
     /// The node has the first share of the request's deadline and retries, as behind a separate gateway.
-    async fn try_here(&self, local: impl HttpService, request: Request<Body>) -> Response<Body> {
+    async fn try_here(
+        self: Arc<Self>,
+        local: impl HttpService,
+        request: Request<Body>,
+    ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
         let (mut deadline, began) = (CallDeadline::default(), Instant::now());
         let has_other = |pool: &NodePool| pool.has_other(UpstreamNode::takes_pushes);
@@ -147,7 +152,7 @@ impl Relay {
         let (kept, body) = KeptBody::of(body);
         let mut response = call(local, Request::from_parts(head.clone(), body)).await;
         if response.status() != StatusCode::SERVICE_UNAVAILABLE {
-            return response;
+            return local_download::resumable(self, head, began, response);
         }
         self.expect_failures(&response);
         let failure = StorageFailure::read(response.headers());

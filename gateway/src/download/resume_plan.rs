@@ -31,9 +31,7 @@ const EMPTY_RESUMES: u32 = 2;
 
 /// The rest of a response that can be resumed.
 #[derive(Debug)]
-pub(super) struct ResumePlan {
-    gateway: Arc<Gateway>,
-    call: Arc<GatewayCall>,
+pub(crate) struct ResumePlan {
     /// The next byte, and the end of the range.
     next: u64,
     end: u64,
@@ -92,13 +90,8 @@ fn several_ranges<B>(response: &Response<B>) -> Option<&HeaderValue> {
 
 impl ResumePlan {
     /// `None` if the response cannot be resumed, because it is a redirect or does not identify its bytes.
-    pub(super) fn of(
-        response: &Response<UpstreamBody>,
-        gateway: &Arc<Gateway>,
-        call: &Arc<GatewayCall>,
-    ) -> Option<Self> {
+    pub(crate) fn of<B>(response: &Response<B>, length: u64) -> Option<Self> {
         let headers = response.headers();
-        let length = http_body::Body::size_hint(response.body()).exact()?;
         let whole = || {
             Some(ResponseRange {
                 first: 0,
@@ -118,8 +111,6 @@ impl ResumePlan {
             return None;
         }
         Some(Self {
-            gateway: Arc::clone(gateway),
-            call: Arc::clone(call),
             next: part.first,
             end: part.last + 1,
             total: part.total,
@@ -136,36 +127,42 @@ impl ResumePlan {
         let known = known.min(bytes.len());
         self.known -= known as u64;
         bytes.advance(known);
-        if !bytes.is_empty() {
-            self.next += bytes.len() as u64;
-            self.attempts = 0;
-        }
+        self.advance(bytes.len());
         bytes
     }
 
-    pub(super) fn is_done(&self) -> bool {
+    /// Records bytes that were sent to the client.
+    pub(crate) fn advance(&mut self, sent: usize) {
+        if sent > 0 {
+            self.next += sent as u64;
+            self.attempts = 0;
+        }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
         self.next >= self.end
     }
 
     /// Requests the rest from other nodes until one responds.
-    pub(super) async fn resume(
+    pub(crate) async fn resume(
         mut self,
+        gateway: Arc<Gateway>,
+        call: Arc<GatewayCall>,
         failed: Option<Arc<UpstreamNode>>,
     ) -> Result<(UpstreamBody, Self), DownloadError> {
         self.attempts += 1;
-        let tries = self.gateway.options.settings.retries.tries;
+        let tries = gateway.options.settings.retries.tries;
         // A response with several ranges begins with bytes that are skipped.
         if self.attempts > tries || (self.attempts > EMPTY_RESUMES && self.several.is_none()) {
             return Err(DownloadError::NotResumed);
         }
-        let call = Arc::clone(&self.call);
-        let mut nodes = Attempts::of(&self.gateway, &call).after(failed);
+        let mut nodes = Attempts::of(&gateway, &call).after(failed);
         loop {
             let Ok(selected) = nodes.next().await else {
                 return Err(DownloadError::NotResumed);
             };
             let name = selected.node().name().to_owned();
-            let Ok(response) = nodes.exchange(selected, self.request()).await else {
+            let Ok(response) = nodes.exchange(selected, self.request(&call)).await else {
                 continue;
             };
             if nodes.is_retryable(&response) {
@@ -186,13 +183,13 @@ impl ResumePlan {
                 self.known = self.next;
             }
             tracing::info!(node = name, from = self.next, "resumed a download");
-            self.call.stats.resumed(self.end - self.next);
+            call.stats.resumed(self.end - self.next);
             return Ok((response.into_body(), self));
         }
     }
 
-    fn request(&self) -> http::Request<Body> {
-        let mut request = replay::request(&self.call, Body::empty());
+    fn request(&self, call: &GatewayCall) -> http::Request<Body> {
+        let mut request = replay::request(call, Body::empty());
         let headers = request.headers_mut();
         for name in CONDITIONS.iter().chain(&[ACCEPT_ENCODING]) {
             headers.remove(name);

@@ -2,7 +2,7 @@
 
 use roadstead_tests::proxy::Proxy;
 use roadstead_tests::seaweed::storage;
-use roadstead_tests::{FaultProxy, Image, ProxyFault, Seaweed, free_port, wait_until};
+use roadstead_tests::{FaultProxy, Image, ProxyFault, Seaweed, TcpProxy, free_port, wait_until};
 
 use super::nodes::{Cluster, DEADLINE};
 use crate::proxies::{assert_pushes_and_pulls, assert_skopeo_pushes_and_pulls};
@@ -72,4 +72,19 @@ fn a_node_whose_storage_refuses_or_fails_relays_pushes_until_it_works_again() {
             relayed() == before
         });
     }
+}
+
+#[test]
+fn a_download_continues_at_another_node_when_the_storage_fails_midway() {
+    let seaweed = Seaweed::start();
+    let link = TcpProxy::new(seaweed.addr().ip(), seaweed.addr());
+    let mut cluster = Cluster::start(0);
+    cluster.add_on(&seaweed.storage("resumed"));
+    cluster.add_on(&storage(&link.addr().to_string(), "resumed"));
+    let image = Image::new(1).layers(1).layer_size(24 << 20).build();
+    cluster.node(0).repository("app").push("v1", &image);
+    let (node, layer) = (cluster.node(1), &image.blobs()[1]);
+    link.refuse_after(12 << 20);
+    let pulled = node.repository("app").blob(&layer.digest);
+    assert!(pulled.expect_status(200).body == layer.bytes);
 }
