@@ -24,7 +24,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=builder /out/roadstead /usr/local/bin/roadstead
 COPY --from=builder /out/share /usr/local/share
-COPY docs/*.md /usr/local/share/doc/roadstead/docs/
+COPY docs/*.md docs/*.png docs/*.svg /usr/local/share/doc/roadstead/docs/
 RUN ln -s /usr/local/bin/roadstead /bin/registry \
     && ln -s /usr/local/bin/roadstead /usr/bin/htpasswd \
     && mkdir -p /var/lib/registry

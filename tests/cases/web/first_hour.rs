@@ -28,7 +28,8 @@ fn each_page_links_to_the_installed_manual() {
     let shared = scratch();
     let docs = shared.path().join("doc/roadstead/docs");
     std::fs::create_dir_all(&docs).expect("a directory");
-    let text = "(<b>) see [the disk](free-space.md#now) or [this](javascript:x.md)";
+    std::fs::write(docs.join("a.png"), "picture").expect("a file");
+    let text = "# Use `--now`!\n![A](a.png) (<b>) see [the disk](free-space.md#now) or [this](javascript:x.md)";
     std::fs::write(docs.join("index.md"), text).expect("a file");
     let options = Options::default().env("XDG_DATA_DIRS", &shared.path().to_string_lossy());
     let registry = Registry::roadstead(options);
@@ -37,9 +38,15 @@ fn each_page_links_to_the_installed_manual() {
     let page = client.get("/ui/-/manual/index.md").expect_status(200);
     assert_in_order(
         &page,
-        &["see <a href=\"free-space.md\">the disk</a> or [this]"],
+        &[
+            "<h1 id=\"use---now\">",
+            "<img src=\"a.png\"",
+            "see <a href=\"free-space.md#now\">the disk</a> or this<",
+        ],
     );
     assert!(!page.text().contains("<b>"));
+    let picture = client.get("/ui/-/manual/a.png").expect_status(200);
+    assert_eq!(picture.header("content-type"), Some("image/png"));
     let missing = client.get("/ui/-/manual/free-space.md").expect_status(404);
     assert_in_order(&missing, &["not installed"]);
 }

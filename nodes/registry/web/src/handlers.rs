@@ -218,7 +218,7 @@ async fn visit(
             images::image(api, web, &request, frame, name, reference).await?
         }
         PagePath::History(name, tag) => history(api, &request, frame, name, tag.as_ref()).await?,
-        PagePath::Manual(file) => manual::page(frame, file).await?,
+        PagePath::Manual(file) => return manual::answer(frame, file).await,
         PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }

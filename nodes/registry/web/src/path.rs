@@ -74,7 +74,10 @@ impl PagePath {
             let history = Self::of_content(image).and_then(|it| it.history());
             return history.unwrap_or(Self::Unknown);
         }
-        if let Some(file) = path.strip_prefix("-/manual/").filter(|it| is_page(it)) {
+        if let Some(file) = path
+            .strip_prefix("-/manual/")
+            .filter(|it| is_manual_file(it))
+        {
             return Self::Manual(file.to_owned());
         }
         if let Some(own) = path.strip_prefix("-/") {
@@ -141,11 +144,10 @@ impl PagePath {
     }
 }
 
-/// Whether this is the name of a page of the manual, such as `free-space.md`, which cannot lead to another directory.
-pub(crate) fn is_page(file: &str) -> bool {
+/// Whether this is the name of a page or picture of the manual, such as `free-space.md`, which cannot lead to another directory.
+pub(crate) fn is_manual_file(file: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-    file.strip_suffix(".md")
-        .is_some_and(|it| it.bytes().all(is_allowed))
+    matches!(file.split_once('.'), Some((name, "md" | "png" | "svg")) if name.bytes().all(is_allowed))
 }
 
 /// The path that leads here.
