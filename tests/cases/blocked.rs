@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::registry::command;
 use roadstead_tests::site::EVERYTHING;
 use roadstead_tests::{
@@ -251,4 +252,22 @@ fn replication_copies_other_images_and_reads_no_blocked_one_through() {
         status.printed().contains(REASON)
     });
     assert_eq!(receiver.repository("team/app").tags(), ["good"]);
+}
+
+#[test]
+fn blocked_bytes_are_refused_under_the_digest_of_another_algorithm() {
+    let mut registry = Registry::roadstead(Options::default());
+    let (app, image) = (registry.repository("app"), Image::new(1).build());
+    app.push("v1", &image);
+    let layer = &image.blobs()[1];
+    let alias = Digest::of(Algorithm::Sha512, &layer.bytes);
+    let push = || app.close_upload(&app.open_upload(), &layer.bytes, &alias);
+    push().expect_status(201);
+    block(&mut registry, layer);
+    wait_until("the other digest is blocked", DEADLINE, || {
+        app.blob(&alias).status == 403
+    });
+    assert_blocked(push());
+    reload(&mut registry, "", "blocked digests reloaded");
+    app.blob(&alias).expect_status(200);
 }

@@ -11,12 +11,13 @@ use futures::StreamExt as _;
 use parking_lot::RwLock;
 use roadstead_config::BlockedDigests;
 use roadstead_disk_cache::DiskCache;
-use roadstead_oci::{Child, Digest, Manifest, MediaType, Name, References};
-use roadstead_storage_driver::StoreError;
+use roadstead_oci::{Algorithm, Child, Digest, Hasher, Manifest, MediaType, Name, References};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 use tokio::sync::Notify;
 
 use crate::error::{BlockedContent, RegistryError};
 use crate::manifest_reader::ManifestReader;
+use crate::receive::hash;
 
 /// Pauses between searches for blocked digests that the store lacked. Most never arrive, and a bucket charges each request.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
@@ -44,6 +45,8 @@ struct BlocklistState {
     platforms: HashMap<Digest, Vec<Digest>>,
     /// The listed digests and all manifests below them, each with the listed one.
     all: HashMap<Digest, Digest>,
+    /// The digests of blocked bytes in the other algorithm, each with the blocked digest.
+    aliases: HashMap<Digest, Digest>,
 }
 
 impl BlocklistState {
@@ -60,6 +63,7 @@ impl BlocklistState {
             }
         }
         self.platforms.retain(|it, _| self.all.contains_key(it));
+        self.aliases.retain(|_, it| self.all.contains_key(it));
     }
 }
 
@@ -86,7 +90,8 @@ impl Blocklist {
     /// Why this digest is blocked, if it is.
     pub fn find(&self, digest: &Digest) -> Option<BlockedContent> {
         let state = (!self.is_empty()).then(|| self.state.read())?;
-        let listed = state.all.get(digest)?;
+        let by_alias = || state.all.get(state.aliases.get(digest)?);
+        let listed = state.all.get(digest).or_else(by_alias)?;
         Some(BlockedContent {
             digest: digest.clone(),
             listed: listed.clone(),
@@ -189,12 +194,30 @@ impl Blocklist {
         }
     }
 
-    /// Keeps the platforms of blocked indexes current, as the list changes and as such indexes are stored.
-    pub async fn watch(&self, reader: &ManifestReader, disk: &DiskCache) {
+    /// Hashes the blocked content that the store has, since a client may push the same bytes under the other algorithm.
+    async fn read_aliases(&self, store: &dyn Driver) {
+        let mut stored: HashSet<_> = self.state.read().platforms.keys().cloned().collect();
+        for hashed in self.state.read().aliases.values() {
+            stored.remove(hashed);
+        }
+        for digest in stored {
+            match alias_of(store, &digest).await {
+                Ok(Some(alias)) => drop(self.state.write().aliases.insert(alias, digest)),
+                Ok(None) | Err(RegistryError::Store(StoreError::NotFound(_))) => {}
+                Err(error) => {
+                    tracing::warn!(%digest, %error, "could not read a blocked digest; its bytes are not yet blocked under another algorithm's digest");
+                }
+            }
+        }
+    }
+
+    /// Keeps platforms and aliases current, as the list changes and as blocked content is stored.
+    pub async fn watch(&self, reader: &ManifestReader, disk: &DiskCache, store: &dyn Driver) {
         let mut pause = FIRST_PAUSE;
         loop {
             let round = async {
                 self.read_platforms(reader, disk).await;
+                self.read_aliases(store).await;
                 tokio::time::sleep(pause).await;
             };
             pause = tokio::select! {
@@ -203,6 +226,20 @@ impl Blocklist {
             };
         }
     }
+}
+
+/// `None` for a damaged file, whose bytes are other content.
+async fn alias_of(store: &dyn Driver, digest: &Digest) -> Result<Option<Digest>, RegistryError> {
+    let opened = store.open(&layout::blob_data(digest)).await?;
+    let [mut short, mut long] = Algorithm::ALL.map(Hasher::new);
+    let mut pieces = opened.object.read(0..opened.size);
+    while let Some(piece) = pieces.next().await.transpose()? {
+        short = hash(short, vec![piece.clone()]).await?;
+        long = hash(long, vec![piece]).await?;
+    }
+    let digests = [short.finish(), long.finish()];
+    let is_sound = digests.contains(digest);
+    Ok(digests.into_iter().find(|it| is_sound && it != digest))
 }
 
 /// The span of the request gives the line its user and address.

@@ -56,7 +56,10 @@ pub(super) async fn start(
 ) -> Result<()> {
     let _or_later = tokio::time::timeout(PLATFORMS_WITHIN, content.read_blocked_platforms()).await;
     let (backend, reader) = (content.backend.clone(), content.manifests.reader.clone());
-    let platforms = async move { backend.blocked.watch(&reader, &backend.disk).await };
+    let platforms = async move {
+        let (disk, store) = (&backend.disk, &*backend.store);
+        backend.blocked.watch(&reader, disk, store).await;
+    };
     signals.workers.spawn("blocked platforms", platforms);
     let config = &*content.backend.config;
     let Some(file) = file.filter(|file| file.is_file()) else {
