@@ -1,5 +1,6 @@
 //! One request about a large repository, right after a start. The bucket is simulated, so that it is filled in a second.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -28,6 +29,8 @@ const QUOTA: &str = "quotas: [{prefix: big, limit: 100GB}]\n";
 pub(crate) enum LargeRequest {
     TagList,
     Deletion,
+    /// A deletion, and `garbage-collect --now`.
+    FreeSpace,
     FirstReferrers,
     /// When the background work of the first such requests has ended.
     LaterReferrers,
@@ -96,6 +99,14 @@ fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<O
         let (asked, took) = (requests() - earlier, begun.elapsed());
         format!("failed after {asked} requests to the store and {took:.1?}")
     })?;
+    if request == LargeRequest::FreeSpace {
+        collect_now(&server, setting.roadstead)?;
+        let data = format!("{}{}", setting.prefix, seeds::data(&image));
+        ensure!(
+            !bucket.contains(&data),
+            "the deleted manifest is still stored"
+        );
+    }
     let done = WorkDone {
         units: 1.0,
         wall: begun.elapsed(),
@@ -107,6 +118,25 @@ fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<O
         asked_store: Some(real_of(requests() - earlier)),
         ..Snapshot::look(&server)?.since(before, row, &done, done.wall)
     }))
+}
+
+fn collect_now(server: &Server, roadstead: &str) -> Result<()> {
+    let output = Command::new(roadstead)
+        .args([
+            "garbage-collect",
+            "--now",
+            "--delete-untagged",
+            "--config",
+            "registry-0.yml",
+        ])
+        .current_dir(server.home.path())
+        .output()?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(())
 }
 
 /// Leaves out the checks and polls of the nodes themselves, whose number depends on the elapsed time.
@@ -125,7 +155,7 @@ fn send(server: &Server, request: LargeRequest, image: &str, tags: usize) -> Res
         LargeRequest::FirstReferrers | LargeRequest::LaterReferrers => {
             (format!("referrers/{image}"), "manifests", 1)
         }
-        LargeRequest::Deletion => {
+        LargeRequest::Deletion | LargeRequest::FreeSpace => {
             let answer = client.call("DELETE", &format!("/v2/{NAME}/manifests/{image}"), b"")?;
             return answer.expect(202).map(drop);
         }

@@ -63,6 +63,10 @@ impl MockBucket {
         self.objects.lock().options.delay = delay;
     }
 
+    pub fn contains(&self, key: &str) -> bool {
+        self.objects.lock().by_key.contains_key(key)
+    }
+
     pub fn put(&self, key: &str, content: impl Into<Vec<u8>>) {
         self.objects.lock().put(key, content.into());
     }

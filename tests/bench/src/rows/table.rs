@@ -431,6 +431,12 @@ pub(crate) const ROWS: &[Row] = &[
         20_000,
     ),
     tags(
+        "large-20k-free",
+        "20,000 tags in a bucket: a deletion, and garbage-collect --now",
+        LargeRequest::FreeSpace,
+        20_000,
+    ),
+    tags(
         "large-20k-referrers",
         "20,000 tags in a bucket: the first referrers of an image",
         LargeRequest::FirstReferrers,
