@@ -20,3 +20,4 @@ mod rules;
 pub(crate) mod sites;
 mod soak;
 mod tokens;
+mod upgrades;

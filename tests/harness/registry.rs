@@ -48,6 +48,7 @@ impl Kind {
 /// The settings of a registry. By default it has its own directory, and deletion is enabled.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
+    program: Option<PathBuf>,
     root: Option<PathBuf>,
     storage: Option<String>,
     yaml: String,
@@ -57,6 +58,13 @@ pub struct Options {
 }
 
 impl Options {
+    /// Runs another build, such as an earlier release.
+    #[must_use]
+    pub fn program(mut self, program: impl Into<PathBuf>) -> Self {
+        self.program = Some(program.into());
+        self
+    }
+
     /// Serves the images under `root`, which is not removed with the registry.
     #[must_use]
     pub fn root(mut self, root: impl Into<PathBuf>) -> Self {
@@ -112,6 +120,7 @@ impl Options {
 pub struct Registry {
     process: Process,
     kind: Kind,
+    program: PathBuf,
     addr: SocketAddr,
     root: PathBuf,
     env: Vec<(String, String)>,
@@ -149,10 +158,12 @@ impl Registry {
         std::fs::write(home.path().join("config.yml"), config).expect("a configuration file");
         let open_files = options.open_files;
         let within = options.starts_within.unwrap_or(STARTS_WITHIN);
-        let (process, addr) = launch(kind, home.path(), &options.env, open_files, within);
+        let program = options.program.unwrap_or_else(|| kind.program());
+        let (process, addr) = launch(&program, home.path(), &options.env, open_files, within);
         Self {
             process,
             kind,
+            program,
             addr,
             root,
             env: options.env,
@@ -226,7 +237,7 @@ impl Registry {
             self.stop();
         }
         let (home, limit) = (self.home.path(), self.open_files);
-        (self.process, self.addr) = launch(self.kind, home, &self.env, limit, STARTS_WITHIN);
+        (self.process, self.addr) = launch(&self.program, home, &self.env, limit, STARTS_WITHIN);
     }
 
     /// The process, for signals and its log.
@@ -249,17 +260,17 @@ pub fn command() -> Run {
 
 #[track_caller]
 fn launch(
-    kind: Kind,
+    program: &Path,
     home: &Path,
     env: &[(String, String)],
     open_files: Option<u32>,
     within: Duration,
 ) -> (Process, SocketAddr) {
     let mut command = match open_files {
-        None => Command::new(kind.program()),
+        None => Command::new(program),
         Some(limit) => {
             let mut limited = Command::new("prlimit");
-            limited.arg(format!("--nofile={limit}")).arg(kind.program());
+            limited.arg(format!("--nofile={limit}")).arg(program);
             limited
         }
     };
