@@ -26,6 +26,8 @@ pub enum ProxyFault {
     Full,
     /// Each `PUT` gets 503.
     NoWrites,
+    /// Each `PUT` is read, and never answered.
+    WritesHang,
     /// As a store whose disks are gone: it lists keys and knows the missing ones, but returns and takes no object.
     NoObjects,
     /// Another server answers all requests: with this status, content type and body.
@@ -185,7 +187,8 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             | ProxyFault::Held(_)
             | ProxyFault::CutAfter(_) => None,
             ProxyFault::Down => return client.shutdown(Shutdown::Both),
-            ProxyFault::Hanging => {
+            ProxyFault::WritesHang if !is_put => None,
+            ProxyFault::Hanging | ProxyFault::WritesHang => {
                 drop(fault);
                 return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
             }

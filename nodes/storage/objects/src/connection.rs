@@ -44,6 +44,17 @@ pub struct StoreConnection {
     pub(crate) probing: Arc<tokio::sync::Mutex<()>>,
 }
 
+/// Reports a write that has failed, or that a timeout has ended without an answer.
+struct OpenWrite<'a>(Option<&'a CircuitBreaker>);
+
+impl Drop for OpenWrite<'_> {
+    fn drop(&mut self) {
+        if let Some(breaker) = self.0 {
+            breaker.write_failed.notify_one();
+        }
+    }
+}
+
 impl StoreConnection {
     /// A store in the same data centre accepts a connection within milliseconds, a store on another continent within less
     /// than this.
@@ -103,12 +114,9 @@ impl StoreConnection {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let kind = RequestKind::of(&request);
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let response = self.client.send(request).await;
-        let has_failed = !response.as_ref().is_ok_and(|it| it.status().as_u16() < 500);
-        if has_failed && !is_read && self.marks.is_some() {
-            self.breaker.write_failed.notify_one();
-        }
-        let response = response?;
+        let mut write = OpenWrite((!is_read && self.marks.is_some()).then_some(&self.breaker));
+        let response = self.client.send(request).await?;
+        write.0.take_if(|_| response.status().as_u16() < 500);
         let is_amazon = response
             .headers()
             .get(SERVER)

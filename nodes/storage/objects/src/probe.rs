@@ -1,9 +1,11 @@
 //! The requests that tell whether a store fails as a whole: whether it answers, returns objects, and takes writes.
 
+use std::time::Duration;
+
 use futures::FutureExt as _;
 use roadstead_storage_driver::StorePath;
 use roadstead_storage_driver::layout::{self, own};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::breaker::PROBE_EVERY;
 use crate::list::first_key;
@@ -13,8 +15,8 @@ use crate::{Failure, ObjectListing, ObjectService, PutCondition, read};
 /// More than a link or the claim has. Of a larger object, the headers count.
 const PROBED_BYTES: usize = 4096;
 
-/// Failed probes in a row after which the store takes no writes: longer than the retries of a request last.
-const FAILED_WRITES: u64 = 5;
+/// Several probes must fail for so long before the store takes no writes: longer than the retries of a request last.
+const FAILING_FOR: Duration = Duration::from_secs(4);
 
 /// An object that does not exist. It lies among the images, which every login may read.
 pub fn probe_key(service: &dyn ObjectService) -> String {
@@ -70,7 +72,8 @@ pub(crate) async fn watch_writes(service: &dyn ObjectService) {
     );
     loop {
         breaker.write_failed.notified().await;
-        for attempt in 1_u64.. {
+        let mut first_failure = None;
+        loop {
             sleep(PROBE_EVERY).await;
             breaker.health.until_working().await;
             let written =
@@ -78,7 +81,8 @@ pub(crate) async fn watch_writes(service: &dyn ObjectService) {
             let Some(failure) = written.err().filter(Failure::is_transient) else {
                 break;
             };
-            if attempt >= FAILED_WRITES && breaker.health.set_takes_no_write(true) {
+            let failing = first_failure.get_or_insert_with(Instant::now).elapsed();
+            if failing >= FAILING_FOR && breaker.health.set_takes_no_write(true) {
                 let cause = failure.into_error().to_string();
                 tracing::error!(
                     cause,

@@ -167,3 +167,19 @@ fn a_pinned_layer_has_the_size_that_the_store_tells() {
         metric(&site.debug, "pinned_blobs") == 3
     });
 }
+
+#[test]
+fn a_store_whose_writes_hang_is_in_an_outage() {
+    let (seaweed, image) = (Seaweed::start(), Image::new(1).build());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "a");
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let app = registry.repository("app");
+    app.push("v1", &image);
+    proxy.set(ProxyFault::WritesHang);
+    app.push_manifest("v2", image.root()).expect_status(503);
+    wait_until("the outage is noticed", SOON, || is_degraded(app.client()));
+    app.assert_serves("v1", &image);
+    proxy.set(ProxyFault::None);
+    wait_for_pushes(&app, 2);
+}
