@@ -152,3 +152,24 @@ fn without_any_records_an_earlier_copy_loses_in_spite_of_its_newer_files() {
         .ok();
     us.wait_for_tag(APP, "prod", &image(1));
 }
+
+#[test]
+fn a_source_that_is_restored_without_records_and_file_times_rolls_no_receiver_back() {
+    let ((mut us, eu), backup) = (Site::one_way(FOLLOWING), scratch());
+    us.repository(APP).push("prod", &image(1));
+    copy_tree(&us.root().join("docker"), &backup.path().join("docker"));
+    us.repository(APP).push("prod", &image(2));
+    eu.wait_for_tag(APP, "prod", &image(2));
+    us.stop();
+    fs::remove_dir_all(us.root()).expect("removed");
+    Run::new("cp")
+        .arg("-r")
+        .arg(backup.path())
+        .arg(us.root())
+        .ok();
+    us.restart();
+    status_when(&eu, "the conflict is shown", |peer| {
+        peer["recent_conflicts"] == 1
+    });
+    eu.repository(APP).assert_serves("prod", &image(2));
+}

@@ -38,6 +38,8 @@ fn a_deletion_stays_here_and_a_push_beats_a_concurrent_one() {
         us.repository(APP).push(tag, &image(1));
         eu.wait_for_tag(APP, tag, &image(1));
     }
+    // The links are there before their records.
+    catch_up(&us, &eu, 0);
     apart(&eu, &us, || {
         us.repository(APP).push("moved", &image(2));
         us.repository(APP).push("repeated", &image(1));
@@ -58,6 +60,7 @@ fn what_a_client_deleted_here_does_not_return_from_a_peer_that_keeps_it() {
     push_untagged(&us, &image(2));
     eu.wait_for_tag(APP, "v1", &image(1));
     eu.wait_for_content(APP, &image(2));
+    catch_up(&us, &eu, 1);
     for reference in ["v1", image(2).root().digest.as_str()] {
         eu.repository(APP)
             .delete_manifest(reference)

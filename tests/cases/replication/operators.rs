@@ -1,7 +1,9 @@
 //! The commands, metrics and web view of replication, as an operator uses them.
 
 use roadstead_tests::site::{EVERYTHING, FOLLOWING, peer};
-use roadstead_tests::{Client, Content, Image, Options, Registry, Site, free_port, registry};
+use roadstead_tests::{
+    Client, Content, FaultProxy, Image, Options, ProxyFault, Registry, Site, free_port, registry,
+};
 use serde_json::Value;
 
 const IMMUTABLE: &str = "immutable: [{repositories: ['**'], tags: ['v*']}]";
@@ -231,4 +233,22 @@ fn a_failing_image_is_named_with_its_cause() {
     assert!(status.contains("quota"), "{status}");
     assert!(page(&eu).contains("quota"));
     expect(&eu, "compare", 0, "");
+}
+
+#[test]
+fn verify_fails_while_the_changes_of_a_peer_cannot_be_read() {
+    let (mut us, mut eu) = (Site::new("us"), Site::new("eu"));
+    us.start(Options::default(), &[]);
+    let proxy = FaultProxy::to(us.addr());
+    let url = format!("http://{}", proxy.addr());
+    eu.start(Options::default(), &[peer("us", &url, EVERYTHING)]);
+    us.repository("app").push("v1", &image(1));
+    eu.wait_for_tag("app", "v1", &image(1));
+    super::sites::status_when(&eu, "the feed is known", |peer| peer["source"] == "feed");
+    proxy.set(ProxyFault::Denied("GET", "/replication/changes"));
+    let printed = eu.command(&["replication", "verify"]).fails().printed();
+    assert!(
+        printed.contains("could not read the peer's changes"),
+        "{printed}"
+    );
 }

@@ -7,7 +7,7 @@ use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{ManifestKey, ManifestUse};
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_upstream::PullError;
 use roadstead_util::millis;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use crate::peer::Peer;
 use crate::record::{Key, Listed, Record, StoredUse, is_unused, now};
 use crate::records::Table;
 use crate::site::Replication;
+use crate::status::SourceKind;
 use crate::version::State;
 
 /// Below `/v2/`.
@@ -164,6 +165,21 @@ fn serial_in(cursor: &str, table: &Table) -> u64 {
     serial.and_then(|it| it.parse().ok()).unwrap_or(0)
 }
 
+impl FeedError {
+    /// Other registries answer an unknown path in many ways. A peer that had a feed has lost it only if it says so.
+    pub(crate) fn means_no_feed(&self, source: SourceKind, asks_again: bool) -> bool {
+        match self {
+            Self::Peer(PullError::NotFound) => true,
+            Self::Peer(PullError::RateLimited { .. }) | Self::ThisSite | Self::SameName(_) => false,
+            _ if source == SourceKind::Feed => false,
+            Self::Peer(PullError::Unavailable(_) | PullError::Failed(_)) => {
+                source != SourceKind::Unknown || !asks_again
+            }
+            Self::Peer(_) | Self::Malformed(_) => true,
+        }
+    }
+}
+
 impl Peer {
     pub(crate) async fn feed_page(&self, cursor: &str) -> Result<FeedPage, FeedError> {
         let cursor = cursor.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "");
@@ -182,8 +198,14 @@ impl Peer {
         Some(self.feed_page("").await.ok()?.site)
     }
 
-    /// Reads the whole feed for a command, by the peer's names of the selected repositories. Empty without a feed.
-    pub(crate) async fn kept_images(&self) -> Result<HashMap<Name, KeptImages>, String> {
+    /// Reads the whole feed for a command, by the peer's names of the selected repositories. `None` without a feed.
+    pub(crate) async fn kept_images(
+        &self,
+        store: &dyn Driver,
+    ) -> Result<Option<HashMap<Name, KeptImages>>, String> {
+        let source = SourceKind::saved(store, &self.name).await;
+        let source =
+            source.map_err(|it| format!("could not read the status of replication: {it}"))?;
         let (mut kept, mut cursor) = (HashMap::<Name, KeptImages>::new(), String::new());
         let (mut room, began) = (
             self.max_records.saturating_mul(2) + EXAMINED,
@@ -191,8 +213,8 @@ impl Peer {
         );
         while room > 0 {
             let page = match self.feed_page(&cursor).await {
-                Err(_) if cursor.is_empty() && self.reporting_site().await.is_none() => {
-                    return Ok(kept);
+                Err(error) if cursor.is_empty() && error.means_no_feed(source, false) => {
+                    return Ok(None);
                 }
                 page => page.map_err(|it| format!("could not read the peer's changes: {it}"))?,
             };
@@ -205,7 +227,7 @@ impl Peer {
             }
             // All that was pushed before the command must be recorded.
             if !page.more && page.behind.is_some_and(|it| it <= millis(began.elapsed())) {
-                return Ok(kept);
+                return Ok(Some(kept));
             } else if !page.more && began.elapsed() > RECORDED_WITHIN {
                 break;
             }

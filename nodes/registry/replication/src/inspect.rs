@@ -52,6 +52,7 @@ async fn compare(peer: &Peer, store: &Arc<dyn Driver>, checks_parts: bool) -> Re
         peer: peer.name.clone(),
         repositories: Vec::new(),
         failures: Vec::new(),
+        listed_only: false,
         lists_all: !checks_parts,
     };
     let comparing = Box::pin(fill(&mut report, peer, store, checks_parts));
@@ -66,8 +67,9 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
     report.failures.extend(failure);
     let mut kept = HashMap::new();
     if !listing.is_interrupted() {
-        match peer.kept_images().await {
-            Ok(images) => kept = images,
+        match peer.kept_images(&**store).await {
+            Ok(Some(images)) => kept = images,
+            Ok(None) => report.listed_only = true,
             Err(failure) => report.failures.push(failure),
         }
     }

@@ -93,7 +93,8 @@ async fn compare(inbox: &Inbox) {
             continue;
         };
         failures += 1;
-        let pause = if error.means_no_feed(inbox, failures) {
+        let status = inbox.site.status.peer(&inbox.peer.name);
+        let pause = if error.means_no_feed(status.unwrap_or_default().source, failures <= PROBES) {
             inbox.pause(false);
             position = FeedPosition::new(inbox);
             if Box::pin(list(inbox)).await {
@@ -143,23 +144,6 @@ async fn list(inbox: &Inbox) -> bool {
         status.compared = is_complete.then(now).or(status.compared);
     });
     is_complete
-}
-
-impl FeedError {
-    /// Other registries answer an unknown path in many ways. A peer that had a feed has lost it only if it says so.
-    fn means_no_feed(&self, inbox: &Inbox, failures: u32) -> bool {
-        let status = inbox.site.status.peer(&inbox.peer.name);
-        let source = status.unwrap_or_default().source;
-        match self {
-            Self::Peer(PullError::NotFound) => true,
-            Self::Peer(PullError::RateLimited { .. }) | Self::ThisSite | Self::SameName(_) => false,
-            _ if source == SourceKind::Feed => false,
-            Self::Peer(PullError::Unavailable(_) | PullError::Failed(_)) => {
-                source != SourceKind::Unknown || failures > PROBES
-            }
-            Self::Peer(_) | Self::Malformed(_) => true,
-        }
-    }
 }
 
 struct FeedPosition {

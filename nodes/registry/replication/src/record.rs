@@ -252,10 +252,7 @@ impl Record {
         match (key, link) {
             _ if record.digest() == link => record,
             (_, None) => record.without_link(Target::Lost),
-            (Key::Tag(_), Some(digest)) if record.state.version.0.is_empty() => {
-                record.successor(State::found(digest.clone(), writer, time, None))
-            }
-            // A backup may have links that are newer than its records, and older than the peer's.
+            // A backup may lack the record of a link, or have an earlier one. The link may still be older than the peer's.
             (Key::Tag(_), Some(digest)) => record.successor(State::suspect(
                 digest.clone(),
                 writer,

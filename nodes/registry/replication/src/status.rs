@@ -98,6 +98,15 @@ pub enum SourceKind {
     Unknown,
 }
 
+impl SourceKind {
+    /// The kind of this peer, as the leader last saved it.
+    pub(crate) async fn saved(store: &dyn Driver, peer: &str) -> Result<Self, StoreError> {
+        let saved = RECORD.load_lenient(store).await?.unwrap_or_default();
+        let peer = saved.peers.iter().find(|it| it.name == peer);
+        Ok(peer.map_or(Self::Unknown, |it| it.source))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedImage {
     /// `name:tag` or `name@digest`, with the name at this site.

@@ -62,7 +62,8 @@ async fn lacking(
     image: &ImageName,
 ) -> Result<Option<Vec<Difference>>, String> {
     let Some(reference) = &image.reference else {
-        let kept = peer.kept_images().await?.remove(&selection.remote);
+        let kept = peer.kept_images(stored.store).await?;
+        let kept = kept.and_then(|mut it| it.remove(&selection.remote));
         let mut failures = Vec::new();
         let found = repository(
             listing,

@@ -14,6 +14,8 @@ pub struct Report {
     pub repositories: Vec<RepositoryReport>,
     /// Why some images were not compared.
     pub failures: Vec<String>,
+    /// The peer has no feed, so its images without a tag are unknown.
+    pub listed_only: bool,
     /// The text also has the repositories without a remark or a prefix.
     #[serde(skip)]
     pub(super) lists_all: bool,
@@ -97,6 +99,13 @@ impl fmt::Display for Report {
             for difference in &repository.differences {
                 writeln!(f, "  {difference}")?;
             }
+        }
+        if self.listed_only {
+            writeln!(
+                f,
+                "note: {} can only be listed, so its images without a tag were not compared",
+                self.peer
+            )?;
         }
         for failure in &self.failures {
             writeln!(f, "error: {failure}")?;

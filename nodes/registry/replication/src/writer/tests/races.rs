@@ -143,3 +143,23 @@ async fn a_peer_is_read_no_faster_than_it_is_copied_and_failing_images_are_bound
     }
     room().await.unwrap();
 }
+
+#[tokio::test]
+async fn an_image_that_the_peer_deletes_during_its_copy_does_not_arrive() {
+    let (writer, _leading) = leader(&store()).await;
+    let (inbox, pushed) = (&writer.inboxes[0], peers_push(&writer, "leak"));
+    let offer = |state| {
+        let (remote, key) = latest();
+        let change = Offered::Recorded(Box::new(Record::new(state)));
+        inbox.offer(Offer {
+            remote,
+            key,
+            change,
+        });
+    };
+    offer(pushed.clone());
+    let (work, image) = (inbox.queue.lock().next(0).unwrap(), Some(image("leak")));
+    offer(State::new(Target::Deleted, "us", 2, [&pushed]));
+    writer.apply(inbox, vec![Prepared { work, image }]).await;
+    assert_eq!(link(&writer).await, None);
+}
