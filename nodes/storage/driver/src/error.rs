@@ -54,6 +54,12 @@ impl StoreError {
         Self::Io { what, source }
     }
 
+    /// A failed system call of the action `what`.
+    pub(crate) fn io(what: impl Into<String>, source: impl Into<io::Error>) -> Self {
+        let (what, source) = (what.into(), source.into());
+        Self::Io { what, source }
+    }
+
     /// Whether the circuit breaker refused the call: the outage itself is in the log already.
     pub fn is_outage(&self) -> bool {
         matches!(self, Self::Io { what, .. } if what == StoreOutage::NAME)

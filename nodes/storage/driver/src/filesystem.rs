@@ -87,10 +87,7 @@ fn joined<T>(
 }
 
 fn cut_off(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> StoreError {
-    StoreError::Io {
-        what: "disk work was cut off".to_owned(),
-        source: std::io::Error::other(error),
-    }
+    StoreError::other("disk work was cut off".to_owned(), error)
 }
 
 #[async_trait]

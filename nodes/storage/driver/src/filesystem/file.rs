@@ -36,10 +36,9 @@ pub(super) struct FileObject {
 
 impl FileObject {
     pub(super) fn opened(file: File) -> Result<OpenFile, StoreError> {
-        let metadata = file.metadata().map_err(|source| StoreError::Io {
-            what: "stat".to_owned(),
-            source,
-        })?;
+        let metadata = file
+            .metadata()
+            .map_err(|source| StoreError::io("stat", source))?;
         Ok(Self::described(file, &metadata))
     }
 
@@ -141,10 +140,8 @@ impl PieceReader {
 }
 
 fn piece(file: &File, start: u64, end: u64) -> Result<Bytes, StoreError> {
-    let failed = |source: std::io::Error| StoreError::Io {
-        what: format!("reading at byte {start}"),
-        source,
-    };
+    let failed =
+        |source: std::io::Error| StoreError::io(format!("reading at byte {start}"), source);
     let wanted =
         usize::try_from(end - start).map_err(|error| failed(std::io::Error::other(error)))?;
     let mut bytes = Vec::with_capacity(wanted);

@@ -205,10 +205,8 @@ impl Tree {
         }
         let mut content = Vec::with_capacity(usize::try_from(length).unwrap_or(0) + 1);
         let mut bounded = io::Read::take(file, limit as u64 + 1);
-        io::Read::read_to_end(&mut bounded, &mut content).map_err(|source| StoreError::Io {
-            what: format!("reading {path}"),
-            source,
-        })?;
+        io::Read::read_to_end(&mut bounded, &mut content)
+            .map_err(|source| StoreError::io(format!("reading {path}"), source))?;
         if content.len() > limit {
             return Err(StoreError::TooLarge {
                 path: path.clone(),
@@ -237,10 +235,7 @@ impl Tree {
         match file.metadata() {
             Ok(metadata) if metadata.is_file() => Ok(file),
             Ok(_directory) => Err(StoreError::NotFound(path.clone())),
-            Err(source) => Err(StoreError::Io {
-                what: format!("stat {path}"),
-                source,
-            }),
+            Err(source) => Err(StoreError::io(format!("stat {path}"), source)),
         }
     }
 
@@ -263,10 +258,7 @@ impl Tree {
             Some(listed) => Ok(listed),
             None => directory::list(&opened, after, limit),
         });
-        listed.map_err(|errno| StoreError::Io {
-            what: format!("listing {path}"),
-            source: errno.into(),
-        })
+        listed.map_err(|errno| StoreError::io(format!("listing {path}"), errno))
     }
 
     /// Whether this is a local file system, as far as is known.
@@ -299,10 +291,7 @@ impl Tree {
                 Ok(()) => StoreError::NotFound(path.clone()),
                 Err(vanished) => vanished,
             },
-            other => StoreError::Io {
-                what: format!("reading {path}"),
-                source: other.into(),
-            },
+            other => StoreError::io(format!("reading {path}"), other),
         }
     }
 }
@@ -312,10 +301,7 @@ pub(super) fn write_error(what: &str, source: io::Error) -> StoreError {
     match Errno::from_io_error(&source) {
         Some(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) => StoreError::Full(source),
         Some(Errno::ROFS | Errno::ACCESS | Errno::PERM) => StoreError::ReadOnly(source),
-        _ => StoreError::Io {
-            what: what.to_owned(),
-            source,
-        },
+        _ => StoreError::io(what, source),
     }
 }
 

@@ -166,10 +166,7 @@ impl Tree {
                 return Ok(());
             }
         }
-        Err(StoreError::Io {
-            what: format!("emptying {aside}"),
-            source: Errno::NOTEMPTY.into(),
-        })
+        Err(StoreError::io(format!("emptying {aside}"), Errno::NOTEMPTY))
     }
 
     /// Maps a failed write under an epoch to its reason.

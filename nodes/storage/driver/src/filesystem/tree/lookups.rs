@@ -101,10 +101,7 @@ impl Tree {
 }
 
 fn lookup_error(name: &str, errno: Errno) -> StoreError {
-    StoreError::Io {
-        what: format!("stat {name}"),
-        source: errno.into(),
-    }
+    StoreError::io(format!("stat {name}"), errno)
 }
 
 /// The common directory of these paths, with its final slash; empty for the root.

@@ -136,10 +136,10 @@ impl Tree {
                 }
             }
         }
-        Err(StoreError::Io {
-            what: format!("replacing {path}, which other writers replace all the time"),
-            source: Errno::BUSY.into(),
-        })
+        Err(StoreError::io(
+            format!("replacing {path}, which other writers replace all the time"),
+            Errno::BUSY,
+        ))
     }
 
     /// Whether the claim replaced the file; `Damaged` if another writer unlinked it.

@@ -27,10 +27,7 @@ impl Tree {
             }
         };
         let listed = directory::list(&opened, None, usize::MAX);
-        let listed = listed.map_err(|errno| StoreError::Io {
-            what: format!("listing {path}"),
-            source: errno.into(),
-        })?;
+        let listed = listed.map_err(|errno| StoreError::io(format!("listing {path}"), errno))?;
         Ok(Some((opened, listed)))
     }
 }
@@ -49,10 +46,7 @@ pub(in super::super) fn find_files(
                 None => known(opened, &path),
                 Some(limit) => content(opened, &path, limit),
             };
-            found.map_err(|errno| StoreError::Io {
-                what: format!("reading {path}"),
-                source: errno.into(),
-            })?
+            found.map_err(|errno| StoreError::io(format!("reading {path}"), errno))?
         } else {
             None
         };

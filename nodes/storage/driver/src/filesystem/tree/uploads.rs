@@ -47,10 +47,7 @@ impl Tree {
                 Ok(file) => return Ok((file.into(), name)),
                 Err(Errno::NOENT) => {}
                 Err(errno) => {
-                    return Err(StoreError::Io {
-                        what: "opening an upload's bytes".to_owned(),
-                        source: errno.into(),
-                    });
+                    return Err(StoreError::io("opening an upload's bytes", errno));
                 }
             }
         }
@@ -110,10 +107,7 @@ impl Tree {
         let (file, name) = self.find_staged(&expected.staging_key)?;
         let length = file
             .metadata()
-            .map_err(|source| StoreError::Io {
-                what: "stat".to_owned(),
-                source,
-            })?
+            .map_err(|source| StoreError::io("stat", source))?
             .len();
         if length == expected.length {
             Ok(name)

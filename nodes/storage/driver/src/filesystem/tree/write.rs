@@ -217,10 +217,7 @@ impl Tree {
                 Err(errno) => return Err(write_error_at(target, "publishing", errno)),
             }
         }
-        Err(StoreError::Io {
-            what: format!("publishing {to}"),
-            source: Errno::NOENT.into(),
-        })
+        Err(StoreError::io(format!("publishing {to}"), Errno::NOENT))
     }
 
     pub(super) fn make_directories(&self, directory: &str) -> Result<(), StoreError> {
