@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -178,13 +178,7 @@ impl FileStore for MemoryDriver {
         }
         Ok(match file.pieces.as_ref() {
             [whole] => whole.clone(),
-            pieces => pieces
-                .iter()
-                .fold(BytesMut::new(), |mut all, piece| {
-                    all.extend_from_slice(piece);
-                    all
-                })
-                .freeze(),
+            pieces => pieces.concat().into(),
         })
     }
 
