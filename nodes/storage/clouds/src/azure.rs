@@ -17,7 +17,7 @@ use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, PutCondition, escaped_path};
 
 use crate::call::{Call, bearer, no_credentials, value};
-use crate::client::{Answer, RequestTimeout, StoreClient, refusal};
+use crate::client::{Answer, StoreClient, refusal};
 
 pub use connect::{connect_azure, connect_azure_unchecked, validate_azure};
 
@@ -96,14 +96,9 @@ impl AzureService {
     }
 
     /// Authorizes and sends a request.
-    async fn call(
-        &self,
-        what: String,
-        timeout: RequestTimeout,
-        call: Call,
-    ) -> Result<Answer, Failure> {
+    async fn call(&self, what: String, call: Call) -> Result<Answer, Failure> {
         let make = || async { self.authorized(&what, call.clone()).await };
-        self.client.call(self, &what, timeout, make).await
+        self.client.call(self, &what, call.timeout(), make).await
     }
 
     async fn authorized(&self, what: &str, call: Call) -> Result<HttpRequest, Failure> {

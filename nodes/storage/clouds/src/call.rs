@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use object_store::client::HttpRequest;
 use roadstead_objects::{CONTENT_TYPE, Failure, FailureCause, SignedRequest};
 
-use crate::client::encoded_md5;
+use crate::client::{RequestTimeout, encoded_md5};
 
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
 
@@ -25,6 +25,7 @@ pub(crate) struct Call {
     url: String,
     headers: HeaderMap,
     body: Bytes,
+    is_copy: bool,
 }
 
 impl Call {
@@ -34,6 +35,7 @@ impl Call {
             url,
             headers: HeaderMap::new(),
             body: Bytes::new(),
+            is_copy: false,
         }
     }
 
@@ -50,6 +52,19 @@ impl Call {
     pub(crate) fn body(mut self, body: Bytes) -> Self {
         self.body = body;
         self
+    }
+
+    /// The store copies data before it answers.
+    pub(crate) fn copying(mut self) -> Self {
+        self.is_copy = true;
+        self
+    }
+
+    pub(crate) fn timeout(&self) -> RequestTimeout {
+        if self.is_copy {
+            return RequestTimeout::Copying;
+        }
+        RequestTimeout::Sending(self.body.len() as u64)
     }
 
     /// A body that the store refuses if it arrives damaged.

@@ -38,10 +38,8 @@ const GOOGLE_IAM: &str = "https://iamcredentials.googleapis.com/";
 /// The timeouts of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RequestTimeout {
-    /// The store answers from an index. Proxies time out after a minute, and the registry must report that the store is
-    /// unavailable before that.
-    Quick,
-    /// So many bytes are sent: at 256 KiB/s or more.
+    /// So many bytes are sent, at 256 KiB/s or more; without any, the store answers from an index. Proxies time out after a
+    /// minute, and the registry must report that the store is unavailable before that.
     Sending(u64),
     /// The store copies data.
     Copying,
@@ -50,17 +48,8 @@ pub(crate) enum RequestTimeout {
 impl RequestTimeout {
     pub(crate) fn attempt(self) -> Duration {
         match self {
-            Self::Quick => Duration::from_secs(10),
             Self::Sending(bytes) => Duration::from_secs(10 + (bytes >> 18)),
             Self::Copying => Duration::from_mins(10),
-        }
-    }
-
-    /// For all attempts together.
-    fn total(self) -> Duration {
-        match self {
-            Self::Quick => Duration::from_secs(20),
-            Self::Sending(_) | Self::Copying => self.attempt() * 2,
         }
     }
 }
@@ -127,12 +116,10 @@ impl StoreClient {
         let policy = RetryPolicy {
             retries: self.retries,
             backoff: Backoff::new(self.delay, LONGEST_DELAY.max(self.delay)),
-            total: timeout.total(),
+            total: timeout.attempt() * 2,
         };
         match timeout {
-            RequestTimeout::Quick | RequestTimeout::Sending(..=SMALL) => {
-                StoreAttempts::new(&self.connection, policy)
-            }
+            RequestTimeout::Sending(..=SMALL) => StoreAttempts::new(&self.connection, policy),
             RequestTimeout::Sending(_) | RequestTimeout::Copying => {
                 StoreAttempts::long(service, policy)
             }

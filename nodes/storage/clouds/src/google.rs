@@ -20,7 +20,7 @@ use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, RunningMd5, escaped};
 
 use crate::call::{Call, bearer, no_credentials};
-use crate::client::{Answer, RequestTimeout, StoreClient};
+use crate::client::{Answer, StoreClient};
 
 pub use connect::{connect_gcs, connect_gcs_unchecked, validate_gcs};
 pub use login::LoginFault;
@@ -71,14 +71,9 @@ impl GoogleService {
     }
 
     /// Authorizes and sends a request.
-    async fn call(
-        &self,
-        what: String,
-        timeout: RequestTimeout,
-        call: Call,
-    ) -> Result<Answer, Failure> {
+    async fn call(&self, what: String, call: Call) -> Result<Answer, Failure> {
         let make = || async { self.authorized(&what, call.clone()).await };
-        self.client.call(self, &what, timeout, make).await
+        self.client.call(self, &what, call.timeout(), make).await
     }
 
     async fn authorized(&self, what: &str, call: Call) -> Result<HttpRequest, Failure> {

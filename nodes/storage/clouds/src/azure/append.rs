@@ -14,7 +14,6 @@ use roadstead_storage_driver::{FencingToken, StoreError};
 use super::signed::header;
 use super::{AzureService, BLOB_CONTENT_TYPE, BLOB_TYPE, COPY_SOURCE, answers, condition_headers};
 use crate::call::{Call, OCTETS};
-use crate::client::RequestTimeout;
 
 /// Checks of a copy's status, and the pause between two. Links are copied at once.
 const POLLS: u32 = 100;
@@ -63,7 +62,7 @@ impl AzureService {
             let call = Call::new(Method::PUT, self.object(key)).header(COPY_SOURCE, source);
             let call = call.headers(condition_headers(condition));
             let what = format!("azure copy {key}");
-            self.call(what, RequestTimeout::Quick, call).await?;
+            self.call(what, call).await?;
             self.wait_for_copy(key).await
         };
         let copied = copied.await;
@@ -86,7 +85,7 @@ impl AzureService {
         let what = format!("azure append {key}");
         let create = Call::new(Method::PUT, self.object(key)).header(BLOB_TYPE, APPEND);
         let create = create.header(BLOB_CONTENT_TYPE, OCTETS);
-        let created = self.call(what.clone(), RequestTimeout::Quick, create);
+        let created = self.call(what.clone(), create);
         let mut version = answers::version(&created.await?)?;
         let size = content.len() as u64;
         // Azure refuses an empty block.
@@ -94,7 +93,7 @@ impl AzureService {
             let url = format!("{}?comp=appendblock", self.object(key));
             let append = Call::new(Method::PUT, url).checked_body(content).await;
             let append = append.header(APPEND_POSITION, HeaderValue::from_static("0"));
-            let appended = self.call(what, RequestTimeout::Sending(size), append);
+            let appended = self.call(what, append);
             version = answers::version(&appended.await?)?;
         }
         Ok(ObjectInfo {
@@ -110,7 +109,7 @@ impl AzureService {
         let what = format!("azure copy {key}");
         for _ in 0..POLLS {
             let call = Call::new(Method::HEAD, self.object(key));
-            let answer = self.call(what.clone(), RequestTimeout::Quick, call).await?;
+            let answer = self.call(what.clone(), call).await?;
             match answer.header("x-ms-copy-status") {
                 Some("pending") => tokio::time::sleep(POLL_PAUSE).await,
                 Some("aborted" | "failed") => {

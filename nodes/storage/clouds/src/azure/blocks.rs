@@ -6,7 +6,6 @@ use roadstead_objects::{Failure, escaped};
 
 use super::{AzureService, BLOB_CONTENT_TYPE, answers};
 use crate::call::{Call, OCTETS};
-use crate::client::RequestTimeout;
 
 impl AzureService {
     /// A block of an object that is being written.
@@ -21,9 +20,8 @@ impl AzureService {
         id: &str,
         content: Bytes,
     ) -> Result<(), Failure> {
-        let timeout = RequestTimeout::Sending(content.len() as u64);
         let call = self.block(key, id).checked_body(content).await;
-        let sent = self.call(format!("azure put block {key}"), timeout, call);
+        let sent = self.call(format!("azure put block {key}"), call);
         sent.await.map(drop)
     }
 
@@ -41,10 +39,6 @@ impl AzureService {
         let call = Call::new(Method::PUT, format!("{}?comp=blocklist", self.object(key)));
         let call = call.header(BLOB_CONTENT_TYPE, OCTETS).body(body.into());
         let what = format!("azure put block list {key}");
-        answers::version(
-            &self
-                .call(what.clone(), RequestTimeout::Copying, call)
-                .await?,
-        )
+        answers::version(&self.call(what, call.copying()).await?)
     }
 }

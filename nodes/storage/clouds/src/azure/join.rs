@@ -14,7 +14,6 @@ use super::sas::{Permission, SasSigner};
 use super::signed::header;
 use super::{AzureService, COPY_SOURCE, SOURCE_AUTHORIZATION, SOURCE_IF_MATCH, tag};
 use crate::call::{Call, value};
-use crate::client::RequestTimeout;
 
 /// The largest object that Azure copies in one request before it answers.
 const MOST_COPY: u64 = 256 << 20;
@@ -78,7 +77,7 @@ impl AzureService {
         };
         let call = call.header(COPY_SOURCE, header(&url)?);
         let call = call.header(SOURCE_IF_MATCH, tag(&source.version));
-        let Err(failure) = self.call(what, RequestTimeout::Copying, call).await else {
+        let Err(failure) = self.call(what, call.copying()).await else {
             return Ok(true);
         };
         let is_unread = matches!(failure.status, Some(401 | 403 | 501))

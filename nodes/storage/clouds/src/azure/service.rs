@@ -25,7 +25,6 @@ use super::{
     answers, condition_headers, is_altered, join, may_exist, may_write, tag,
 };
 use crate::call::{Call, OCTETS, value};
-use crate::client::RequestTimeout;
 use crate::fence;
 
 /// The most keys in one answer.
@@ -48,20 +47,15 @@ impl ObjectService for AzureService {
     /// Only the key of the account may ask this in any case.
     async fn has_directories(&self) -> bool {
         let url = format!("{}?restype=account&comp=properties", self.object(""));
-        let (what, call) = (
-            "azure get account information",
-            Call::new(Method::HEAD, url),
-        );
-        let answer = self
-            .call(what.to_owned(), RequestTimeout::Quick, call)
-            .await;
+        let what = "azure get account information".to_owned();
+        let answer = self.call(what, Call::new(Method::HEAD, url)).await;
         answer.is_ok_and(|answer| answer.header("x-ms-is-hns-enabled") == Some("true"))
     }
 
     async fn head(&self, key: &str) -> Result<ObjectInfo, Failure> {
         may_exist(key)?;
         let call = Call::new(Method::HEAD, self.object(key));
-        let answer = self.call(format!("azure head {key}"), RequestTimeout::Quick, call);
+        let answer = self.call(format!("azure head {key}"), call);
         answers::head(key, &answer.await?)
     }
 
@@ -78,7 +72,7 @@ impl ObjectService for AzureService {
                 .header(IF_MATCH, tag(version));
         }
         let what = format!("azure get {key}");
-        let answer = self.call(what, RequestTimeout::Quick, call).await?;
+        let answer = self.call(what, call).await?;
         let version = answers::version(&answer).ok();
         Ok(answer.body(version))
     }
@@ -90,14 +84,13 @@ impl ObjectService for AzureService {
         condition: &PutCondition,
     ) -> Result<String, Failure> {
         may_write(key)?;
-        let timeout = RequestTimeout::Sending(content.len() as u64);
         let call = Call::new(Method::PUT, self.object(key));
         let call = call.checked_body(content.clone()).await;
         let call = call
             .header(BLOB_TYPE, BLOCK)
             .headers(condition_headers(condition));
         let call = call.header(BLOB_CONTENT_TYPE, OCTETS);
-        match self.call(format!("azure put {key}"), timeout, call).await {
+        match self.call(format!("azure put {key}"), call).await {
             Err(failure) if failure.cause == FailureCause::OtherKind => {
                 Box::pin(self.replace_append_blob(key, content, condition)).await
             }
@@ -111,7 +104,7 @@ impl ObjectService for AzureService {
         if let Some(version) = version {
             call = call.header(IF_MATCH, tag(version));
         }
-        let deleted = self.call(format!("azure delete {key}"), RequestTimeout::Quick, call);
+        let deleted = self.call(format!("azure delete {key}"), call);
         deleted.await.map(drop)
     }
 
@@ -131,7 +124,7 @@ impl ObjectService for AzureService {
         let what = format!("azure list {}", listing.prefix);
         let list = |url: String| async {
             let call = Call::new(Method::GET, url);
-            let answer = self.call(what.clone(), RequestTimeout::Quick, call).await?;
+            let answer = self.call(what.clone(), call).await?;
             answers::page(&what, &answer.bytes(PAGE_SIZE).await?)
         };
         match (next, &listing.after) {

@@ -10,7 +10,6 @@ use roadstead_util::TimeFormat;
 use super::AzureService;
 use super::sas::{self, DelegationKey, Permission, SasSigner, SignedResource};
 use crate::call::Call;
-use crate::client::RequestTimeout;
 
 /// More than the answer with a key has.
 const ANSWER: usize = 64 << 10;
@@ -55,9 +54,7 @@ impl AzureService {
         );
         let url = format!("{}/?restype=service&comp=userdelegationkey", self.url);
         let call = Call::new(Method::POST, url).body(body.into());
-        let answer = self
-            .call(what.to_owned(), RequestTimeout::Quick, call)
-            .await;
+        let answer = self.call(what.to_owned(), call).await;
         let answer = answer.map_err(|failure| match failure.status {
             Some(403) => self.signing.missing(what, &failure.code),
             _ => failure,

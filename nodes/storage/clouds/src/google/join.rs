@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::answers::{FIELDS, Rewrite, json, object};
 use super::{GoogleService, JSON};
 use crate::call::Call;
-use crate::client::RequestTimeout;
 
 /// The most sources of one composition.
 const MOST: usize = 32;
@@ -112,9 +111,7 @@ impl GoogleService {
         let call = Call::new(Method::POST, url)
             .header(CONTENT_TYPE, JSON)
             .body(body.into());
-        let answer = self
-            .call(what.clone(), RequestTimeout::Copying, call)
-            .await?;
+        let answer = self.call(what.clone(), call.copying()).await?;
         object(&what, key, answer).await
     }
 
@@ -135,9 +132,7 @@ impl GoogleService {
                 token => format!("{url}&rewriteToken={}", escaped(token)),
             };
             let call = Call::new(Method::POST, url);
-            let answer = self
-                .call(what.clone(), RequestTimeout::Copying, call)
-                .await?;
+            let answer = self.call(what.clone(), call.copying()).await?;
             let state: Rewrite = json(&what, answer).await?;
             match state.rewrite_token {
                 Some(next) if !state.done => token = next,

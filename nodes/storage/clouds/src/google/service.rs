@@ -23,7 +23,6 @@ use super::answers::{FIELDS, Objects, json, object};
 use super::sign::IF_GENERATION;
 use super::upload::required_generation;
 use crate::call::{Call, OCTETS, value};
-use crate::client::RequestTimeout;
 use crate::fence;
 
 /// The most keys in one answer.
@@ -42,7 +41,7 @@ impl ObjectService for GoogleService {
     async fn head(&self, key: &str) -> Result<ObjectInfo, Failure> {
         let what = format!("gcs head {key}");
         let call = Call::new(Method::GET, format!("{}?fields={FIELDS}", self.object(key)));
-        let answer = self.call(what.clone(), RequestTimeout::Quick, call).await?;
+        let answer = self.call(what.clone(), call).await?;
         object(&what, key, answer).await
     }
 
@@ -60,7 +59,7 @@ impl ObjectService for GoogleService {
             }
         };
         let what = format!("gcs get {key}");
-        let answer = self.call(what, RequestTimeout::Quick, call).await?;
+        let answer = self.call(what, call).await?;
         let version = answer.header("x-goog-generation").map(str::to_owned);
         Ok(answer.body(version))
     }
@@ -81,7 +80,7 @@ impl ObjectService for GoogleService {
             url.extend(["?ifGenerationMatch=", version]);
         }
         let call = Call::new(Method::DELETE, url);
-        let deleted = self.call(format!("gcs delete {key}"), RequestTimeout::Quick, call);
+        let deleted = self.call(format!("gcs delete {key}"), call);
         deleted.await.map(drop)
     }
 
@@ -103,7 +102,7 @@ impl ObjectService for GoogleService {
             url.extend(["&pageToken=", &escaped(next)]);
         }
         let call = Call::new(Method::GET, url);
-        let answer = self.call(what.clone(), RequestTimeout::Quick, call).await;
+        let answer = self.call(what.clone(), call).await;
         // Whatever its text, the 404 of a listing is about the bucket.
         let answer = answer.map_err(|failure| match failure.cause {
             FailureCause::Absent => failure.with_cause(FailureCause::Other),
@@ -157,7 +156,7 @@ impl ObjectService for GoogleService {
         let call = Call::new(Method::POST, self.upload("resumable", key));
         let kind = HeaderName::from_static("x-upload-content-type");
         let call = call.header(kind, OCTETS);
-        let begun = self.call(format!("gcs begin {key}"), RequestTimeout::Quick, call);
+        let begun = self.call(format!("gcs begin {key}"), call);
         Ok(LargeUpload {
             key: key.to_owned(),
             id: begun.await?.required(LOCATION.as_str())?.to_owned(),
@@ -191,11 +190,7 @@ impl ObjectService for GoogleService {
     async fn abort(&self, upload: &LargeUpload) -> Result<(), Failure> {
         self.checksums.lock().remove(&upload.key);
         let call = Call::new(Method::DELETE, upload.id.clone());
-        let aborted = self.call(
-            format!("gcs abort {}", upload.key),
-            RequestTimeout::Quick,
-            call,
-        );
+        let aborted = self.call(format!("gcs abort {}", upload.key), call);
         match aborted.await {
             Err(failure) if !matches!(failure.status, Some(404 | 410 | 499)) => Err(failure),
             _ => Ok(()),

@@ -11,7 +11,6 @@ use roadstead_objects::{
 use super::GoogleService;
 use super::answers::object;
 use crate::call::{Call, OCTETS, value};
-use crate::client::RequestTimeout;
 
 const HASH: HeaderName = HeaderName::from_static("x-goog-hash");
 
@@ -39,7 +38,7 @@ impl GoogleService {
         }
         let call = Call::new(Method::POST, url).header(CONTENT_TYPE, OCTETS);
         let call = checked(call, RunningMd5::of(content).await).body(content.clone());
-        let timeout = RequestTimeout::Sending(content.len() as u64);
+        let timeout = call.timeout();
         let mut attempts = self.client.attempts(self, timeout);
         let mut repeated = RepeatedWrite::new(self, write);
         loop {
@@ -86,12 +85,11 @@ impl GoogleService {
                 0 => format!("bytes */{all}"),
                 _ => format!("bytes {offset}-{}/{all}", end - 1),
             };
-            let timeout = RequestTimeout::Sending(content.len() as u64);
             let call = Call::new(Method::PUT, upload.id.clone());
             let call = call.header(CONTENT_TYPE, OCTETS).body(content.clone());
             let call = call.header(CONTENT_RANGE, value(&range));
             let call = checksum.into_iter().fold(call, checked);
-            let answer = self.call(what.clone(), timeout, call).await?;
+            let answer = self.call(what.clone(), call).await?;
             if !answer.is_incomplete() {
                 return object(&what, &upload.key, answer).await.map(Some);
             }
