@@ -3,7 +3,6 @@
 use http::Method;
 use http::header::CONTENT_TYPE;
 use roadstead_objects::{Failure, ObjectInfo, ObjectService as _, escaped};
-use serde::Serialize;
 
 use super::answers::{FIELDS, Rewrite, json, object};
 use super::{GoogleService, JSON};
@@ -11,43 +10,6 @@ use crate::call::Call;
 
 /// The most sources of one composition.
 const MOST: usize = 32;
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Composition<'a> {
-    source_objects: Vec<Component<'a>>,
-    destination: Destination,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Component<'a> {
-    name: &'a str,
-    object_preconditions: Preconditions<'a>,
-}
-
-impl<'a> Component<'a> {
-    fn of(source: &'a ObjectInfo) -> Self {
-        Self {
-            name: &source.key,
-            object_preconditions: Preconditions {
-                if_generation_match: &source.version,
-            },
-        }
-    }
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Preconditions<'a> {
-    if_generation_match: &'a str,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Destination {
-    content_type: &'static str,
-}
 
 impl GoogleService {
     pub(super) async fn join_sources(
@@ -99,18 +61,20 @@ impl GoogleService {
 
     async fn compose(&self, sources: &[ObjectInfo], key: &str) -> Result<ObjectInfo, Failure> {
         let what = format!("gcs compose {key}");
-        let composition = Composition {
-            source_objects: sources.iter().map(Component::of).collect(),
-            destination: Destination {
-                content_type: roadstead_objects::CONTENT_TYPE,
-            },
+        let component = |source: &ObjectInfo| {
+            serde_json::json!({
+                "name": source.key,
+                "objectPreconditions": {"ifGenerationMatch": source.version},
+            })
         };
-        let body = serde_json::to_vec(&composition);
-        let body = body.map_err(|error| Failure::invalid(&what, error.to_string()))?;
+        let body = serde_json::json!({
+            "sourceObjects": sources.iter().map(component).collect::<Vec<_>>(),
+            "destination": {"contentType": roadstead_objects::CONTENT_TYPE},
+        });
         let url = format!("{}/compose?fields={FIELDS}", self.object(key));
         let call = Call::new(Method::POST, url)
             .header(CONTENT_TYPE, JSON)
-            .body(body.into());
+            .body(body.to_string().into());
         let answer = self.call(what.clone(), call.copying()).await?;
         object(&what, key, answer).await
     }
