@@ -1,32 +1,18 @@
-//! The requests of a multipart upload.
+//! The parts of a multipart upload, and its completion.
 
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
-use roadstead_objects::{CONTENT_TYPE, Failure, LargeUpload, ObjectService as _, SentPart};
+use roadstead_objects::{Failure, LargeUpload, ObjectService as _, SentPart};
 
 use crate::attempts::Pace;
 use crate::checksum;
 use crate::failure::{invalid, is_ended_upload};
-use crate::objects::with_attributes;
 use crate::plan::MOST_PARTS;
 use crate::service::S3Service;
 
 /// S3 numbers parts from 1 on.
 pub(crate) fn part_number(index: u32) -> i32 {
     index.cast_signed().saturating_add(1)
-}
-
-pub(crate) async fn create(store: &S3Service, key: &str) -> Result<LargeUpload, Failure> {
-    const CREATE: &str = "CreateMultipartUpload";
-    let create = store.clients.quick.create_multipart_upload();
-    let create = create.bucket(&store.name).key(key);
-    let create = with_attributes!(create, store.attributes);
-    let created = store.send(Pace::Quick, CREATE, key, || create.clone().send());
-    let id = created.await?.upload_id;
-    Ok(LargeUpload {
-        key: key.to_owned(),
-        id: id.ok_or_else(|| invalid(CREATE, key, "has no upload id"))?,
-    })
 }
 
 pub(crate) async fn send(
@@ -81,19 +67,4 @@ pub(crate) async fn complete(
         return Ok(object.version);
     }
     Err(failure)
-}
-
-/// Aborts an upload. An upload that has ended is no error.
-pub(crate) async fn abort(
-    store: &S3Service,
-    LargeUpload { key, id }: &LargeUpload,
-) -> Result<(), Failure> {
-    let abort = store.clients.quick.abort_multipart_upload();
-    let abort = abort.bucket(&store.name).key(key).upload_id(id);
-    let request = || abort.clone().send();
-    let aborted = store.send(Pace::Quick, "AbortMultipartUpload", key, request);
-    match aborted.await {
-        Err(failure) if !is_ended_upload(&failure) => Err(failure),
-        _ => Ok(()),
-    }
 }

@@ -1,20 +1,14 @@
-//! Requests on single objects.
-
-use std::ops::Range;
+//! The attributes of objects, and the request that writes one.
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
 use aws_sdk_s3::types::{ObjectCannedAcl, ServerSideEncryption, StorageClass};
 use bytes::Bytes;
-use futures::stream;
 use roadstead_config::{S3Encryption, S3Settings};
-use roadstead_objects::{
-    CONTENT_TYPE, Failure, ObjectBody, ObjectInfo, PutCondition, range_header,
-};
+use roadstead_objects::{CONTENT_TYPE, Failure, PutCondition};
 
 use crate::attempts::Pace;
 use crate::checksum;
-use crate::failure::{describe, invalid};
 use crate::service::S3Service;
 
 /// The most keys in one response, and in one deletion.
@@ -68,42 +62,6 @@ pub(crate) fn etag(version: &str) -> Option<String> {
 /// A length that the store told.
 pub(crate) fn length(length: Option<i64>) -> Option<u64> {
     u64::try_from(length?).ok()
-}
-
-pub(crate) async fn head(store: &S3Service, key: &str) -> Result<ObjectInfo, Failure> {
-    const HEAD: &str = "HeadObject";
-    let head = store.clients.quick.head_object();
-    let head = head.bucket(&store.name).key(key);
-    let head = store.send(Pace::Quick, HEAD, key, || head.clone().send());
-    let head = head.await?;
-    Ok(ObjectInfo {
-        key: key.to_owned(),
-        size: length(head.content_length).ok_or_else(|| invalid(HEAD, key, "has no length"))?,
-        version: head.e_tag.unwrap_or_default(),
-        modified: head.last_modified.and_then(|time| time.try_into().ok()),
-        md5: None,
-    })
-}
-
-pub(crate) async fn get(
-    store: &S3Service,
-    key: &str,
-    part: Option<(&str, Range<u64>)>,
-) -> Result<ObjectBody, Failure> {
-    const GET: &str = "GetObject";
-    let mut get = store.clients.quick.get_object().bucket(&store.name);
-    if let Some((version, range)) = part {
-        get = get.set_if_match(etag(version)).range(range_header(&range));
-    }
-    let got = store.send(Pace::Quick, GET, key, || get.clone().key(key).send());
-    let got = got.await?;
-    let length = length(got.content_length).ok_or_else(|| invalid(GET, key, "has no length"))?;
-    let pieces = stream::unfold(got.body, |mut body| async move {
-        body.next().await.map(|piece| (piece, body))
-    });
-    let mut body = ObjectBody::new(describe(GET, key), Some(length), pieces);
-    body.version = Some(got.e_tag.unwrap_or_default());
-    Ok(body)
 }
 
 /// A `PutObject` for this content, without its body.

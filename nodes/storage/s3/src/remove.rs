@@ -9,28 +9,8 @@ use roadstead_objects::{Failure, ObjectService as _, all_unordered};
 
 use crate::attempts::Pace;
 use crate::failure::{classified, describe, invalid};
-use crate::objects::etag;
 use crate::service::S3Service;
 use crate::{checksum, unfinished};
-
-/// Removes an object, or only this version of it where the store supports that.
-pub(crate) async fn object(
-    store: &S3Service,
-    key: &str,
-    version: Option<&str>,
-) -> Result<(), Failure> {
-    let mut if_match = version.and_then(etag);
-    loop {
-        let is_conditional = if_match.is_some();
-        let delete = store.clients.quick.delete_object().bucket(&store.name);
-        let delete = delete.key(key).set_if_match(if_match.take());
-        let deleted = store.send(Pace::Quick, "DeleteObject", key, || delete.clone().send());
-        match deleted.await {
-            Err(failure) if is_conditional && failure.is_not_implemented() => {}
-            deleted => return deleted.map(drop),
-        }
-    }
-}
 
 /// S3 allows 1,000. But some stores remove them one by one, and a busy one then misses the time limit of a request.
 const IN_REQUEST: usize = 200;

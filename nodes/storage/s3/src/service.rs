@@ -1,4 +1,4 @@
-//! A bucket of S3: each operation of the driver, and the module that has its work.
+//! A bucket of S3: each operation of the driver, as one request or by the module that has its work.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,25 +8,27 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::stream;
 use parking_lot::Mutex;
 use roadstead_config::{S3Parts, S3Settings};
 use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{
-    Bucket, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectKeys, ObjectListing,
-    ObjectService, ObjectWrite, Part, PutCondition, SentPart, ServiceProfile, SignatureValidity,
-    SignedRequest, StoreConnection,
+    Bucket, CONTENT_TYPE, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectKeys,
+    ObjectListing, ObjectService, ObjectWrite, Part, PutCondition, SentPart, ServiceProfile,
+    SignatureValidity, SignedRequest, StoreConnection, range_header,
 };
 use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
 };
 use roadstead_util::FailureStreak;
 
+use crate::attempts::Pace;
 use crate::connect::Clients;
 use crate::discards::Discards;
-use crate::objects::ObjectAttributes;
+use crate::failure::{describe, invalid, is_ended_upload};
+use crate::objects::{ObjectAttributes, etag, length, with_attributes};
 use crate::{
-    completion, discards, failure, fence, listing, multipart, objects, publish, remove, sign,
-    unfinished,
+    completion, discards, fence, listing, multipart, objects, publish, remove, sign, unfinished,
 };
 
 /// Parts of one upload in flight, besides the part in memory: with the reference's part size, 30 MiB.
@@ -97,11 +99,22 @@ impl ObjectService for S3Service {
             "put" => "PutObject",
             other => other,
         };
-        failure::describe(operation, key)
+        describe(operation, key)
     }
 
     async fn head(&self, key: &str) -> Result<ObjectInfo, Failure> {
-        objects::head(self, key).await
+        const HEAD: &str = "HeadObject";
+        let head = self.clients.quick.head_object();
+        let head = head.bucket(&self.name).key(key);
+        let head = self.send(Pace::Quick, HEAD, key, || head.clone().send());
+        let head = head.await?;
+        Ok(ObjectInfo {
+            key: key.to_owned(),
+            size: length(head.content_length).ok_or_else(|| invalid(HEAD, key, "has no length"))?,
+            version: head.e_tag.unwrap_or_default(),
+            modified: head.last_modified.and_then(|time| time.try_into().ok()),
+            md5: None,
+        })
     }
 
     async fn get(
@@ -109,7 +122,21 @@ impl ObjectService for S3Service {
         key: &str,
         part: Option<(&str, Range<u64>)>,
     ) -> Result<ObjectBody, Failure> {
-        objects::get(self, key, part).await
+        const GET: &str = "GetObject";
+        let mut get = self.clients.quick.get_object().bucket(&self.name);
+        if let Some((version, range)) = part {
+            get = get.set_if_match(etag(version)).range(range_header(&range));
+        }
+        let got = self.send(Pace::Quick, GET, key, || get.clone().key(key).send());
+        let got = got.await?;
+        let length =
+            length(got.content_length).ok_or_else(|| invalid(GET, key, "has no length"))?;
+        let pieces = stream::unfold(got.body, |mut body| async move {
+            body.next().await.map(|piece| (piece, body))
+        });
+        let mut body = ObjectBody::new(describe(GET, key), Some(length), pieces);
+        body.version = Some(got.e_tag.unwrap_or_default());
+        Ok(body)
     }
 
     async fn put(
@@ -134,8 +161,19 @@ impl ObjectService for S3Service {
         sign::redirect(self, key, method, lifetime).await
     }
 
+    /// Removes an object, or only this version of it where the store supports that.
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure> {
-        remove::object(self, key, version).await
+        let mut if_match = version.and_then(etag);
+        loop {
+            let is_conditional = if_match.is_some();
+            let delete = self.clients.quick.delete_object().bucket(&self.name);
+            let delete = delete.key(key).set_if_match(if_match.take());
+            let deleted = self.send(Pace::Quick, "DeleteObject", key, || delete.clone().send());
+            match deleted.await {
+                Err(failure) if is_conditional && failure.is_not_implemented() => {}
+                deleted => return deleted.map(drop),
+            }
+        }
     }
 
     async fn delete_all(&self, keys: &[String]) -> Result<(), Failure> {
@@ -172,7 +210,16 @@ impl ObjectService for S3Service {
     }
 
     async fn begin_large(&self, key: &str) -> Result<LargeUpload, Failure> {
-        multipart::create(self, key).await
+        const CREATE: &str = "CreateMultipartUpload";
+        let create = self.clients.quick.create_multipart_upload();
+        let create = create.bucket(&self.name).key(key);
+        let create = with_attributes!(create, self.attributes);
+        let created = self.send(Pace::Quick, CREATE, key, || create.clone().send());
+        let id = created.await?.upload_id;
+        Ok(LargeUpload {
+            key: key.to_owned(),
+            id: id.ok_or_else(|| invalid(CREATE, key, "has no upload id"))?,
+        })
     }
 
     async fn send_part(&self, upload: &LargeUpload, part: Part) -> Result<SentPart, Failure> {
@@ -188,8 +235,17 @@ impl ObjectService for S3Service {
         completion::begin(self, upload, parts, size).await
     }
 
+    /// Aborts an upload. An upload that has ended is no error.
     async fn abort(&self, upload: &LargeUpload) -> Result<(), Failure> {
-        multipart::abort(self, upload).await
+        let LargeUpload { key, id } = upload;
+        let abort = self.clients.quick.abort_multipart_upload();
+        let abort = abort.bucket(&self.name).key(key).upload_id(id);
+        let request = || abort.clone().send();
+        let aborted = self.send(Pace::Quick, "AbortMultipartUpload", key, request);
+        match aborted.await {
+            Err(failure) if !is_ended_upload(&failure) => Err(failure),
+            _ => Ok(()),
+        }
     }
 
     async fn head_staged(&self, key: &str) -> Result<ObjectInfo, Failure> {
