@@ -86,16 +86,9 @@ impl Digest {
 
     pub(crate) fn from_hash(algorithm: Algorithm, hash: &[u8]) -> Self {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let hex: String = hash
-            .iter()
-            .flat_map(|byte| {
-                [
-                    DIGITS[usize::from(byte >> 4)],
-                    DIGITS[usize::from(byte & 15)],
-                ]
-            })
-            .map(char::from)
-            .collect();
+        let nibbles = hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        let digit = |nibble: u8| char::from(DIGITS[usize::from(nibble)]);
+        let hex: String = nibbles.map(digit).collect();
         debug_assert_eq!(hex.len(), algorithm.hex_len());
         Self {
             algorithm,

@@ -72,20 +72,13 @@ impl Hasher {
     }
 
     pub fn restore(saved: &HashState) -> Result<Self, StateError> {
-        let bytes = saved.state.as_slice();
+        fn restored<H: SerializableState>(bytes: &[u8]) -> Result<H, StateError> {
+            let state = bytes.try_into().map_err(|_wrong_length| StateError)?;
+            H::deserialize(state).map_err(|_damaged| StateError)
+        }
         match saved.algorithm {
-            Algorithm::Sha256 => {
-                let state = bytes.try_into().map_err(|_wrong_length| StateError)?;
-                Sha256::deserialize(state)
-                    .map(Self::Sha256)
-                    .map_err(|_damaged| StateError)
-            }
-            Algorithm::Sha512 => {
-                let state = bytes.try_into().map_err(|_wrong_length| StateError)?;
-                Sha512::deserialize(state)
-                    .map(Self::Sha512)
-                    .map_err(|_damaged| StateError)
-            }
+            Algorithm::Sha256 => restored(&saved.state).map(Self::Sha256),
+            Algorithm::Sha512 => restored(&saved.state).map(Self::Sha512),
         }
     }
 }

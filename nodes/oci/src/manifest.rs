@@ -132,15 +132,7 @@ impl Manifest {
         if document.schema_version != Some(2) {
             return Err(ManifestError::SchemaVersion);
         }
-        let ManifestJson {
-            artifact_type,
-            config,
-            layers,
-            manifests,
-            subject,
-            annotations,
-            ..
-        } = document;
+        let (config, layers, manifests) = (document.config, document.layers, document.manifests);
         let shape = if media_type.is_index() {
             if config.is_some() || layers.is_some() {
                 // Such a document could be read as an image or as an index (CVE-2021-41190).
@@ -169,9 +161,9 @@ impl Manifest {
         Ok(Self {
             media_type,
             shape,
-            subject,
-            artifact_type,
-            annotations,
+            subject: document.subject,
+            artifact_type: document.artifact_type,
+            annotations: document.annotations,
         })
     }
 

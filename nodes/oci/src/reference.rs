@@ -27,14 +27,8 @@ impl Tag {
     pub fn of_referrers(subject: &Digest) -> Self {
         const ALGORITHM_MAX: usize = 32;
         const HEX_MAX: usize = 64;
-        let algorithm: String = subject
-            .algorithm()
-            .as_str()
-            .chars()
-            .take(ALGORITHM_MAX)
-            .collect();
-        let hex: String = subject.hex().chars().take(HEX_MAX).collect();
-        Self(format!("{algorithm}-{hex}").into())
+        let (algorithm, hex) = (subject.algorithm().as_str(), subject.hex());
+        Self(format!("{algorithm:.ALGORITHM_MAX$}-{hex:.HEX_MAX$}").into())
     }
 }
 
