@@ -211,13 +211,9 @@ fn chain(setting: &str, pair: &Pair) -> Finding {
     let all: Vec<_> = pair.chain.iter().filter_map(parsed).collect();
     let mut top = all.first();
     for next in all.iter().skip(1) {
-        top = top.map(|it| {
-            if it.issuer() == next.subject() {
-                next
-            } else {
-                it
-            }
-        });
+        if top.is_some_and(|it| it.issuer() == next.subject()) {
+            top = Some(next);
+        }
     }
     let issuer = top.map(|it| it.issuer().to_string()).unwrap_or_default();
     let is_complete = top.is_some_and(|it| it.issuer() == it.subject());

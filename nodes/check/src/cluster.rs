@@ -55,11 +55,7 @@ async fn members(
         }
     };
     let answers = remote.status_within(limit).await;
-    let statuses = || {
-        answers
-            .iter()
-            .filter_map(|(_, answer)| answer.as_ref().ok())
-    };
+    let statuses = || answers.iter().flat_map(|(_, answer)| answer);
     // The members of a new service start one after the other.
     let own = config.metadata.as_ref().map(|own| own.id);
     let is_before_start = own.is_some_and(|own| statuses().all(|it| it.id != own))
@@ -185,18 +181,9 @@ async fn discover(
     let mut nodes = view.map(ClusterNodes::listed).unwrap_or_default();
     let mut findings = Vec::new();
     // The fallback is used only without a quorum, but must be right by then.
-    let upstreams: Vec<_> = settings
-        .upstreams
-        .iter()
-        .chain(&settings.fallback)
-        .collect();
-    let resolved = join_all(
-        upstreams
-            .iter()
-            .map(|it| Box::pin(ConfiguredNodes::resolve(it))),
-    )
-    .await;
-    for (upstream, found) in upstreams.iter().zip(resolved) {
+    let upstreams = || settings.upstreams.iter().chain(&settings.fallback);
+    let resolved = join_all(upstreams().map(|it| Box::pin(ConfiguredNodes::resolve(it)))).await;
+    for (upstream, found) in upstreams().zip(resolved) {
         match found {
             Ok(found) if !found.is_empty() => nodes.extend(found),
             other => findings.push(Finding::failed(

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use roadstead_config::{CertificateSource, Config, DiskCacheSettings};
+use roadstead_config::{Config, DiskCacheSettings};
 use roadstead_server::machine;
 use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
@@ -29,13 +29,8 @@ fn all(config: &Config) -> Vec<Finding> {
             .or(config.metadata_dir.as_ref())
             .map(|dir| writable("metadata.dir", dir)),
     );
-    let gateway = config.gateway.as_ref().and_then(|it| it.tls.as_ref());
-    for (setting, tls) in [
-        ("http.tls", config.http.tls.as_ref()),
-        ("gateway.tls", gateway),
-    ] {
-        if let Some(CertificateSource::LetsEncrypt(acme)) = tls.map(|it| &it.identity)
-            && !roadstead_server::wiring::metadata::is_cluster(config)
+    for (setting, acme) in crate::servers::acme_sections(config) {
+        if !roadstead_server::wiring::metadata::is_cluster(config)
             && let Some(path) = &acme.cache
         {
             let name = format!("{setting}: ACME cache");

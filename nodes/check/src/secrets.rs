@@ -42,13 +42,7 @@ pub(crate) fn of(config: &Config) -> Vec<&str> {
         }
     }
     all.extend(config.ui.oidc.iter().map(|oidc| &oidc.client_secret));
-    all.extend(
-        config
-            .log
-            .hooks
-            .iter()
-            .filter_map(|hook| hook.password.as_ref()),
-    );
+    all.extend(config.log.hooks.iter().flat_map(|hook| &hook.password));
     let texts = all.into_iter().map(Secret::expose);
     texts.filter(|text| text.len() >= SHORTEST).collect()
 }

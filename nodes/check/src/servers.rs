@@ -140,41 +140,26 @@ pub(crate) async fn try_upstream(
             Err(error) => error,
         };
     let detail = format!("{url}: {error}");
-    match error {
-        PullError::LoginRefused(_) => Finding::failed(
-            name,
-            detail,
-            format!("correct the credentials of this {kind}; a token may have expired"),
-        ),
-        PullError::Denied(_) => Finding::failed(
-            name,
-            detail,
-            format!("give this {kind} a username and a password that the registry accepts"),
-        ),
-        PullError::RateLimited { .. } => Finding::warning(
-            name,
-            detail,
-            "try again later; a login may have a higher limit",
-        ),
+    let remedy = match error {
+        PullError::LoginRefused(_) => {
+            format!("correct the credentials of this {kind}; a token may have expired")
+        }
+        PullError::Denied(_) => {
+            format!("give this {kind} a username and a password that the registry accepts")
+        }
+        PullError::RateLimited { .. } => {
+            let remedy = "try again later; a login may have a higher limit";
+            return Finding::warning(name, detail, remedy);
+        }
         _ if detail.contains("UnknownIssuer") || detail.contains("CaUsedAsEndEntity") => {
-            Finding::failed(
-                name,
-                detail,
-                "name the certificate of its authority in cacert",
-            )
+            "name the certificate of its authority in cacert".to_owned()
         }
         _ if detail.contains("CertificateRequired") || detail.contains("UnknownCA") => {
-            Finding::failed(
-                name,
-                detail,
-                "name a client certificate that the registry accepts in certificate and key",
-            )
+            "name a client certificate that the registry accepts in certificate and key".to_owned()
         }
-        _ => {
-            let remedy = remedy_for_connection(&detail, "remoteurl");
-            Finding::failed(name, detail, remedy)
-        }
-    }
+        _ => remedy_for_connection(&detail, "remoteurl"),
+    };
+    Finding::failed(name, detail, remedy)
 }
 
 fn of_login(name: String, kind: &str, settings: &MirrorSettings, trial: LoginTrial) -> Finding {
@@ -280,21 +265,20 @@ pub(crate) async fn mail(config: &Config, limit: Duration) -> Vec<Finding> {
 
 /// Reads the directories. No account is created, and no certificate is ordered.
 pub(crate) async fn acme(config: &Config, limit: Duration) -> Vec<Finding> {
-    let gateway = config.gateway.as_ref().and_then(|it| it.tls.as_ref());
-    let mut checks = Vec::new();
-    for (setting, tls) in [
-        ("http.tls", config.http.tls.as_ref()),
-        ("gateway.tls", gateway),
-    ] {
-        if let Some(CertificateSource::LetsEncrypt(settings)) = tls.map(|it| &it.identity) {
-            checks.push(Box::pin(authority(
-                format!("{setting}: ACME"),
-                settings,
-                limit,
-            )));
-        }
-    }
+    let checks = acme_sections(config)
+        .map(|(setting, acme)| Box::pin(authority(format!("{setting}: ACME"), acme, limit)));
     join_all(checks).await
+}
+
+/// The sections for TLS whose certificates come by ACME.
+pub(crate) fn acme_sections(config: &Config) -> impl Iterator<Item = (&str, &LetsEncryptSettings)> {
+    let http = config.http.tls.as_ref();
+    let gateway = config.gateway.as_ref().and_then(|it| it.tls.as_ref());
+    let sections = [("http.tls", http), ("gateway.tls", gateway)].into_iter();
+    sections.filter_map(|(setting, tls)| match &tls?.identity {
+        CertificateSource::LetsEncrypt(acme) => Some((setting, &**acme)),
+        CertificateSource::Files(_) => None,
+    })
 }
 
 async fn authority(name: String, settings: &LetsEncryptSettings, limit: Duration) -> Finding {

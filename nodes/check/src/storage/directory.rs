@@ -77,17 +77,9 @@ fn listed(root: &Path, is_read_only: bool) -> Finding {
     }
     let layout = [layout::blobs(), layout::repositories()].map(|path| root.join(path.relative()));
     let absent = |error: &io::Error| error.kind() == ErrorKind::NotFound;
-    let below = layout.iter().find_map(|path| {
-        Some((
-            &**path,
-            std::fs::read_dir(path).err().filter(|it| !absent(it))?,
-        ))
-    });
-    match std::fs::read_dir(root)
-        .err()
-        .map(|error| (root, error))
-        .or(below)
-    {
+    let unreadable = |path: &Path| Some((path.to_owned(), std::fs::read_dir(path).err()?));
+    let mut below = layout.iter().filter_map(|path| unreadable(path));
+    match unreadable(root).or_else(|| below.find(|(_, error)| !absent(error))) {
         None => Finding::passed(LIST, format!("the directory {shown}")),
         Some((path, error)) => Finding::failed(
             LIST,
