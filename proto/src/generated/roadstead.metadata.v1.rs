@@ -2753,6 +2753,9 @@ pub struct IdentifyResponse {
     /// A write to its disk does not return.
     #[prost(bool, tag = "6")]
     pub hangs: bool,
+    /// The present addresses of its group's members. 1.0.0 sends none, and cannot follow a move.
+    #[prost(string, repeated, tag = "7")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The intended receiver. A member with another id or incarnation answers FAILED_PRECONDITION.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

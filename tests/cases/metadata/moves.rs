@@ -56,10 +56,21 @@ async fn the_group_follows_members_to_new_addresses() {
     let (original, copy) = (group.dir(1), group.dir(9));
     Run::new("cp").arg("-a").arg(&original).arg(&copy).ok();
     group.start(1, &[]);
-    group.peers.insert(1, new_address());
+    let former = group.peers.insert(1, new_address()).expect("an address");
     let config = group.configure(1, SECRET);
     let second = Run::new(built("roadstead")).arg("metadata").arg(config);
     let output = second.env("REGISTRY_METADATA_DIR", &copy).fails().printed();
+    assert!(output.contains("is a copy of the member"), "{output}");
+
+    // Nor is the directory that a move has left behind, although its log has its address.
+    group.kill(1);
+    group.start(1, &[]);
+    listed_members_vote(&group, 2);
+    group.peers.insert(1, former);
+    let left = Run::new(built("roadstead"))
+        .arg("metadata")
+        .arg(group.configure(1, SECRET));
+    let output = left.env("REGISTRY_METADATA_DIR", &copy).fails().printed();
     assert!(output.contains("is a copy of the member"), "{output}");
 }
 

@@ -83,7 +83,8 @@ impl AccessTokenRecord {
     }
 
     pub fn is_valid(&self, now: Timestamp) -> bool {
-        self.end().is_none_or(|end| now < end)
+        // The time may have been set back since a revocation.
+        self.revoked.is_none() && self.token.expires.is_none_or(|end| now < end)
     }
 }
 

@@ -19,7 +19,7 @@ use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::membership::incarnation;
+use crate::membership::{incarnation, is_half_added};
 use crate::peer_network::{Lane, PeerNetwork, addressee};
 use crate::store::MemberStore;
 use crate::types::{Member, Raft};
@@ -81,6 +81,8 @@ struct PeerSurvey {
     group: Vec<String>,
     /// Addresses of members that do not answer or do not fit, with the reason.
     missing: Vec<String>,
+    /// A member of 1.0.0, which neither checks nor records a new address.
+    outdated: Option<String>,
 }
 
 impl Bootstrap {
@@ -139,7 +141,9 @@ impl Bootstrap {
         let metrics = self.raft.metrics().borrow().clone();
         let (group, own) = (metrics.membership_config.membership(), self.member());
         let recorded = group.get_node(&self.id);
-        let is_settled = recorded == Some(&own) && group.voter_ids().any(|id| id == self.id);
+        let is_settled = recorded == Some(&own)
+            && group.voter_ids().any(|id| id == self.id)
+            && !is_half_added(group.get_joint_config(), self.id);
         if is_settled && self.network.contacts.leader(&metrics).is_some() {
             return Ok(());
         }
@@ -158,6 +162,8 @@ impl Bootstrap {
         // A leader reaches itself at any address, also at an address that is useless to the others.
         let asked = if survey.group.is_empty() && others().next().is_some() {
             Err(format!("no answer from {}", survey.missing.join(", ")))
+        } else if let Some(outdated) = survey.outdated.filter(|_| recorded.addr != own.addr) {
+            Err(format!("the member at {outdated} must be upgraded first"))
         } else {
             survey.group.push(own.addr.clone());
             self.rejoin(survey.group).await
@@ -208,6 +214,9 @@ impl Bootstrap {
             ));
         }
         if !found.blank {
+            if found.addresses.is_empty() {
+                survey.outdated = Some(addr.clone());
+            }
             survey.group.push(addr);
         } else if !(found.machines.is_empty() || found.machines.iter().eq(&self.list.all)) {
             let text = "its cluster.machines differs: for the first start, all need the same list";

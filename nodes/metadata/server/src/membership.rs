@@ -176,6 +176,12 @@ impl MembershipAdmin {
                 "recorded a member's new address"
             );
         }
+        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        if is_half_added(group.membership().get_joint_config(), id) {
+            let voter = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+            let changed = self.raft.change_membership(voter, false).await;
+            changed.map_err(|error| refusal(&error))?;
+        }
         if self.voters().contains(&id) {
             return Ok(());
         }
@@ -327,4 +333,10 @@ pub(crate) fn incarnation(bytes: &[u8]) -> Result<Incarnation, Status> {
 fn listed(ids: &BTreeSet<u64>) -> String {
     let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
     ids.join(", ")
+}
+
+/// Whether a leader has failed between the two steps that make this member a voter. Until the second step, each entry also
+/// needs a majority of the former voters.
+pub(crate) fn is_half_added(voters: &[BTreeSet<u64>], id: u64) -> bool {
+    matches!(voters, [old, new] if new.contains(&id) && !old.contains(&id))
 }

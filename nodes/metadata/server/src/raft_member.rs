@@ -1,17 +1,21 @@
 //! A member of the group, independent of its network and disk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
 use roadstead_machine::Machine;
 use roadstead_metadata_client::transport::Connect;
 use roadstead_metadata_client::{BootClock, CLUSTER};
+use roadstead_proto::metadata::v1::IdentifyRequest;
 use roadstead_proto::metadata::v1::cluster_server::ClusterServer;
 use roadstead_proto::metadata::v1::metadata_server::MetadataServer;
 use roadstead_proto::metadata::v1::peer_server::PeerServer;
 use roadstead_proto::{MESSAGE_BYTES, PEER_MESSAGE_BYTES};
 use roadstead_telemetry::metrics::MemberMetrics;
 use roadstead_util::{Clock, Supervisor};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
@@ -35,6 +39,9 @@ use crate::step_down::StepDown;
 use crate::store::MemberStore;
 use crate::tag_relay::TagRelay;
 use crate::types::Raft;
+
+/// A silent member delays each start by this time, and a machine must serve within five seconds.
+const COPY_ANSWERS_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Addresses, clocks and initial state of a member.
 pub(crate) struct MemberSettings {
@@ -86,24 +93,33 @@ impl RaftMember {
         })
     }
 
-    /// The recorded address, if this member has another one and its disk answers there: two copies of a disk would vote twice.
+    /// Another address at which this member's disk answers: two copies of a disk would vote twice. If this is the copy that a
+    /// move has left behind, only the other members know that address.
     pub(crate) async fn original(&self) -> Option<String> {
         let group = self
             .raft
             .with_raft_state(|it| Arc::clone(it.membership_state.effective()));
-        let recorded = group
-            .await
-            .ok()?
-            .membership()
-            .get_node(&self.store.id())?
-            .clone();
-        if recorded.addr == self.settings.list.own
-            || recorded.incarnation != self.store.incarnation()
-        {
-            return None;
+        let group = group.await.ok()?;
+        let mut asked = BTreeSet::from([self.settings.list.own.clone()]);
+        let mut next: Vec<_> = group.nodes().map(|(_, it)| it.addr.clone()).collect();
+        while !next.is_empty() {
+            let new = std::mem::take(&mut next).into_iter();
+            let questions = new
+                .filter(|it| asked.insert(it.clone()))
+                .map(|addr| async move {
+                    let asking = self.network.identify(&addr, IdentifyRequest::default());
+                    let found = timeout(COPY_ANSWERS_WITHIN, asking).await.ok()?.ok()?;
+                    Some((addr, found))
+                });
+            let questions: Vec<_> = questions.collect();
+            for (addr, found) in join_all(questions).await.into_iter().flatten() {
+                if found.incarnation == self.store.incarnation() {
+                    return Some(addr);
+                }
+                next.extend(found.addresses);
+            }
         }
-        self.network.find(&recorded, &recorded.addr).await?;
-        Some(recorded.addr)
+        None
     }
 
     /// Metrics and health, also while the member runs.

@@ -136,10 +136,6 @@ impl Server {
         }
     }
 
-    pub fn id(&self) -> u64 {
-        self.member.store.id()
-    }
-
     /// Metrics and health, also while the member runs.
     pub fn monitor(&self) -> MemberMonitor {
         self.member.monitor()

@@ -102,6 +102,7 @@ impl Peer for PeerService {
         if invites == self.store.incarnation() {
             self.admission.is_invited.store(true, Ordering::Relaxed);
         }
+        let addresses = group.nodes().map(|(_, it)| self.network.locate(it));
         Ok(Response::new(wire::IdentifyResponse {
             id: self.id,
             incarnation: self.store.incarnation().to_vec(),
@@ -109,6 +110,7 @@ impl Peer for PeerService {
             machines: self.machines.clone(),
             invited: self.admission.is_invited.load(Ordering::Relaxed),
             hangs: self.store.hangs(),
+            addresses: addresses.collect(),
         }))
     }
 

@@ -92,3 +92,23 @@ fn the_next_leader_finishes_the_replacement_of_a_disk() {
         world.lose_leader().await;
     });
 }
+
+#[test]
+fn the_next_leader_finishes_the_promotion_of_a_member() {
+    play(async |world, size| {
+        let at = (world.leader().expect("a leader").0 + 1) % size;
+        let id = world.members[at].id;
+        world.members[at].crash(true);
+        world.start(at).await;
+        for votes in [true, false] {
+            while truth::look(|truth| truth.group.voters.contains(&id)) == votes {
+                sleep(Duration::from_micros(200)).await;
+            }
+        }
+        world.lose_leader().await;
+        until(world, |_| {
+            truth::look(|truth| truth.group.is_joint).then(|| "the group is joint".to_owned())
+        })
+        .await;
+    });
+}

@@ -77,8 +77,7 @@ impl TokenList {
         &self,
         now: Timestamp,
     ) -> impl Iterator<Item = (AccessTokenId, &AccessTokenRecord)> {
-        self.iter()
-            .filter(move |(_, record)| record.revoked.is_none() && record.is_valid(now))
+        self.iter().filter(move |(_, record)| record.is_valid(now))
     }
 
     pub(super) fn entry(&self, id: AccessTokenId) -> Option<&TokenEntry> {
