@@ -71,7 +71,7 @@ pub(crate) enum ClusterSubcommand {
     },
     /// Make the members of the metadata service those that the configuration lists.
     ///
-    /// The list is `cluster.machines`, else `metadata.peers`, else `cluster.metadata`. Start new machines first, and keep
+    /// The list is `cluster.machines`, else `metadata.peers`. Start new machines first, and keep
     /// at least one present member on the list. The command adds the new members, and then removes those that are not
     /// listed. It refuses each step after which too few members would answer.
     ///

@@ -11,7 +11,9 @@ use roadstead_content::Backend;
 use roadstead_listen::BindError;
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{BUDGET, RemoteMetadata, boot_clock};
-use roadstead_metadata_server::{MemberFailure, MemberList, MemberOptions, Server};
+use roadstead_metadata_server::{
+    MemberFailure, MemberList, MemberOptions, MemberStartError, MemberStoreError, Server,
+};
 use roadstead_storage_driver::DiskSpace;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_util::system_clock;
@@ -25,6 +27,9 @@ use crate::{debug, machine, signals};
 
 /// The member's log in its directory.
 const LOG: &str = "raft.redb";
+
+const WITHOUT_MEMBER: &str =
+    "this machine serves without its member: free or replace the disk, and restart it";
 
 /// As for the storage.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -75,7 +80,8 @@ pub(crate) struct Embedded {
 }
 
 impl Embedded {
-    /// `None` if the process is no machine, or one of the further ones. A failure of the member drains the node. Blocks.
+    /// `None` if the process is no machine, or one of the further ones. The node outlasts a full or failing
+    /// disk of the member, as a separate one does. Blocks.
     pub(crate) fn start(config: &Config, node: &CancellationToken) -> Result<Option<Self>> {
         let (Some(machines), Some(own)) = (config.machines(), config.machine()) else {
             return Ok(None);
@@ -107,8 +113,15 @@ impl Embedded {
             .as_ref()
             .map_or("cluster.machines", |_| "metadata.addr");
         let addr = (setting, machine::member_addr(machines, own));
+        let is_full = || DiskSpace::of(state.as_ref()).is_some_and(|it| it.is_low());
         let (server, listener) =
-            runtime.block_on(open(options, addr, machines.debug.clone(), &drain))?;
+            match runtime.block_on(open(options, addr, machines.debug.clone(), &drain)) {
+                Err(error) if is_log_failure(&error) && is_full() => {
+                    tracing::error!("{error}; {WITHOUT_MEMBER}");
+                    return Ok(None);
+                }
+                opened => opened?,
+            };
         tracing::info!(
             "this machine is {own} of cluster.machines: member, node and gateway, with its log in {state}"
         );
@@ -118,6 +131,11 @@ impl Embedded {
             match running.await {
                 Ok(()) => drop(drains_node.disarm()),
                 Err(MemberFailure::Retired) => crate::restart::request(),
+                Err(failure @ MemberFailure::Disk(_)) => {
+                    tracing::error!("{failure}; {WITHOUT_MEMBER}");
+                    drop(drains_node.disarm());
+                    return Err(failure.into());
+                }
                 Err(failure) => return Err(failure.into()),
             }
             Ok(())
@@ -138,6 +156,18 @@ impl Embedded {
     }
 }
 
+fn is_log_failure(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(
+            MemberStartError::Store {
+                source: MemberStoreError::Database(_),
+                ..
+            } | MemberStartError::Raft(_)
+        )
+    )
+}
+
 /// Shows in Status that the member of this machine is about to stop: it cannot run without room for its log.
 pub(crate) async fn watch_space(backend: Backend) {
     let directory = machine::directory(&backend.config);
@@ -150,7 +180,7 @@ pub(crate) async fn watch_space(backend: Backend) {
         let low = space.ok().flatten().filter(DiskSpace::is_low);
         let sentence = low.map(|space| {
             let directory = directory.display();
-            format!("Machine {machine} has little free space in {directory}: {space}. It stops when none is left")
+            format!("Machine {machine} has little free space in {directory}: {space}. Its member stops when none is left")
         });
         let count = usize::from(sentence.is_some());
         backend

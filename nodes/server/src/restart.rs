@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::OnceLock;
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, bail};
 
 /// Whether the process starts again after its drain.
 static IS_REQUESTED: OnceLock<()> = OnceLock::new();
@@ -29,6 +29,11 @@ pub(crate) fn forbid() {
 pub fn if_requested() -> Result<()> {
     if !is_due() {
         return Ok(());
+    }
+    // The listening socket stays with systemd, which passes it only to a process that it has started.
+    let systemd = roadstead_config::systemd_variables();
+    if systemd.notify_socket.is_some() || systemd.listen_names.iter().any(|it| !it.is_empty()) {
+        bail!("exiting, so that systemd starts this service again");
     }
     let mut words = std::env::args_os();
     let error = Command::new(words.next().unwrap_or_default())

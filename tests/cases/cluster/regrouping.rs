@@ -162,3 +162,11 @@ fn a_recovery_yields_to_a_forgotten_cluster_and_fences_a_paused_node() {
     let output = cluster.failure(0);
     assert!(output.contains("without further writes"), "{output}");
 }
+
+#[test]
+fn the_list_of_a_node_removes_no_member() {
+    let cluster = Cluster::start(0);
+    let apply = Run::new(built("roadstead")).args(["cluster", "apply", "--config"]);
+    let output = apply.arg(cluster.node_with("", None)).fails().printed();
+    assert!(output.contains("needs the whole list"), "{output}");
+}

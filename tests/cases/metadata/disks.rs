@@ -3,7 +3,7 @@
 use roadstead_powercut::PowerCut;
 use roadstead_tests::process::Process;
 use roadstead_tests::registry::built;
-use roadstead_tests::{Run, wait_for};
+use roadstead_tests::{Image, Machines, Run, wait_for, wait_until};
 use rustix::process::Signal;
 
 use super::group::{DEADLINE, Group, SECRET, Stream};
@@ -105,4 +105,24 @@ fn a_damaged_log_names_the_remedy() {
         let output = member.arg(group.configure(1, SECRET)).fails().printed();
         assert!(output.contains("remove the file and start"), "{output}");
     }
+}
+
+#[test]
+fn a_machine_serves_pulls_after_the_disk_of_its_member_has_failed() {
+    let (disk, image) = (Disk::mount(), Image::new(1).build());
+    let (mut machines, directory) = (Machines::new(1, ""), disk.root().display().to_string());
+    machines.variables[0].push(("REGISTRY_METADATA_DIR".to_owned(), directory));
+    machines.run([0]);
+    let app = machines.client(0).repository("app");
+    wait_until("it takes pushes", DEADLINE, || {
+        app.client().post("/v2/app/blobs/uploads/").status == 202
+    });
+    app.push("v1", &image);
+    let upload = app.open_upload();
+    disk.power().fail_sync(true);
+    app.patch(&upload, b"a").expect_status(503);
+    app.manifest("v1").expect_status(200);
+    app.blob(&image.blobs()[1].digest).expect_status(200);
+    let log = machines.process(0).log();
+    assert!(log.contains("serves without its member"), "{log}");
 }

@@ -10,6 +10,7 @@ use roadstead_metadata_client::{Metadata as _, RemoteMetadata, StatusResponse};
 use roadstead_server::cluster::recovery;
 use roadstead_server::storage;
 use roadstead_server::wiring::metadata;
+use roadstead_storage_driver::layout::own;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -36,6 +37,11 @@ pub(super) async fn apply(
     config: &Config,
     output: &Output,
 ) -> Result<ExitCode> {
+    if config.metadata.is_none() && config.machines().is_none() {
+        bail!(
+            "this command needs the whole list, and cluster.metadata may name only some members: give it a file with cluster.machines or metadata.peers"
+        );
+    }
     ensure_quorum(remote).await?;
     let before = leader_status(remote).await?;
     let mut wanted = BTreeMap::new();
@@ -70,7 +76,7 @@ pub(super) async fn apply(
         let (id, addr) = (member.id, member.addr);
         remote.remove(id).await.map_err(|it| with_advice(&it))?;
         lines.push(format!(
-            "member {id} at {addr} is removed; you can stop it now"
+            "member {id} at {addr} is removed; stop it, and empty its metadata.dir before it runs again"
         ));
         removed.push(id);
     }
@@ -113,6 +119,8 @@ pub(super) async fn recover(
     if let Some(lost) = &lost {
         progress::step("waiting about 45 s, until no node of the lost cluster can write");
         recovery::free_storage(config, &store, lost).await?;
+    } else {
+        store.remove_if_exists(&own::RECOVERY).await?;
     }
     progress::step("waiting for the new group");
     let forming = async {

@@ -106,6 +106,10 @@ pub(crate) async fn follow(
     claim_given_up: CancellationToken,
     drain: CancellationToken,
 ) {
+    // This node has a quorum, so the flag is that of an interrupted command.
+    if backend.lease.is_held() && is_flagged(&backend).await == Some(true) {
+        let _or_at_the_next_start = backend.store.remove_if_exists(&own::RECOVERY).await;
+    }
     while backend.lease.is_held()
         || is_flagged(&backend).await != Some(true)
         || has_quorum(Arc::clone(&remote)).await
