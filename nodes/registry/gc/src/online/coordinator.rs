@@ -70,22 +70,17 @@ pub struct Coordinator {
 impl Coordinator {
     pub fn new(collector: Collector) -> Self {
         let (store, settings) = (Arc::clone(&collector.store), collector.settings);
-        let store: Arc<dyn Driver> = match settings {
-            GcSettings {
-                requests: None,
-                bytes: None,
-                ..
-            } => store,
-            GcSettings {
-                requests, bytes, ..
-            } => Arc::new(RateLimitedDriver::new(store, RateLimit { requests, bytes })),
+        let limit = RateLimit {
+            requests: settings.requests,
+            bytes: settings.bytes,
+        };
+        let store: Arc<dyn Driver> = if limit == RateLimit::default() {
+            store
+        } else {
+            Arc::new(RateLimitedDriver::new(store, limit))
         };
         Self {
-            report: CollectReport::new(
-                collector.metrics.clone(),
-                collector.backend.notifier.clone(),
-                Arc::clone(&collector.backend.problems),
-            ),
+            report: CollectReport::new(collector.metrics.clone(), &collector.backend),
             collector,
             store,
             settings,

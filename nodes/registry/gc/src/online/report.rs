@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::AdminReply::{self, Collect};
-use roadstead_content::Problems;
+use roadstead_content::{Backend, Problems};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
 use roadstead_repository::{CollectEvent, DamagedEntry};
@@ -43,15 +43,11 @@ fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
 }
 
 impl CollectReport {
-    pub(super) fn new(
-        metrics: CollectionMetrics,
-        notifier: Option<Notifier>,
-        problems: Arc<Problems>,
-    ) -> Self {
+    pub(super) fn new(metrics: CollectionMetrics, backend: &Backend) -> Self {
         Self {
             metrics,
-            notifier,
-            problems,
+            notifier: backend.notifier.clone(),
+            problems: Arc::clone(&backend.problems),
             condemned: 0,
             removed: 0,
             freed: 0,
