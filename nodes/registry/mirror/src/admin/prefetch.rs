@@ -104,7 +104,7 @@ impl MirroredRepository {
     async fn prefetch_blob(&self, digest: &Digest) -> Result<(), OperatorError> {
         self.store_blob(digest).await?;
         self.record_pull(digest);
-        if self.cached_blob(digest).await.is_some() {
+        if self.blobs().cached_blob(digest).await.is_some() {
             Ok(())
         } else {
             Err(OperatorError::NotStored)

@@ -85,7 +85,7 @@ impl MirrorCache {
             upstream: self.upstream.clone(),
             images,
             bytes,
-            limit: self.space.limit(),
+            limit: self.rules.max_size,
             traffic: self.traffic.total(),
             unmanaged: self.unmanaged.lock().clone(),
             evicted_images: evicted.images,

@@ -56,10 +56,6 @@ impl SpaceAccount {
         }
     }
 
-    pub(super) fn limit(&self) -> Option<u64> {
-        self.limit
-    }
-
     /// The amount that all nodes have stored. New images count from the next measurement on.
     pub(super) fn amount(&self) -> CachedAmount {
         let known = self.known.lock();

@@ -15,7 +15,7 @@ use super::downloads::{BlobSource, DownloadEvent, RemoteBlobs};
 use crate::error::MirrorError;
 
 impl MirroredRepository {
-    fn blobs(&self) -> RemoteBlobs {
+    pub(crate) fn blobs(&self) -> RemoteBlobs {
         let downloads = &self.mirror.shared.downloads;
         downloads.blobs(&self.name, Arc::new(self.clone()))
     }
@@ -47,11 +47,6 @@ impl MirroredRepository {
         let size = blobs.confirm_blob(digest).await;
         let size = size.map_err(|error| self.pull_error(&Blob(digest.clone()), error))?;
         Ok(FoundBlob::not_stored(digest, size, None))
-    }
-
-    /// The blob, if the store has it.
-    pub(crate) async fn cached_blob(&self, digest: &Digest) -> Option<FoundBlob> {
-        self.blobs().cached_blob(digest).await
     }
 
     /// Downloads a blob for an operator, and waits until it is stored or cannot be.
