@@ -229,3 +229,13 @@ fn a_token_with_groups_is_created_once_and_frozen() {
     let golden = include_str!("../../tests/golden/v8-groups.txt");
     assert_eq!(lines.join("\n"), golden.trim_end());
 }
+
+#[test]
+fn a_revoked_token_stays_invalid_when_the_time_is_set_back() {
+    let mut log = TestLog::default();
+    log.create(1, token("ci", None, None));
+    log.now = HOUR;
+    log.revoke(1);
+    log.now = 0;
+    assert!(!log.is_valid(1));
+}
