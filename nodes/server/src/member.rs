@@ -113,10 +113,9 @@ impl Embedded {
             .as_ref()
             .map_or("cluster.machines", |_| "metadata.addr");
         let addr = (setting, machine::member_addr(machines, own));
-        let is_full = || DiskSpace::of(state.as_ref()).is_some_and(|it| it.is_low());
         let (server, listener) =
             match runtime.block_on(open(options, addr, machines.debug.clone(), &drain)) {
-                Err(error) if is_log_failure(&error) && is_full() => {
+                Err(error) if lacks_room(&error, &state) => {
                     tracing::error!("{error}; {WITHOUT_MEMBER}");
                     return Ok(None);
                 }
@@ -156,16 +155,18 @@ impl Embedded {
     }
 }
 
-fn is_log_failure(error: &anyhow::Error) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(
-            MemberStartError::Store {
-                source: MemberStoreError::Database(_),
-                ..
-            } | MemberStartError::Raft(_)
+/// Whether the log could not be opened, on a disk that is nearly full.
+fn lacks_room(error: &anyhow::Error, directory: &str) -> bool {
+    DiskSpace::of(directory.as_ref()).is_some_and(|it| it.is_low())
+        && matches!(
+            error.downcast_ref(),
+            Some(
+                MemberStartError::Store {
+                    source: MemberStoreError::Database(_),
+                    ..
+                } | MemberStartError::Raft(_)
+            )
         )
-    )
 }
 
 /// Shows in Status that the member of this machine is about to stop: it cannot run without room for its log.

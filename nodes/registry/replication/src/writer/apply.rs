@@ -13,7 +13,7 @@ use roadstead_storage_driver::FileVersion;
 
 use super::{AT_ONCE, ReplicationWriter, Step, report_loss, signatures};
 use crate::copy::CopiedImage;
-use crate::inbox::{Inbox, Offer, Stage, Work};
+use crate::inbox::{Inbox, Stage, Work};
 use crate::record::{ImageKey, Key, Record, WRITE_TIME, now};
 use crate::status::Conflict;
 use crate::version::{Decision, State, Target};
@@ -206,14 +206,7 @@ impl Step<'_> {
             written: Some(time),
             ..offer.taken(&record, state, &inbox.peer, work.after)
         };
-        // Otherwise the arrival would revive a manifest that the peer has deleted during the copy.
-        let is_deleted = |it: &Offer| it.digest().is_none() && offer.digest().is_some();
-        let is_withdrawn = inbox
-            .queue
-            .lock()
-            .offer(&work.image)
-            .is_some_and(is_deleted);
-        if is_withdrawn || (work.needs_image(&decision) && image.is_none()) {
+        if work.is_withdrawn(inbox) || (work.needs_image(&decision) && image.is_none()) {
             return Ok(Plan::Finish(Some(Stage::Queued)));
         }
         let union = match (&image, record.digest()) {
@@ -295,6 +288,13 @@ impl Step<'_> {
 }
 
 impl Work {
+    /// Whether the peer has deleted the image during its copy. The arrival would revive the manifest.
+    fn is_withdrawn(&self, inbox: &Inbox) -> bool {
+        let queue = inbox.queue.lock();
+        let latest = queue.offer(&self.image);
+        self.offer.digest().is_some() && latest.is_some_and(|it| it.digest().is_none())
+    }
+
     /// Whether signatures were added at both sites.
     fn may_merge(&self, decision: &Decision) -> bool {
         matches!(decision, Decision::Win { .. } | Decision::Lose { .. })
