@@ -14,6 +14,7 @@ mod private;
 mod profiles;
 mod pushed;
 mod quirks;
+mod ranges;
 mod registries;
 mod several;
 mod signatures;

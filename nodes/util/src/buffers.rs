@@ -144,6 +144,11 @@ impl Reservation {
         self.resize_within(bytes, 3)
     }
 
+    /// The same for several megabytes: it leaves half of the room, so that other transfers still get large buffers.
+    pub fn resize_if_spare(&mut self, bytes: usize) -> bool {
+        self.resize_within(bytes, 2)
+    }
+
     /// Counts memory that is already in use, even beyond the limit. Other transfers then get less.
     pub fn charge(&mut self, bytes: usize) {
         let counter = self.budget.counter(self.purpose);

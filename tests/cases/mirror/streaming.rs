@@ -156,8 +156,10 @@ fn wrong_bytes_end_the_response_also_when_the_disk_is_full() {
 #[test]
 fn clients_read_the_one_file_that_becomes_the_blob() {
     use std::os::unix::fs::MetadataExt as _;
-    let (hub, registry, layer) = held(127);
-    let arrived = LAYER - 100_000;
+    let image = Image::new(127).layers(1).layer_size(2 * LAYER).build();
+    let (hub, layer) = (hub(&image), image.blobs()[1].clone());
+    let registry = registry(&proxy(&hub.url(), ""));
+    let arrived = 2 * LAYER - 100_000;
     hub.hold_blobs_at(arrived);
     let clients = [(); 2].map(|()| {
         let mut client = open(&registry, &layer, "");

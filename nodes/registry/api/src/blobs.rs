@@ -84,11 +84,7 @@ async fn send(
         } else {
             UrlMethod::Get
         };
-        let range = match requested_range(request, text, size) {
-            // A blob that arrives has one reader for each client.
-            ByteRange::Parts(_) if !found.is_stored() => ByteRange::Whole,
-            range => range,
-        };
+        let range = requested_range(request, text, size);
         // Buckets do not serve several ranges, and one that fails would leave the client no other node to try.
         let is_redirected = found.is_stored()
             && !matches!(range, ByteRange::Parts(_))
@@ -104,17 +100,17 @@ async fn send(
             api.notify_blob_pulled(request, name, digest, size);
             return Ok(redirect(url, text));
         }
-        let response = if let ByteRange::Parts(parts) = range {
-            let stored = blobs.stored_at(&found.digest);
-            let answer = MultipartRanges::new(&found.digest, size, parts);
-            answer.answer(blobs.open(name, found).await?, stored)
-        } else {
-            let opened = if request.is_head() {
-                None
-            } else {
-                Some(blobs.open(name, found).await?)
-            };
-            content(range, size, opened)?
+        let response = match range {
+            _ if request.is_head() => content(range, size, None)?,
+            ByteRange::Parts(parts) => {
+                let ranges = MultipartRanges::new(&found.digest, size, parts);
+                let opened = blobs.open(name, found).await?;
+                match opened.object.duplicate() {
+                    Some(object) => ranges.answer(object),
+                    None => content(ByteRange::Whole, size, Some(opened))?,
+                }
+            }
+            _ => content(range, size, Some(blobs.open(name, found).await?))?,
         };
         api.notify_blob_pulled(request, name, digest, size);
         response

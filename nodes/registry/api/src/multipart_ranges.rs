@@ -9,16 +9,24 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
-use bytes::{Buf as _, Bytes};
-use futures::{Stream, TryStreamExt as _, stream};
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
 use http::{Response, StatusCode, header};
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{ByteStream, Driver, OpenFile, StorePath};
+use roadstead_storage_driver::{ByteReader, FileContent, StoreError, read_ahead};
+use roadstead_util::BUFFERS;
 
-use crate::responses::set;
+use crate::responses::{set, with_content};
 
 /// Bytes between two ranges that are read and dropped, since another request to the store would take longer.
 const GAP: u64 = 128 * 1024;
+
+/// The memory of one response for sections that are read before their turn. A longer one outweighs its round trip anyway.
+const AHEAD: usize = 4 << 20;
+
+/// The memory of a request to the store beside its bytes. It limits a response to 16 requests at a time.
+const REQUEST: usize = AHEAD / 16;
 
 /// Maximum length of a boundary (RFC 2046, section 5.1.1).
 const BOUNDARY: usize = 64;
@@ -43,28 +51,21 @@ impl MultipartRanges {
         }
     }
 
-    /// `opened` has the blob's bytes. Parts far from each other are opened again at `path`.
-    pub(crate) fn answer(
-        self,
-        opened: OpenFile,
-        (store, path): (Arc<dyn Driver>, StorePath),
-    ) -> Response<Body> {
-        let (length, boundary) = (self.length(), self.boundary.clone());
-        let stream_of_parts = PartsStream {
-            store,
-            path,
-            opened: Some(opened),
-            left: self.parts.iter().cloned().collect(),
-            of: self,
-            part: 0..0,
-            reading: None,
-            is_over: false,
+    /// `content` must have duplicates.
+    pub(crate) fn answer(self, content: Box<dyn FileContent>) -> Response<Body> {
+        let media_type = format!("multipart/byteranges; boundary={}", self.boundary);
+        let end = format!("\r\n--{}--\r\n", self.boundary);
+        let length = self.length(&self.parts).saturating_add(end.len() as u64);
+        let sections = Sections {
+            of: Arc::new(self),
+            content,
+            opened: 0,
+            ahead: VecDeque::new(),
         };
-        let mut response = Response::new(Body::from_stream(stream_of_parts.pieces()));
+        let pieces = stream::iter(sections).flatten();
+        let body = Body::from_stream(pieces.chain(stream::iter([Ok(end.into())])));
+        let mut response = with_content(body, media_type.into(), length);
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        let media_type = format!("multipart/byteranges; boundary={boundary}");
-        set(&mut response, header::CONTENT_TYPE, media_type);
-        set(&mut response, header::CONTENT_LENGTH, length.to_string());
         set(&mut response, header::ACCEPT_RANGES, "bytes");
         response
     }
@@ -78,129 +79,115 @@ impl MultipartRanges {
         )
     }
 
-    fn end(&self) -> String {
-        format!("\r\n--{}--\r\n", self.boundary)
+    /// With their heads. An upstream registry may announce any size.
+    fn length(&self, parts: &[Range<u64>]) -> u64 {
+        let part = |part: &Range<u64>| [self.head(part).len() as u64, part.end - part.start];
+        parts.iter().flat_map(part).fold(0, u64::saturating_add)
     }
 
-    fn length(&self) -> u64 {
-        let part = |part: &Range<u64>| self.head(part).len() as u64 + part.end - part.start;
-        self.parts.iter().map(part).sum::<u64>() + self.end().len() as u64
+    /// The parts that one read covers: this one, and those close behind it.
+    fn section(&self, first: usize) -> Option<&[Range<u64>]> {
+        let is_close = |a: &Range<u64>, b: &Range<u64>| b.start >= a.end && b.start - a.end <= GAP;
+        self.parts.get(first..)?.chunk_by(is_close).next()
     }
 }
 
-/// A response that is being sent.
-struct PartsStream {
-    store: Arc<dyn Driver>,
-    path: StorePath,
-    /// Used for the first part, and for all if it can be duplicated.
-    opened: Option<OpenFile>,
-    of: MultipartRanges,
-    /// Parts that have not begun.
-    left: VecDeque<Range<u64>>,
-    /// The rest of the current part.
-    part: Range<u64>,
-    reading: Option<Reading>,
-    is_over: bool,
+type Pieces = BoxStream<'static, io::Result<Bytes>>;
+
+/// The sections of a response. The next ones are read while one is sent, as far as the budget has room.
+struct Sections {
+    of: Arc<MultipartRanges>,
+    content: Box<dyn FileContent>,
+    /// The number of parts in the sections so far.
+    opened: usize,
+    /// Each with its memory.
+    ahead: VecDeque<(Pieces, usize)>,
 }
 
-/// A section of the blob that is being read.
-struct Reading {
-    pieces: ByteStream,
-    /// Unsent bytes from `at` on.
-    piece: Bytes,
-    at: u64,
-    end: u64,
+impl Iterator for Sections {
+    type Item = Pieces;
+
+    fn next(&mut self) -> Option<Pieces> {
+        let begun = self.ahead.pop_front().map(|(pieces, _)| pieces);
+        let section = begun.or_else(|| self.open())?;
+        while self.content.file().is_none()
+            && let Some(next) = self.open_early()
+        {
+            self.ahead.push_back(next);
+        }
+        Some(section)
+    }
 }
 
-impl PartsStream {
-    fn pieces(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
-        stream::try_unfold(self, async |mut stream_of_parts| {
-            let piece = stream_of_parts.next().await?;
-            Ok(piece.map(|piece| (piece, stream_of_parts)))
-        })
-    }
-
-    async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        if !self.part.is_empty() {
-            return self.more().await.map(Some);
-        }
-        if let Some(part) = self.left.pop_front() {
-            let head = self.of.head(&part);
-            self.part = part;
-            return Ok(Some(head.into()));
-        }
-        let is_over = std::mem::replace(&mut self.is_over, true);
-        Ok((!is_over).then(|| self.of.end().into()))
-    }
-
-    /// The next bytes of the part.
-    async fn more(&mut self) -> io::Result<Bytes> {
-        let reading = self.reading.take().filter(|it| it.reaches(&self.part));
-        let mut reading = match reading {
-            Some(reading) => reading,
-            None => self.open().await?,
-        };
-        let piece = reading.take(&self.part).await?;
-        self.part.start += piece.len() as u64;
-        self.reading = Some(reading);
-        Ok(piece)
-    }
-
-    /// Opens the blob from this part to the last one of those close behind it.
-    async fn open(&mut self) -> io::Result<Reading> {
-        let (at, mut end) = (self.part.start, self.part.end);
-        for next in &self.left {
-            if next.start < end || next.start - end > GAP {
-                break;
-            }
-            end = next.end;
-        }
-        let again = self.opened.as_ref().and_then(|it| it.object.duplicate());
-        let object = if let Some(object) = again.or_else(|| Some(self.opened.take()?.object)) {
-            object
-        } else {
-            let opened = self.store.open(&self.path).await;
-            opened.map_err(io::Error::other)?.object
-        };
-        Ok(Reading {
-            pieces: object.read(at..end),
-            piece: Bytes::new(),
+impl Sections {
+    fn open(&mut self) -> Option<Pieces> {
+        let parts = self.of.section(self.opened)?;
+        let (at, end) = (parts.first()?.start, parts.last()?.end);
+        let section = Section {
+            of: Arc::clone(&self.of),
+            parts: self.opened..self.opened + parts.len(),
+            part: at..at,
             at,
-            end,
-        })
+            bytes: ByteReader::new(self.content.duplicate()?.read(at..end)),
+        };
+        self.opened = section.parts.end;
+        Some(stream::try_unfold(section, Section::next).boxed())
+    }
+
+    fn open_early(&mut self) -> Option<(Pieces, usize)> {
+        let length = self.of.length(self.of.section(self.opened)?);
+        let needed = usize::try_from(length).ok()?.checked_add(REQUEST)?;
+        let held: usize = self.ahead.iter().map(|(_, memory)| memory).sum();
+        let mut memory = BUFFERS.for_connection();
+        (needed <= AHEAD - held && memory.resize_if_spare(needed)).then_some(())?;
+        // A short piece would keep the whole buffer of its read.
+        let copies = self.open()?.map_ok(|piece| Bytes::copy_from_slice(&piece));
+        Some((read_ahead(copies.boxed(), memory), needed))
     }
 }
 
-impl Reading {
-    fn reaches(&self, part: &Range<u64>) -> bool {
-        self.at <= part.start && part.start - self.at <= GAP && part.end <= self.end
-    }
+/// One read of the blob, as parts with their heads.
+struct Section {
+    of: Arc<MultipartRanges>,
+    /// The positions of the parts that have not begun.
+    parts: Range<usize>,
+    /// The current part.
+    part: Range<u64>,
+    /// The offset of `bytes` in the blob.
+    at: u64,
+    bytes: ByteReader<StoreError>,
+}
 
-    async fn take(&mut self, part: &Range<u64>) -> io::Result<Bytes> {
-        loop {
-            let before = self.skipped(part.start - self.at);
-            self.piece.advance(before);
-            self.at += before as u64;
-            if !self.piece.is_empty() {
-                let wanted = self.skipped(part.end - part.start);
-                self.at += wanted as u64;
-                return Ok(self.piece.split_to(wanted));
-            }
-            let next = self.pieces.try_next().await.map_err(io::Error::other)?;
-            self.piece = next.ok_or(io::ErrorKind::UnexpectedEof)?;
+impl Section {
+    async fn next(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        if self.at == self.part.end {
+            let Some(next) = self.parts.next() else {
+                return Ok(None);
+            };
+            self.part = self.of.parts[next].clone();
+            return Ok(Some((self.of.head(&self.part).into(), self)));
         }
+        while self.at < self.part.start {
+            self.read_until(self.part.start).await?;
+        }
+        Ok(Some((self.read_until(self.part.end).await?, self)))
     }
 
-    /// The length of the piece, up to `bytes`.
-    fn skipped(&self, bytes: u64) -> usize {
-        let length = self.piece.len();
-        usize::try_from(bytes).map_or(length, |bytes| bytes.min(length))
+    async fn read_until(&mut self, end: u64) -> io::Result<Bytes> {
+        let read = self.bytes.read(end - self.at).await;
+        let piece = read.map_err(io::Error::other)?;
+        let piece = piece.ok_or(io::ErrorKind::UnexpectedEof)?;
+        self.at += piece.len() as u64;
+        Ok(piece)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_storage_driver::{MemoryDriver, Put};
+    use std::time::Duration;
+
+    use roadstead_storage_driver::{ByteStream, Driver, MemoryDriver, Put, StorePath};
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
@@ -215,8 +202,7 @@ mod tests {
         store.put(vec![put]).await.unwrap();
         let opened = store.open(&path).await.unwrap();
         let digest: Digest = format!("sha256:{}", "ab".repeat(32)).parse().unwrap();
-        let answer =
-            MultipartRanges::new(&digest, 600_000, parts.to_vec()).answer(opened, (store, path));
+        let answer = MultipartRanges::new(&digest, 600_000, parts.to_vec()).answer(opened.object);
         let length = answer.headers()[header::CONTENT_LENGTH].to_str().unwrap();
         let length: usize = length.parse().unwrap();
         let media_type = answer.headers()[header::CONTENT_TYPE].to_str().unwrap();
@@ -248,6 +234,41 @@ mod tests {
         }
         assert_eq!(body, format!("\r\n--{boundary}--\r\n").as_bytes());
         parts
+    }
+
+    /// A store whose round trip takes a second.
+    #[derive(Debug)]
+    struct Distant;
+
+    impl FileContent for Distant {
+        fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+            Some(Box::new(Self))
+        }
+
+        fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
+            Box::pin(stream::once(async {
+                sleep(Duration::from_secs(1)).await;
+                Ok(range.map(|_| 0).collect())
+            }))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn distant_parts_are_read_side_by_side_while_the_budget_has_room() {
+        let round_trips = async || {
+            let parts = (0..320).map(|n| n * 200_000..n * 200_000 + 1000).collect();
+            let digest = Digest::of(roadstead_oci::Algorithm::Sha256, b"");
+            let answer = MultipartRanges::new(&digest, 64 << 20, parts).answer(Box::new(Distant));
+            let began = Instant::now();
+            axum::body::to_bytes(answer.into_body(), 1 << 20)
+                .await
+                .unwrap();
+            began.elapsed().as_secs()
+        };
+        assert_eq!(round_trips().await, 20);
+        let mut others = BUFFERS.for_connection();
+        others.charge(BUFFERS.limit() / 4);
+        assert_eq!(round_trips().await, 320);
     }
 
     #[tokio::test]

@@ -19,6 +19,9 @@ const BATCH: usize = 512 * 1024;
 /// The least memory of a piece in the first batch: however short it is, it keeps a buffer of the HTTP library.
 const PIECE: usize = SMALL_BUFFER / 2;
 
+/// The batch of an observed body that arrives fast. Hashing, writing, receiving and sending wait for each other once in a batch.
+const OBSERVED_BATCH: usize = 4 * BATCH;
+
 /// An observed batch ends after this time, also if it is not full.
 const OBSERVED_WITHIN: Duration = Duration::from_millis(50);
 
@@ -66,6 +69,9 @@ pub(crate) async fn receive(
         return Ok((staged, received));
     }
     let mut stage = copy.beside(store.stage(hint).await?);
+    if observer.is_some() {
+        stage.defer_syncs();
+    }
     let limit = expected.unwrap_or(u64::MAX);
     let received = write(&mut *stage, hasher, batch, body, limit, observer).await?;
     check(expected, received.length, &received.end)?;
@@ -194,7 +200,7 @@ async fn gather(body: &mut Body) -> BodyBatch {
 }
 
 /// Copies each batch of a long body into one piece, so that the memory of reads and batches is reused. New memory costs
-/// more than the copy: the kernel clears it.
+/// more than the copy: the kernel clears it. An observer keeps its batches, so their large pieces are not copied.
 struct BatchCopier {
     /// The end of a piece, which did not fit.
     rest: Bytes,
@@ -216,17 +222,24 @@ impl BatchCopier {
 
     /// `before` is the length of the last batch: a client gets large ones after it has filled a small one.
     async fn next(&mut self, body: &mut Body, before: usize) -> BodyBatch {
-        let is_large = before >= UNRESERVED && self.memory.resize_if_plenty(2 * BATCH);
-        let size = if is_large { BATCH } else { UNRESERVED };
-        let spare = self.spare.take().filter(|_| is_large);
-        let mut buffer = spare.unwrap_or_else(|| BytesMut::with_capacity(size));
+        let is_fast = self.is_observed && before >= BATCH;
+        let size = if is_fast && self.memory.resize_if_spare(2 * OBSERVED_BATCH) {
+            OBSERVED_BATCH
+        } else if before >= UNRESERVED && self.memory.resize_if_plenty(2 * BATCH) {
+            BATCH
+        } else {
+            UNRESERVED
+        };
+        let spare = self.spare.take().filter(|_| size >= BATCH);
+        let mut buffer = spare.unwrap_or_default();
         let (mut batch, since) = (BodyBatch::default(), Instant::now());
-        while buffer.len() < size {
+        while batch.bytes < size {
             if self.rest.is_empty() {
                 // Even an empty piece keeps its buffer.
                 self.rest = Bytes::new();
+                let is_awaited = self.is_observed && batch.bytes > 0;
                 let receiving = batch.receive(body, since);
-                let piece = if self.is_observed && !buffer.is_empty() {
+                let piece = if is_awaited {
                     let due = since + OBSERVED_WITHIN;
                     timeout_at(due, receiving).await.unwrap_or_default()
                 } else {
@@ -237,11 +250,23 @@ impl BatchCopier {
                 };
                 self.rest = piece;
             }
-            let now = self.rest.len().min(size - buffer.len());
-            buffer.put(self.rest.split_to(now));
+            let mut now = self.rest.len().min(size - batch.bytes);
+            let is_kept = size == OBSERVED_BATCH && now >= BATCH / 2;
+            if !buffer.is_empty() && (is_kept || buffer.len() == buffer.capacity()) {
+                batch.pieces.push(buffer.split().freeze());
+            }
+            if is_kept {
+                batch.pieces.push(self.rest.split_to(now));
+            } else {
+                if buffer.capacity() == 0 {
+                    buffer = BytesMut::with_capacity(size.min(BATCH));
+                }
+                now = now.min(buffer.capacity() - buffer.len());
+                buffer.put(self.rest.split_to(now));
+            }
+            batch.bytes += now;
         }
-        batch.bytes = buffer.len();
-        batch.pieces = vec![buffer.freeze()];
+        batch.pieces.push(buffer.freeze());
         batch
     }
 
@@ -345,6 +370,28 @@ mod tests {
                 assert!(read == content, "{length} bytes in pieces of {piece}");
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_observed_body_has_large_batches_and_only_its_small_pieces_are_copied() {
+        let content: Bytes = (0..=250).cycle().take(2 * OBSERVED_BATCH).collect();
+        let cuts = [0, 100, 400_000, 600_000, 800_000, 1_000_000, content.len()];
+        let pieces: Vec<_> = cuts
+            .windows(2)
+            .map(|cut| Ok(content.slice(cut[0]..cut[1])))
+            .collect();
+        let mut body = Body::new(futures::stream::iter(pieces), Duration::from_mins(1), false);
+        let mut copier = BatchCopier::new(Bytes::new());
+        copier.is_observed = true;
+        let batch = copier.next(&mut body, BATCH).await;
+        assert!(
+            batch.bytes == OBSERVED_BATCH && batch.pieces.concat() == content[..OBSERVED_BATCH]
+        );
+        let copied = batch
+            .pieces
+            .iter()
+            .filter(|it| !content.as_ptr_range().contains(&it.as_ptr()));
+        assert_eq!(copied.map(Bytes::len).sum::<usize>(), 600_100);
     }
 
     #[tokio::test]

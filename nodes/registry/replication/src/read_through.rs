@@ -80,11 +80,7 @@ impl ReadThrough {
             {
                 return None;
             }
-            let from = PeerRepository {
-                peer: Arc::clone(peer),
-                remote: selection.remote,
-                local: selection.local,
-            };
+            let from = peer.repository(selection.remote, selection.local);
             Some((from, Arc::clone(slots)))
         });
         sources.collect()
@@ -115,7 +111,7 @@ impl ReadThrough {
             let bytes = self.for_slow_client(bytes)?;
             if matches!(reference, Reference::Digest(_)) && !backend.config.storage.read_only {
                 let file = wanted::file(&from.peer.name, name, &digest)?;
-                self.wanted.add(&backend.store, file).await;
+                self.wanted.add(backend, file).await;
             }
             return Ok(Some(StoredManifest::fetched(digest, bytes, false)));
         }
@@ -204,12 +200,7 @@ impl ReadThrough {
             let subject = query.subject.clone();
             async move {
                 let at = from.clone();
-                let listing = async move {
-                    at.peer
-                        .registry
-                        .referrers(LOGIN, &at.remote, &subject)
-                        .await
-                };
+                let listing = async move { at.peer.registry.referrers(&at.remote, &subject).await };
                 ask(&from, listing).await
             }
         });

@@ -2,12 +2,13 @@
 
 mod download;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use roadstead_http_client::Incoming;
@@ -29,7 +30,9 @@ const SIZE_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct BlobDownload {
     /// The size of the whole blob. `None` if the registry does not say.
     pub size: Option<u64>,
-    /// The bytes from the requested offset on. Ends with an error if bytes are missing, or if none arrive for some time.
+    /// Whether the registry has sent the range alone, or else offers ranges. If not, each costs all bytes before it.
+    pub has_ranges: bool,
+    /// The requested bytes. Ends with an error if bytes are missing, or if none arrive for some time.
     pub body: BoxStream<'static, Result<Bytes, PullError>>,
 }
 
@@ -62,21 +65,24 @@ impl UpstreamRegistry {
         }
     }
 
-    /// Downloads a blob from this byte on.
+    /// Downloads a range of a blob, with the login. It is not empty, and `u64::MAX` stands for the blob's end.
     pub async fn blob(
         &self,
-        identity: PullIdentity,
         repository: &Name,
         digest: &Digest,
-        from: u64,
+        wanted: Range<u64>,
     ) -> Result<BlobDownload, PullError> {
         let blob = BlobRequest {
             registry: self,
-            identity,
+            identity: PullIdentity::Configured,
             repository,
             digest,
         };
-        let range = (from > 0).then(|| format!("bytes={from}-"));
+        let from = wanted.start;
+        let range = match wanted.end {
+            u64::MAX => (from > 0).then(|| format!("bytes={from}-")),
+            end => Some(format!("bytes={from}-{}", end.saturating_sub(1))),
+        };
         let (response, mut part) = blob.send(Method::GET, range.as_deref()).await?;
         if part.first > from {
             let reason = format!("bytes from {} on in place of {from}", part.first);
@@ -89,7 +95,7 @@ impl UpstreamRegistry {
             let size = Box::pin(within(SIZE_TIMEOUT, blob.announced_size())).await;
             part.size = size.ok().flatten();
         }
-        Ok(blob.download(response, &part, from))
+        Ok(blob.download(response, &part, wanted))
     }
 }
 
@@ -135,7 +141,7 @@ impl BlobRequest<'_> {
     async fn measure(self) -> Result<u64, PullError> {
         let (response, part) = self.send(Method::GET, None).await?;
         let server = OtherHost::of(response.extensions());
-        let mut body = self.download(response, &part, 0).body;
+        let mut body = self.download(response, &part, 0..u64::MAX).body;
         let (mut hasher, mut size) = (Hasher::new(self.digest.algorithm()), 0);
         while let Some(piece) = body.try_next().await? {
             hasher.update(&piece);
@@ -152,17 +158,29 @@ impl BlobRequest<'_> {
         Err(server.blame(PullError::Invalid(reason.to_owned())))
     }
 
-    fn download(self, response: Response<Incoming>, part: &BlobPart, from: u64) -> BlobDownload {
+    fn download(
+        self,
+        response: Response<Incoming>,
+        part: &BlobPart,
+        wanted: Range<u64>,
+    ) -> BlobDownload {
         let server = OtherHost::of(response.extensions());
+        let units = response.headers().get(ACCEPT_RANGES);
+        let has_ranges = match wanted.start {
+            0 => units.is_some_and(|units| units == "bytes"),
+            from => part.first == from,
+        };
         let download = ResponseDownload {
             body: response.into_body().into_data_stream(),
-            skipped: from.saturating_sub(part.first),
-            left: part.size.map(|size| size.saturating_sub(from)),
+            at: part.first,
+            wanted,
+            size: part.size,
             bandwidth: self.registry.exchange.bandwidth.clone(),
         };
         let body = stream::try_unfold(download, ResponseDownload::next);
         BlobDownload {
             size: part.size,
+            has_ranges: has_ranges && !part.may_be_portal,
             body: body.map_err(move |error| server.blame(error)).boxed(),
         }
     }

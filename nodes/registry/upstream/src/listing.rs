@@ -210,16 +210,15 @@ impl UpstreamRegistry {
     /// registries. If the API is refused and there is no such tag, the error is [`PullError::Denied`].
     pub async fn referrers(
         &self,
-        identity: PullIdentity,
         repository: &Name,
         subject: &Digest,
     ) -> Result<Vec<Descriptor>, PullError> {
         let request = list_request(repository, format!("referrers/{subject}"));
-        let error = match Box::pin(self.referrers_page(identity, &request)).await {
-            Ok(first) => return Box::pin(self.all_referrers(identity, request, first)).await,
+        let error = match Box::pin(self.referrers_page(&request)).await {
+            Ok(first) => return Box::pin(self.all_referrers(request, first)).await,
             Err(error) => error,
         };
-        match Box::pin(self.tagged_referrers(identity, repository, subject)).await {
+        match Box::pin(self.tagged_referrers(repository, subject)).await {
             Ok(Some(referrers)) => Ok(referrers),
             _ if !shows_no_api(&error) => Err(error),
             Ok(None) => match error {
@@ -239,12 +238,9 @@ impl UpstreamRegistry {
         repository: &Name,
         subject: &Digest,
     ) -> Result<Option<Vec<Descriptor>>, PullError> {
-        let identity = PullIdentity::Configured;
         let request = list_request(repository, format!("referrers/{subject}"));
-        match Box::pin(self.referrers_page(identity, &request)).await {
-            Ok(first) => Box::pin(self.all_referrers(identity, request, first))
-                .await
-                .map(Some),
+        match Box::pin(self.referrers_page(&request)).await {
+            Ok(first) => Box::pin(self.all_referrers(request, first)).await.map(Some),
             Err(error) if shows_no_api(&error) => Ok(None),
             Err(error) => Err(error),
         }
@@ -252,7 +248,6 @@ impl UpstreamRegistry {
 
     async fn all_referrers(
         &self,
-        identity: PullIdentity,
         mut request: PullRequest,
         mut page: ListPage<ReferrersIndex>,
     ) -> Result<Vec<Descriptor>, PullError> {
@@ -271,17 +266,17 @@ impl UpstreamRegistry {
             if bytes > LARGEST_REFERRERS || idle > MAX_IDLE_PAGES {
                 return Err(endless());
             }
-            let next = self.referrers_page(identity, &request).await;
+            let next = self.referrers_page(&request).await;
             page = next.map_err(incomplete)?;
         }
     }
 
     async fn referrers_page(
         &self,
-        identity: PullIdentity,
         request: &PullRequest,
     ) -> Result<ListPage<ReferrersIndex>, PullError> {
-        let page: ListPage<ReferrersIndex> = self.page(identity, request, LARGEST_INDEX).await?;
+        let page = self.page(PullIdentity::Configured, request, LARGEST_INDEX);
+        let page: ListPage<ReferrersIndex> = page.await?;
         let index = &page.document;
         if index.schema_version.is_none() && index.manifests.is_none() {
             return Err(PullError::Invalid("not a list of referrers".to_owned()));
@@ -292,12 +287,11 @@ impl UpstreamRegistry {
     /// `None` if there is no such tag.
     async fn tagged_referrers(
         &self,
-        identity: PullIdentity,
         repository: &Name,
         subject: &Digest,
     ) -> Result<Option<Vec<Descriptor>>, PullError> {
         let tag = Reference::Tag(Tag::of_referrers(subject));
-        let tagged = self.manifest(identity, repository, &tag, LARGEST_INDEX);
+        let tagged = self.manifest(PullIdentity::Configured, repository, &tag, LARGEST_INDEX);
         match tagged.await {
             // GitLab reads the tag as a digest, and sends the subject itself.
             Ok(index) if index.digest == *subject => Ok(None),

@@ -97,21 +97,6 @@ impl SharedCache {
         self.volume.index.lock().count_reads(digest, 1);
         self.volume.metrics.hit();
     }
-
-    fn arriving(
-        &self,
-        digest: &Digest,
-        size: u64,
-        progress: watch::Receiver<Progress>,
-    ) -> OpenFile {
-        let blob = ArrivingBlob {
-            origin: Arc::clone(&self.origin),
-            digest: digest.clone(),
-            size,
-            progress: Some(progress),
-        };
-        blob.into_open()
-    }
 }
 
 /// The path of [`DiskCache::last_known_directory`], for a process without the cache.
@@ -208,7 +193,7 @@ impl DiskCache {
             .filter(|_| !self.contains(digest))
         {
             cache.volume.metrics.hit();
-            return Ok(cache.arriving(digest, size, progress));
+            return Ok(ArrivingBlob::open(cache, digest, size, progress));
         }
         let found = Box::pin(cache.look_up_within(digest, PATIENCE)).await;
         if let Some(held) = found.filter(|held| held.length == size) {
@@ -224,7 +209,7 @@ impl DiskCache {
             return Ok(opened);
         }
         let progress = cache.fill(digest, size, Source::Bucket(Some(opened)));
-        Ok(cache.arriving(digest, size, progress))
+        Ok(ArrivingBlob::open(cache, digest, size, progress))
     }
 
     /// Downloads a blob unless it is cached and sound, and waits for that. A large one must be pinned first.
@@ -235,15 +220,7 @@ impl DiskCache {
     /// Adds a blob from memory, and waits for that.
     pub async fn insert(&self, digest: &Digest, bytes: Bytes) -> Result<(), FillError> {
         let size = bytes.len() as u64;
-        self.add(
-            digest,
-            size,
-            Source::Memory {
-                bytes,
-                _backlog: None,
-            },
-        )
-        .await
+        self.add(digest, size, Source::Memory(bytes, None)).await
     }
 
     async fn add(&self, digest: &Digest, size: u64, source: Source) -> Result<(), FillError> {
@@ -265,15 +242,7 @@ impl DiskCache {
             && cache.takes(digest, size).is_ok()
             && let Some(backlog) = cache.backlog(bytes.len())
         {
-            let (bytes, backlog) = (bytes.clone(), Some(backlog));
-            drop(cache.fill(
-                digest,
-                size,
-                Source::Memory {
-                    bytes,
-                    _backlog: backlog,
-                },
-            ));
+            drop(cache.fill(digest, size, Source::Memory(bytes.clone(), Some(backlog))));
         }
     }
 

@@ -49,10 +49,7 @@ pub(crate) enum Progress {
 pub(crate) enum Source {
     /// The bucket, at which the blob may be open already.
     Bucket(Option<OpenFile>),
-    Memory {
-        bytes: Bytes,
-        _backlog: Option<Backlog>,
-    },
+    Memory(Bytes, Option<Backlog>),
     /// The copy of a push, or else the bucket.
     Upload(CopiedUpload),
 }
@@ -120,7 +117,7 @@ impl Fill {
         }
         match source {
             Source::Bucket(opened) => self.download(opened).await,
-            Source::Memory { bytes, _backlog } => {
+            Source::Memory(bytes, _backlog) => {
                 let part = self.append(self.create().await?, vec![bytes]).await?;
                 self.finish(part).await
             }
@@ -174,31 +171,27 @@ impl Fill {
     async fn create(&self) -> Result<Part, FillError> {
         let volume = Arc::clone(&self.cache.volume);
         let (algorithm, size) = (self.digest.algorithm(), self.size);
-        let created = self
-            .cache
-            .disk
-            .write(move || Part::create(&volume, algorithm, size));
-        created
-            .await
-            .ok_or(FillError::Unavailable)?
-            .ok_or(FillError::NoRoom)
+        let create = move || Part::create(&volume, algorithm, size);
+        self.write(create).await?.ok_or(FillError::NoRoom)
     }
 
     async fn append(&self, part: Part, pieces: Vec<Bytes>) -> Result<Part, FillError> {
-        let appended = self.cache.disk.write(move || part.append(&pieces));
-        appended
-            .await
-            .ok_or(FillError::Unavailable)?
-            .ok_or(FillError::NoRoom)
+        let append = move || part.append(&pieces);
+        self.write(append).await?.ok_or(FillError::NoRoom)
     }
 
     async fn finish(&self, part: Part) -> Result<HeldFile, FillError> {
         let (digest, reads) = (self.digest.clone(), self.progress.receiver_count());
-        let finished = self.cache.disk.write(move || part.finish(&digest, reads));
-        finished
-            .await
-            .ok_or(FillError::Unavailable)?
-            .ok_or(FillError::Mismatch)
+        let finish = move || part.finish(&digest, reads);
+        self.write(finish).await?.ok_or(FillError::Mismatch)
+    }
+
+    async fn write<T: Send + 'static>(
+        &self,
+        call: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, FillError> {
+        let written = self.cache.disk.write(call).await;
+        written.ok_or(FillError::Unavailable)
     }
 }
 

@@ -11,7 +11,7 @@ use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::cache::Origin;
+use crate::cache::{Origin, SharedCache};
 use crate::disk::TIMEOUT;
 use crate::fill::{FillError, Progress};
 
@@ -21,19 +21,30 @@ const NEAR: u64 = 4 << 20;
 /// A blob that is being added.
 #[derive(Debug, Clone)]
 pub(crate) struct ArrivingBlob {
-    pub(crate) origin: Arc<dyn Origin>,
-    pub(crate) digest: Digest,
-    pub(crate) size: u64,
+    origin: Arc<dyn Origin>,
+    digest: Digest,
+    size: u64,
     /// `None` once the reader has turned to the bucket.
-    pub(crate) progress: Option<watch::Receiver<Progress>>,
+    progress: Option<watch::Receiver<Progress>>,
 }
 
 impl ArrivingBlob {
-    pub(crate) fn into_open(self) -> OpenFile {
+    pub(crate) fn open(
+        cache: &SharedCache,
+        digest: &Digest,
+        size: u64,
+        progress: watch::Receiver<Progress>,
+    ) -> OpenFile {
+        let object = Box::new(Self {
+            origin: Arc::clone(&cache.origin),
+            digest: digest.clone(),
+            size,
+            progress: Some(progress),
+        });
         OpenFile {
-            size: self.size,
+            size,
             modified: None,
-            object: Box::new(self),
+            object,
         }
     }
 
@@ -121,14 +132,9 @@ impl Tail {
             }
             _ => self.blob.progress = None,
         }
-        let ArrivingBlob {
-            origin,
-            digest,
-            size,
-            ..
-        } = &self.blob;
-        let opened = origin.open(digest, *size).await?;
-        if opened.size != *size {
+        let blob = &self.blob;
+        let opened = blob.origin.open(&blob.digest, blob.size).await?;
+        if opened.size != blob.size {
             return Err(self.blob.error("its size has changed"));
         }
         Ok(opened.object.read(start..end))

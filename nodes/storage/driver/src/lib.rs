@@ -17,6 +17,7 @@ pub mod layout;
 mod memory;
 mod metered;
 mod path;
+mod pieces;
 mod rate_limiter;
 mod records;
 
@@ -38,5 +39,6 @@ pub use interceptor::{CallStats, DriverCall, Interceptor, Operation};
 pub use memory::MemoryDriver;
 pub use metered::{CallTimer, DriverMeter, MeteredDriver};
 pub use path::{PathError, StorePath};
+pub use pieces::{ByteReader, read_ahead};
 pub use rate_limiter::{RateBudget, RateLimit, RateLimitedDriver, RateLimiter};
 pub use records::{JsonRecord, Optional};

@@ -84,6 +84,10 @@ fn length(pieces: &[Bytes]) -> u64 {
 }
 
 impl FileContent for File {
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        Some(Box::new(self.clone()))
+    }
+
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         let mut start = 0;
         let mut parts = Vec::new();

@@ -14,13 +14,11 @@ pub struct WantedPlatform(
 );
 
 /// The platform of an image in an index.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
 pub(super) struct ImagePlatform {
-    #[serde(default)]
     os: String,
-    #[serde(default)]
     architecture: String,
-    #[serde(default)]
     variant: Option<String>,
 }
 
@@ -98,18 +96,13 @@ impl FromStr for WantedPlatform {
             !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
         };
         let parts: Vec<&str> = text.split('/').collect();
-        let (os, architecture, variant) = match parts.as_slice() {
-            [os, architecture] => (os, architecture, None),
-            [os, architecture, variant] => (os, architecture, Some(variant)),
-            _ => return Err(PlatformError),
-        };
-        if !parts.iter().all(is_word) {
+        if !matches!(parts.len(), 2 | 3) || !parts.iter().all(is_word) {
             return Err(PlatformError);
         }
         Ok(Self(Some(ImagePlatform {
-            os: (*os).to_owned(),
-            architecture: (*architecture).to_owned(),
-            variant: variant.map(|variant| (*variant).to_owned()),
+            os: parts[0].to_owned(),
+            architecture: parts[1].to_owned(),
+            variant: parts.get(2).map(|variant| (*variant).to_owned()),
         })))
     }
 }

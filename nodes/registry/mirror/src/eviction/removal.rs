@@ -49,7 +49,6 @@ impl Evictor {
 async fn all(
     removals: Vec<impl Future<Output = Result<(), RegistryError>>>,
 ) -> Result<(), RegistryError> {
-    let mut removals = stream::iter(removals).buffer_unordered(AT_ONCE);
-    while removals.try_next().await?.is_some() {}
-    Ok(())
+    let removals = stream::iter(removals).buffer_unordered(AT_ONCE);
+    removals.try_collect().await
 }

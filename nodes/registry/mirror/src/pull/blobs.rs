@@ -1,5 +1,6 @@
 //! Blobs: from the store, or while they arrive.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,9 +66,8 @@ impl BlobSource for MirroredRepository {
         self.mirror.settings.prefix.as_ref().map(Name::as_str)
     }
 
-    async fn open(&self, digest: &Digest, from: u64) -> Result<BlobDownload, PullError> {
-        let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
-        let opened = Box::pin(upstream.blob(identity, &self.upstream, digest, from)).await;
+    async fn open(&self, digest: &Digest, range: Range<u64>) -> Result<BlobDownload, PullError> {
+        let opened = Box::pin(self.mirror.upstream.blob(&self.upstream, digest, range)).await;
         self.record_result(digest, &opened);
         opened
     }

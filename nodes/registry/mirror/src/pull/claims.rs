@@ -69,15 +69,10 @@ pub(super) struct FetchClaim {
     path: StorePath,
     content: Bytes,
     epoch: u64,
+    /// May be that of a node that lost its claim.
     pub(super) upload: Option<ClaimedUpload>,
-}
-
-#[derive(Debug)]
-pub(super) enum ClaimOutcome {
-    /// By this node. The upload may be that of a node that lost its claim.
-    Taken(FetchClaim),
-    /// By another node.
-    Held(FetchClaim),
+    /// Whether this node has just taken it.
+    pub(super) is_own: bool,
 }
 
 impl FetchClaims {
@@ -106,8 +101,8 @@ impl FetchClaims {
                 return work().await;
             }
             match self.take(key, None).await {
-                Ok(ClaimOutcome::Held(_)) => sleep(backoff.next_delay()).await,
-                Ok(ClaimOutcome::Taken(claim)) => {
+                Ok(claim) if !claim.is_own => sleep(backoff.next_delay()).await,
+                Ok(claim) => {
                     // The other node may have ended since.
                     let done = match find().await {
                         Some(found) => found,
@@ -129,7 +124,7 @@ impl FetchClaims {
         &self,
         key: &str,
         mut upload: Option<ClaimedUpload>,
-    ) -> Result<ClaimOutcome, RegistryError> {
+    ) -> Result<FetchClaim, RegistryError> {
         let store = &self.backend.store;
         let path = path(key)?;
         for _ in 0..ATTEMPTS {
@@ -139,18 +134,18 @@ impl FetchClaims {
             let claim = FetchClaim::new(&path, epoch, upload.as_ref());
             let (path, content) = (path.clone(), claim.content.clone());
             if store.put_new(Put { path, content }).await? {
-                return Ok(ClaimOutcome::Taken(claim));
+                return Ok(claim);
             }
             let Some(found) = store.get_optional(&claim.path, LIMIT).await? else {
                 continue;
             };
             // A bucket wrote the claim, its answer was lost, and the repeated request found the file.
             if found == claim.content {
-                return Ok(ClaimOutcome::Taken(claim));
+                return Ok(claim);
             }
             if let Some(known) = FetchClaim::parse(&claim.path, found.clone()) {
                 if self.is_live(&known).await? {
-                    return Ok(ClaimOutcome::Held(known));
+                    return Ok(known);
                 }
                 upload = known.upload.or(upload);
             }
@@ -165,12 +160,6 @@ impl FetchClaims {
     pub(super) async fn is_held(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
         let found = self.backend.store.get_optional(&claim.path, LIMIT).await?;
         Ok(found.as_ref() == Some(&claim.content) && self.is_live(claim).await?)
-    }
-
-    /// Whether any node has the claim.
-    pub(super) async fn is_taken(&self, key: &str) -> Result<bool, RegistryError> {
-        let claim = self.backend.store.get_optional(&path(key)?, LIMIT).await?;
-        Ok(claim.is_some())
     }
 
     /// Gives a claim up. After a failure, other nodes wait until this one loses its lease.
@@ -188,8 +177,8 @@ impl FetchClaims {
         self.backend.store.put(vec![Put { path, content }]).await
     }
 
-    /// The claim that an earlier download has left.
-    pub(super) async fn left(&self, key: &str) -> Result<Option<FetchClaim>, StoreError> {
+    /// The claim of any node, or the one that an earlier download has left.
+    pub(super) async fn find(&self, key: &str) -> Result<Option<FetchClaim>, StoreError> {
         let path = path(key)?;
         let found = self.backend.store.get_optional(&path, LIMIT).await?;
         Ok(found.and_then(|found| FetchClaim::parse(&path, found)))
@@ -217,6 +206,7 @@ impl FetchClaim {
             content: serde_json::to_vec(&record).unwrap_or_default().into(),
             epoch,
             upload: record.upload,
+            is_own: true,
         }
     }
 
@@ -228,6 +218,7 @@ impl FetchClaim {
             content,
             epoch,
             upload,
+            is_own: false,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Blobs of another registry, which arrive in the store while clients read them. Mirrors use this, and so does replication.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,6 @@ use super::WAIT_WITHOUT_CACHED;
 use super::claims::FetchClaims;
 use super::transfer::{ArrivingBlob, Transfers};
 use super::unstored::UnstoredBlob;
-use super::upstream_blob::UpstreamBlob;
 
 /// Attempts to read a blob whose size is known only once it is stored: it may be evicted right after that.
 const ATTEMPTS: usize = 3;
@@ -31,8 +31,8 @@ pub trait BlobSource: fmt::Debug + Send + Sync {
     /// Sources with the same key share a download, also among the nodes of a cluster.
     fn key(&self) -> Option<&str>;
 
-    /// Downloads a blob from this byte on.
-    async fn open(&self, digest: &Digest, from: u64) -> Result<BlobDownload, PullError>;
+    /// Downloads a range of a blob. `u64::MAX` stands for the blob's end.
+    async fn open(&self, digest: &Digest, range: Range<u64>) -> Result<BlobDownload, PullError>;
 
     /// Asks whether the repository has the blob. Returns its size.
     async fn size(&self, digest: &Digest) -> Result<u64, PullError>;
@@ -177,7 +177,11 @@ impl RemoteBlobs {
                     }
                 });
             }
-            if let Some(arriving) = ArrivingBlob::open(self, transfer).await? {
+            let arriving = ArrivingBlob::open(self, Arc::clone(&transfer)).await?;
+            if transfer.stores_nothing() {
+                return self.unstored_blob(digest).await;
+            }
+            if let Some(arriving) = arriving {
                 let found = FoundBlob::not_stored(digest, arriving.size, Some(Box::new(arriving)));
                 return Ok(found);
             }
@@ -266,7 +270,7 @@ impl RemoteBlobs {
     }
 
     async fn unstored_blob(&self, digest: &Digest) -> Result<FoundBlob, PullError> {
-        let opening = UpstreamBlob::open(self, digest, 0);
+        let opening = self.download(digest, 0..u64::MAX);
         let download = self.in_time(digest, opening).await?;
         let size = match download.size {
             Some(size) => size,
@@ -278,7 +282,8 @@ impl RemoteBlobs {
             size,
             from: 0,
             hasher: Hasher::new(digest.algorithm()),
-            download: Mutex::new(Some(download)),
+            has_ranges: download.has_ranges,
+            download: Arc::new(Mutex::new(Some(download))),
         };
         Ok(FoundBlob::not_stored(digest, size, Some(Box::new(blob))))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_content::{Page, ReferrersQuery};
 use roadstead_oci::{Descriptor, Name, Tag};
-use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_upstream::PullError;
 use roadstead_util::SingleFlight;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -186,8 +186,8 @@ impl MirroredRepository {
         let has_referrers = &self.mirror.has_referrers;
         let key = (self.name.clone(), query.subject.clone());
         let listing = async {
-            let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
-            let listed = upstream.referrers(identity, &self.upstream, query.subject);
+            let upstream = &self.mirror.upstream;
+            let listed = upstream.referrers(&self.upstream, query.subject);
             let listed = match Box::pin(listed).await {
                 Err(PullError::Denied(why)) if has_referrers.get(&key) == Some(true) => {
                     Err(PullError::Failed(format!(

@@ -119,12 +119,8 @@ impl MirroredRepository {
             Ok(self.keep_manifest(fetched?).await)
         };
         let key = format!("manifest {} {digest}", self.name);
-        self.mirror
-            .shared
-            .downloads
-            .claims
-            .once(&key, find, fetch)
-            .await
+        let claims = &self.mirror.shared.downloads.claims;
+        claims.once(&key, find, fetch).await
     }
 
     /// Asks whether the repository has a manifest whose bytes are in memory, since another repository has it or since it

@@ -6,6 +6,7 @@ pub(super) mod fake_upstream;
 mod manifests;
 mod names;
 mod operators;
+mod ranges;
 mod repeating_metadata;
 
 use std::sync::Arc;

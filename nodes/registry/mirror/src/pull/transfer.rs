@@ -21,8 +21,7 @@ use parking_lot::Mutex;
 use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_upstream::PullError;
-use roadstead_util::{BUFFERS, Reservation};
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::downloads::RemoteBlobs;
@@ -30,26 +29,13 @@ use arriving::ArrivingSegment;
 use download::Download;
 pub(super) use reader::ArrivingBlob;
 
-/// Downloads that receive more while a segment is stored, which takes 4 MiB for each.
-const READ_AHEAD: usize = 16;
-
 /// Time in which another repository's download must begin to be shared.
 const BEGINS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The downloads in progress, at most one for each source, repository and digest.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Transfers {
     by_digest: Mutex<HashMap<Digest, Vec<Arc<Transfer>>>>,
-    read_ahead: Semaphore,
-}
-
-impl Default for Transfers {
-    fn default() -> Self {
-        Self {
-            by_digest: Mutex::default(),
-            read_ahead: Semaphore::new(READ_AHEAD),
-        }
-    }
 }
 
 impl Transfers {
@@ -113,16 +99,6 @@ pub(super) struct RegisteredTransfer {
     pub(super) transfer: Arc<Transfer>,
 }
 
-impl RegisteredTransfer {
-    /// Permission to receive more while a segment is stored. `None` with many downloads, or without memory.
-    fn read_ahead(&self) -> Option<(SemaphorePermit<'_>, Reservation)> {
-        let permit = self.transfers.read_ahead.try_acquire().ok()?;
-        let mut memory = BUFFERS.for_connection();
-        let has_room = memory.resize_if_plenty(segments::READ_AHEAD);
-        has_room.then_some((permit, memory))
-    }
-}
-
 impl Drop for RegisteredTransfer {
     fn drop(&mut self) {
         let (mut transfers, digest) = (self.transfers.by_digest.lock(), &self.transfer.digest);
@@ -164,6 +140,8 @@ pub(super) struct Transfer {
     arriving: Mutex<Option<Arc<ArrivingSegment>>>,
     state: watch::Sender<TransferState>,
     readers: Mutex<Readers>,
+    /// When the other registry last failed or ignored a request for a range.
+    range_failed_at: Mutex<Option<Instant>>,
 }
 
 /// Bytes of the blob under one staging key.
@@ -228,6 +206,7 @@ impl Transfer {
             size: OnceLock::new(),
             segments: Mutex::default(),
             arriving: Mutex::default(),
+            range_failed_at: Mutex::default(),
             state: watch::Sender::new(TransferState::Arriving { readable: 0 }),
             readers: Mutex::new(Readers {
                 count: 0,
@@ -309,6 +288,11 @@ impl Transfer {
         let segment = segments.get(behind.checked_sub(1)?)?;
         let is_within = offset < segment.from + segment.segment.length;
         is_within.then(|| segment.clone())
+    }
+
+    pub(super) fn stores_nothing(&self) -> bool {
+        let state = self.state.borrow();
+        matches!(*state, TransferState::Interrupted { stored: 0, .. })
     }
 
     fn has_readers(&self) -> bool {

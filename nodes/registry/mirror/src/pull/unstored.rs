@@ -1,26 +1,24 @@
 //! Blobs that this node cannot store, for example while its storage is full: each client has a download of its own.
 
-use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream;
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_content::hash;
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage_driver::{ByteStream, FileContent, StoreError};
-use roadstead_upstream::PullError;
+use roadstead_storage_driver::{ByteReader, ByteStream, FileContent, StoreError};
+use roadstead_upstream::{BlobDownload, PullError};
 
-use super::downloads::RemoteBlobs;
-use super::upstream_blob::UpstreamBlob;
+use super::downloads::{DownloadEvent, RemoteBlobs};
 
 /// Bytes at the end of a blob that clients get once the digest is verified. A client whose response ends earlier knows
 /// that the content is wrong.
 pub(super) const HELD_BACK: u64 = 32 * 1024;
 
 /// The part of a blob that is not in the store.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct UnstoredBlob {
     pub(super) repository: RemoteBlobs,
     pub(super) digest: Digest,
@@ -30,104 +28,84 @@ pub(super) struct UnstoredBlob {
     /// Over the bytes before.
     pub(super) hasher: Hasher,
     /// A download from there, if one has begun.
-    pub(super) download: Mutex<Option<UpstreamBlob>>,
+    pub(super) download: Arc<Mutex<Option<BlobDownload>>>,
+    /// Whether the other registry offers ranges. If not, each of several reads would begin at the blob's first byte.
+    pub(super) has_ranges: bool,
 }
 
 impl FileContent for UnstoredBlob {
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        self.has_ranges.then_some(Box::new(self.clone()))
+    }
+
     /// Only the whole part can be verified; clients verify what they join from ranges.
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         let is_whole = range == (self.from..self.size);
+        let begun = self.download.lock().take();
+        let begun = begun.filter(|_| range.start == self.from);
         let reading = async move {
-            let download = match self.download.into_inner() {
-                Some(download) if range.start == self.from => download,
-                _ => UpstreamBlob::open(&self.repository, &self.digest, range.start)
-                    .await
-                    .map_err(read_failed)?,
+            let wanted = range.start..if is_whole { u64::MAX } else { range.end };
+            let download = match begun {
+                Some(download) => Ok(download),
+                None => self.repository.download(&self.digest, wanted).await,
             };
-            Ok::<_, StoreError>(if is_whole {
-                let verified = VerifiedDownload {
-                    download,
-                    digest: self.digest,
-                    hasher: Some(self.hasher),
-                    held: VecDeque::new(),
-                    held_bytes: 0,
-                };
-                stream::try_unfold(verified, VerifiedDownload::next).boxed()
-            } else {
-                let left = range.end - range.start;
-                stream::try_unfold((download, left), next_of_range).boxed()
-            })
+            let own = OwnDownload {
+                bytes: ByteReader::new(download.map_err(read_failed)?.body),
+                blob: self,
+                left: range.end - range.start,
+                is_whole,
+            };
+            Ok::<_, StoreError>(stream::try_unfold(own, OwnDownload::next))
         };
         stream::once(reading).try_flatten().boxed()
     }
 }
 
-async fn next_of_range(
-    (mut download, left): (UpstreamBlob, u64),
-) -> Result<Option<(Bytes, (UpstreamBlob, u64))>, StoreError> {
-    if left == 0 {
-        return Ok(None);
-    }
-    let piece = download.next(left).await.transpose();
-    let piece = piece.map_err(read_failed)?;
-    Ok(piece.map(|piece| {
-        let left = left - piece.len() as u64;
-        (piece, (download, left))
-    }))
+/// Passes on a download. Of the whole part, it keeps the last bytes until the digest is verified.
+struct OwnDownload {
+    blob: Box<UnstoredBlob>,
+    bytes: ByteReader<PullError>,
+    left: u64,
+    is_whole: bool,
 }
 
-/// Passes on a download, and keeps its last bytes until the digest is verified.
-struct VerifiedDownload {
-    download: UpstreamBlob,
-    digest: Digest,
-    /// `None` once the digest is verified.
-    hasher: Option<Hasher>,
-    held: VecDeque<Bytes>,
-    held_bytes: u64,
-}
-
-impl VerifiedDownload {
+impl OwnDownload {
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, StoreError> {
-        loop {
-            let kept = if self.hasher.is_some() { HELD_BACK } else { 0 };
-            if let Some(piece) = self.release(kept) {
-                return Ok(Some((piece, self)));
-            }
-            let Some(hasher) = self.hasher.take() else {
-                return Ok(None);
-            };
-            let Some(piece) = self.download.next(u64::MAX).await else {
-                self.verify(&hasher.finish())?;
-                continue;
-            };
-            let piece = piece.map_err(read_failed)?;
-            let hashed = hash(hasher, vec![piece.clone()]).await;
-            self.hasher = Some(hashed.map_err(read_failed)?);
-            self.held_bytes += piece.len() as u64;
-            self.held.push_back(piece);
+        let held = if self.is_whole { HELD_BACK } else { 0 };
+        if self.left == 0 {
+            return Ok(None);
         }
+        if self.left > held {
+            return Ok(Some((self.read(self.left - held).await?, self)));
+        }
+        let mut last = Vec::new();
+        while self.left > 0 {
+            last.extend_from_slice(&self.read(self.left).await?);
+        }
+        let (content, digest) = (self.blob.hasher.clone().finish(), &self.blob.digest);
+        if content != *digest {
+            return Err(self.refuse(format!("the content's digest is {content}, not {digest}")));
+        }
+        Ok(Some((last.into(), self)))
     }
 
-    fn verify(&self, content: &Digest) -> Result<(), StoreError> {
-        if *content == self.digest {
-            return Ok(());
+    async fn read(&mut self, at_most: u64) -> Result<Bytes, StoreError> {
+        let piece = self.bytes.read(at_most).await.map_err(read_failed)?;
+        let piece = piece.ok_or_else(|| self.refuse("fewer bytes than the blob has".to_owned()))?;
+        self.left -= piece.len() as u64;
+        if self.is_whole {
+            let hashed = hash(self.blob.hasher.clone(), vec![piece.clone()]).await;
+            self.blob.hasher = hashed.map_err(read_failed)?;
         }
-        let why = format!("the content's digest is {content}, not {}", self.digest);
-        let wrong = PullError::Invalid(why);
-        self.download.refuse(&wrong);
-        Err(read_failed(wrong))
+        Ok(piece)
     }
 
-    /// The first held bytes, if more than `kept` are held.
-    fn release(&mut self, kept: u64) -> Option<Bytes> {
-        let excess = self.held_bytes.checked_sub(kept).filter(|more| *more > 0)?;
-        let mut piece = self.held.pop_front()?;
-        if piece.len() as u64 > excess {
-            let rest = piece.split_off(usize::try_from(excess).unwrap_or(usize::MAX));
-            self.held.push_front(rest);
-        }
-        self.held_bytes -= piece.len() as u64;
-        Some(piece)
+    /// Records that the content is wrong.
+    fn refuse(&self, why: String) -> StoreError {
+        let (source, wrong) = (&self.blob.repository.source, PullError::Invalid(why));
+        source.observe(&self.blob.digest, DownloadEvent::Wrong(&wrong));
+        source.observe(&self.blob.digest, DownloadEvent::Ended(&Err(wrong.clone())));
+        read_failed(wrong)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The blobs of a peer. They arrive by the transfers of the mirror, which clients and nodes share.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,7 +115,7 @@ impl Copier {
 
     /// `false` if the blob is not small after all.
     async fn store_small(&self, source: &PeerBlob, digest: &Digest) -> Result<bool, CopyError> {
-        let download = source.open(digest, 0).await?;
+        let download = source.open(digest, 0..u64::MAX).await?;
         if download.size.is_none_or(|size| size > SMALL) {
             return Ok(false);
         }
@@ -135,7 +136,9 @@ impl Copier {
         if self.has_blob(&from, digest).await? {
             Ok(())
         } else {
-            Err(CopyError::NotStored(digest.clone()))
+            let refusal = self.content.backend.problems.push_refusal();
+            let why = refusal.map(|it| it.detail);
+            Err(CopyError::NotStored(digest.clone(), why))
         }
     }
 
@@ -190,11 +193,11 @@ impl BlobSource for PeerBlob {
         Some(&self.key)
     }
 
-    async fn open(&self, digest: &Digest, from: u64) -> Result<BlobDownload, PullError> {
+    async fn open(&self, digest: &Digest, range: Range<u64>) -> Result<BlobDownload, PullError> {
         let PeerRepository { peer, remote, .. } = &self.from;
         let throttled = peer.throttled.as_ref().filter(|_| self.is_throttled);
         let registry = throttled.unwrap_or(&peer.registry);
-        let opening = registry.blob(PullIdentity::Configured, remote, digest, from);
+        let opening = registry.blob(remote, digest, range);
         self.urgency.ask(peer, Box::pin(opening)).await
     }
 

@@ -1,9 +1,10 @@
-//! The body of a download: time limit, bandwidth, and the bytes before the requested offset.
+//! The body of a download: time limit, bandwidth, and the bytes outside the requested range.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use futures::TryStreamExt as _;
 use http_body_util::BodyDataStream;
 use roadstead_http_client::Incoming;
@@ -17,19 +18,21 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The rest of a download.
 pub(super) struct ResponseDownload {
     pub(super) body: BodyDataStream<Incoming>,
-    /// Bytes that were not asked for, and come first.
-    pub(super) skipped: u64,
-    /// Bytes that must follow after those. `None` if the registry did not say.
-    pub(super) left: Option<u64>,
+    /// The offset of `body` in the blob.
+    pub(super) at: u64,
+    pub(super) wanted: Range<u64>,
+    /// Of the whole blob. `None` if the registry did not say.
+    pub(super) size: Option<u64>,
     pub(super) bandwidth: Option<Arc<Bandwidth>>,
 }
 
 impl ResponseDownload {
-    /// The next bytes; `None` at the end of the blob.
+    /// The next bytes; `None` at the end of the range.
     pub(super) async fn next(mut self) -> Result<Option<(Bytes, Self)>, PullError> {
-        loop {
-            let Some(mut bytes) = self.frame().await? else {
-                return match self.left {
+        let Range { start, end } = self.wanted;
+        while self.at < end {
+            let Some(bytes) = self.frame().await? else {
+                return match self.size.map(|size| size.min(end).saturating_sub(self.at)) {
                     Some(left @ 1..) => Err(PullError::Unavailable(format!(
                         "the download ended {left} bytes early"
                     ))),
@@ -39,19 +42,18 @@ impl ResponseDownload {
             if let Some(bandwidth) = &self.bandwidth {
                 bandwidth.pass(bytes.len()).await;
             }
-            let skipped = self.skipped.min(bytes.len() as u64);
-            self.skipped -= skipped;
-            bytes.advance(usize::try_from(skipped).unwrap_or(bytes.len()));
-            if bytes.is_empty() {
-                continue;
+            let from = self.at;
+            self.at = from.saturating_add(bytes.len() as u64);
+            if self.size.is_some_and(|size| self.at > size) {
+                return Err(PullError::Invalid("more bytes than the blob has".into()));
             }
-            if let Some(left) = &mut self.left {
-                *left = left
-                    .checked_sub(bytes.len() as u64)
-                    .ok_or_else(|| PullError::Invalid("more bytes than the blob has".to_owned()))?;
+            let index = |at: u64| usize::try_from(at.clamp(from, self.at) - from).unwrap_or(0);
+            let within = index(start)..index(end);
+            if !within.is_empty() {
+                return Ok(Some((bytes.slice(within), self)));
             }
-            return Ok(Some((bytes, self)));
         }
+        Ok(None)
     }
 
     async fn frame(&mut self) -> Result<Option<Bytes>, PullError> {

@@ -12,7 +12,7 @@ const LAYER: &str = "0123456789";
 async fn download(server: &MockServer, from: u64) -> Result<(Option<u64>, Vec<u8>), PullError> {
     let registry = registry(server);
     let layer = digest(LAYER.as_bytes());
-    let blob = registry.blob(PullIdentity::Configured, name(), &layer, from);
+    let blob = registry.blob(name(), &layer, from..u64::MAX);
     let blob = blob.await?;
     let bytes: Vec<_> = blob.body.try_collect().await?;
     Ok((blob.size, bytes.concat()))
@@ -78,7 +78,7 @@ async fn a_page_or_nothing_is_no_blob() {
     let server = MockServer::start(|_| Response::new(200));
     let registry = registry(&server);
     let nothing = digest(b"");
-    let empty = registry.blob(PullIdentity::Configured, name(), &nothing, 0);
+    let empty = registry.blob(name(), &nothing, 0..u64::MAX);
     assert_eq!(empty.await.unwrap().size, Some(0));
 }
 
@@ -92,7 +92,7 @@ async fn a_stalled_download_ends() {
     });
     let registry = registry(&server);
     let layer = digest(LAYER.as_bytes());
-    let blob = registry.blob(PullIdentity::Configured, name(), &layer, 0);
+    let blob = registry.blob(name(), &layer, 0..u64::MAX);
     let mut body = blob.await.unwrap().body;
     assert_eq!(body.try_next().await.unwrap().unwrap(), "0123");
     tokio::time::pause();
@@ -111,7 +111,7 @@ async fn a_download_keeps_to_the_bandwidth() {
     };
     let registry = UpstreamRegistry::new(&settings).unwrap();
     let layer = digest(LAYER.as_bytes());
-    let blob = registry.blob(PullIdentity::Configured, name(), &layer, 0);
+    let blob = registry.blob(name(), &layer, 0..u64::MAX);
     let body = blob.await.unwrap().body;
     tokio::time::pause();
     let start = Instant::now();
@@ -166,5 +166,30 @@ async fn the_size_is_found_whatever_head_says() {
             assert_eq!(found.await, Ok(10));
             assert_eq!(download(&server, 0).await.unwrap().1, LAYER.as_bytes());
         }
+    }
+}
+
+#[tokio::test]
+async fn a_range_has_only_its_bytes_whatever_the_registry_sends() {
+    let part = |body: &'static str, range: &'static str| {
+        Response::new(206).body(body).header("content-range", range)
+    };
+    let whole = Response::new(200)
+        .body(LAYER)
+        .header("accept-ranges", "bytes");
+    for (response, has_ranges) in [
+        (part("456", "bytes 4-6/10"), true),
+        (part("456789", "bytes 4-9/10"), true),
+        (whole, false),
+    ] {
+        let server = MockServer::start(move |request| {
+            assert_eq!(request.header("range"), Some("bytes=4-6"));
+            response.clone()
+        });
+        let (registry, layer) = (registry(&server), digest(LAYER.as_bytes()));
+        let blob = registry.blob(name(), &layer, 4..7).await.unwrap();
+        assert_eq!((blob.size, blob.has_ranges), (Some(10), has_ranges));
+        let bytes: Vec<_> = blob.body.try_collect().await.unwrap();
+        assert_eq!(bytes.concat(), b"456");
     }
 }

@@ -108,7 +108,7 @@ async fn referrers_come_from_the_api_or_from_the_tag() {
     ];
     for (server, expected) in tagged.into_iter().chain(others) {
         let registry = registry(&server);
-        let listed = registry.referrers(PullIdentity::Configured, name(), &subject);
+        let listed = registry.referrers(name(), &subject);
         let listed = listed.await.unwrap().into_iter();
         let digests: Vec<Digest> = listed.map(|referrer| referrer.digest).collect();
         assert_eq!(digests, expected);
@@ -132,7 +132,7 @@ async fn an_invalid_or_refused_list_of_referrers_is_not_empty() {
             }
         });
         let registry = registry(&server);
-        let listed = registry.referrers(PullIdentity::Configured, name(), &subject);
+        let listed = registry.referrers(name(), &subject);
         let error = listed.await.unwrap_err();
         assert_eq!(error.is_answer(), status == 403, "{error}");
     }

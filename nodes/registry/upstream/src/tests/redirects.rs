@@ -23,10 +23,7 @@ async fn a_store_gets_no_authorization() {
     });
     let registry = registry_with(&server, password("user", "secret"));
     let layer = digest(b"layer");
-    let blob = registry
-        .blob(PullIdentity::Configured, name(), &layer, 0)
-        .await
-        .unwrap();
+    let blob = registry.blob(name(), &layer, 0..u64::MAX).await.unwrap();
     let bytes: Vec<_> = blob.body.try_collect().await.unwrap();
     assert_eq!(bytes.concat(), b"layer");
     assert_eq!(store.log(), ["GET /bucket?signature=x"]);
@@ -74,7 +71,7 @@ async fn a_failure_of_another_host_names_that_host() {
         let location = format!("{}/bucket?signature=secret", store.url());
         let server = MockServer::start(move |_| Response::new(307).header("location", &location));
         let (registry, layer) = (registry(&server), digest(b"layer"));
-        let blob = registry.blob(PullIdentity::Configured, name(), &layer, 0);
+        let blob = registry.blob(name(), &layer, 0..u64::MAX);
         let error = blob.await.unwrap_err();
         let PullError::OtherHost(reason) = &error else {
             panic!("{error}");
@@ -97,7 +94,7 @@ async fn a_store_that_asks_for_a_token_in_vain_is_named() {
         let location = format!("{}/bucket", store.url());
         let server = MockServer::start(move |_| Response::new(307).header("location", &location));
         let (registry, layer) = (registry(&server), digest(b"layer"));
-        let blob = registry.blob(PullIdentity::Configured, name(), &layer, 0);
+        let blob = registry.blob(name(), &layer, 0..u64::MAX);
         let error = blob.await.unwrap_err();
         let PullError::OtherHost(reason) = &error else {
             panic!("{error}");

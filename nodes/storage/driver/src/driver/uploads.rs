@@ -85,6 +85,9 @@ pub trait UploadWriter: Send + fmt::Debug {
         Ok(())
     }
 
+    /// Lets more bytes stay unsynced, since no client waits for [`finish`](Self::finish).
+    fn defer_syncs(&mut self) {}
+
     /// The local file with the bytes that are written so far, if there is one. They are not durable yet.
     fn file(&self) -> Option<Arc<File>> {
         None

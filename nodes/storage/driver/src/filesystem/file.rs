@@ -59,6 +59,10 @@ impl FileContent for FileObject {
         Some(Arc::clone(&self.file))
     }
 
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        self.file().map(local_content)
+    }
+
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         let reader = PieceReader {
             file: self.file,

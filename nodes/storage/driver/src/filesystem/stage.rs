@@ -80,6 +80,10 @@ impl UploadWriter for FileStage {
         waiting::long(&self.tree, self.writeback.written(file, bytes)).await
     }
 
+    fn defer_syncs(&mut self) {
+        self.writeback.is_deferred = true;
+    }
+
     fn file(&self) -> Option<Arc<File>> {
         self.file.clone()
     }

@@ -14,8 +14,12 @@ const SYNC_AFTER: u64 = 16 << 20;
 /// Bytes after which an upload waits for a slow disk: its client waits for the last sync without any sign of progress.
 const WAIT_AFTER: u64 = 128 << 20;
 
+/// The factor of both limits if no client waits for the last sync: a layer of a gigabyte then arrives faster than the disk writes.
+const DEFERRED: u64 = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct Writeback {
+    pub(super) is_deferred: bool,
     /// Bytes since the beginning of the latest sync.
     unsynced: u64,
     sync: Option<JoinHandle<Result<(), StoreError>>>,
@@ -25,7 +29,8 @@ impl Writeback {
     pub(super) async fn written(&mut self, file: &Arc<File>, bytes: u64) -> Result<(), StoreError> {
         self.unsynced += bytes;
         let is_idle = self.sync.as_ref().is_none_or(JoinHandle::is_finished);
-        if self.unsynced >= if is_idle { SYNC_AFTER } else { WAIT_AFTER } {
+        let limit = if is_idle { SYNC_AFTER } else { WAIT_AFTER };
+        if self.unsynced >= limit * if self.is_deferred { DEFERRED } else { 1 } {
             self.wait().await?;
             let file = Arc::clone(file);
             self.sync = Some(tokio::task::spawn_blocking(move || sync(&file)));
@@ -55,6 +60,19 @@ mod tests {
     use std::os::fd::OwnedFd;
 
     use super::*;
+
+    #[tokio::test]
+    async fn deferred_syncs_do_not_wait_for_a_slow_disk() {
+        let mut writeback = Writeback {
+            is_deferred: true,
+            unsynced: 0,
+            sync: Some(tokio::spawn(std::future::pending())),
+        };
+        let file = Arc::new(tempfile::tempfile().unwrap());
+        let mut waits =
+            |bytes| futures::FutureExt::now_or_never(writeback.written(&file, bytes)).is_none();
+        assert!(!waits(WAIT_AFTER) && waits(DEFERRED * WAIT_AFTER));
+    }
 
     #[tokio::test]
     async fn the_error_of_a_sync_in_the_background_ends_the_upload() {

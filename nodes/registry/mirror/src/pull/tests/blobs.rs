@@ -28,7 +28,7 @@ async fn clients_read_one_download_while_it_arrives() {
 }
 
 #[tokio::test]
-async fn a_range_waits_until_its_bytes_arrive() {
+async fn ranges_are_read_while_the_blob_arrives() {
     let (mirror, content) = (TestMirror::proxy().await, content(5 * MIB));
     let digest = mirror.upstream.add("a/b", content.clone());
     mirror.upstream.hold_blobs_at(MIB);

@@ -18,7 +18,7 @@ const PIECE: usize = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct FakeUpstream {
     state: Mutex<State>,
-    /// Blobs are sent up to this byte.
+    /// Blobs are sent up to this byte, except for ranges with an end.
     held_at: watch::Sender<usize>,
 }
 
@@ -34,6 +34,7 @@ struct State {
     breaks_at: Option<usize>,
     /// Blobs have another last byte.
     is_wrong: bool,
+    ignores_ranges: bool,
 }
 
 impl FakeUpstream {
@@ -80,6 +81,10 @@ impl FakeUpstream {
 
     pub(super) fn send_wrong_bytes(&self, is_wrong: bool) {
         self.state.lock().is_wrong = is_wrong;
+    }
+
+    pub(super) fn ignore_ranges(&self) {
+        self.state.lock().ignores_ranges = true;
     }
 
     pub(super) fn hold_blobs_at(&self, byte: usize) {
@@ -192,13 +197,18 @@ impl FakeUpstream {
 
     pub(crate) async fn blob(
         &self,
-        identity: PullIdentity,
         repository: &Name,
         digest: &Digest,
-        from: u64,
+        range: std::ops::Range<u64>,
     ) -> Result<BlobDownload, PullError> {
-        let what = format!("GET blob from {from}");
-        let mut state = self.request(&what, identity, repository)?;
+        let (from, is_open) = (range.start, range.end == u64::MAX);
+        let what = if is_open {
+            format!("GET blob from {from}")
+        } else {
+            format!("GET blob {range:?}")
+        };
+        let mut state = self.request(&what, PullIdentity::Configured, repository)?;
+        let has_ranges = !state.ignores_ranges;
         let mut content = state.content(repository, digest)?.to_vec();
         if let Some(last) = content.last_mut().filter(|_| state.is_wrong) {
             *last ^= 1;
@@ -206,7 +216,13 @@ impl FakeUpstream {
         let ends = state.breaks_at.take().unwrap_or(usize::MAX);
         drop(state);
         let size = Some(content.len() as u64);
-        let (content, held_at) = (Bytes::from(content), self.held_at.subscribe());
+        content.truncate(usize::try_from(range.end).unwrap());
+        let held_at = if is_open {
+            self.held_at.subscribe()
+        } else {
+            watch::channel(usize::MAX).1
+        };
+        let content = Bytes::from(content);
         let at = usize::try_from(from).unwrap();
         let pieces = stream::unfold((at, held_at), move |(at, mut held_at)| {
             let content = content.clone();
@@ -226,6 +242,7 @@ impl FakeUpstream {
         });
         Ok(BlobDownload {
             size,
+            has_ranges,
             body: pieces.boxed(),
         })
     }
@@ -251,11 +268,10 @@ impl FakeUpstream {
 
     pub(crate) async fn referrers(
         &self,
-        identity: PullIdentity,
         repository: &Name,
         _subject: &Digest,
     ) -> Result<Vec<Descriptor>, PullError> {
-        drop(self.request("GET referrers", identity, repository)?);
+        drop(self.request("GET referrers", PullIdentity::Configured, repository)?);
         Ok(Vec::new())
     }
 }

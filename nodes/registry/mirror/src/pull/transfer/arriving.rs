@@ -21,8 +21,8 @@ use super::super::unstored::{HELD_BACK, read_failed};
 use super::segments::LONGEST;
 use super::{Transfer, TransferState};
 
-/// The newest bytes of a file that are in memory, too: a few batches.
-const WINDOW: usize = 2 << 20;
+/// The newest bytes of a file that are in memory, too: two batches of a fast download.
+const WINDOW: usize = 4 << 20;
 
 /// Bytes that a client reads from the file before it tries the memory again.
 const FROM_FILE: u64 = 4 << 20;

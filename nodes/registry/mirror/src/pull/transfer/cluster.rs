@@ -12,7 +12,7 @@ use roadstead_content::{Chunk, Missing, RegistryError, UploadSession};
 use roadstead_metadata_client::SessionStatus;
 use tokio::time::{Instant, sleep};
 
-use super::super::claims::{ClaimOutcome, ClaimedUpload, FetchClaim};
+use super::super::claims::{ClaimedUpload, FetchClaim};
 use super::TransferState;
 use super::download::{ABANDONED, Download, DownloadStep};
 
@@ -64,10 +64,7 @@ impl Download {
             None => self.new_upload().await?,
         };
         let key = self.transfer().claim_key();
-        let (claim, is_own) = match claims.take(&key, Some(wanted)).await? {
-            ClaimOutcome::Taken(claim) => (claim, true),
-            ClaimOutcome::Held(claim) => (claim, false),
-        };
+        let claim = claims.take(&key, Some(wanted)).await?;
         let is_other = upload.is_some() && *upload != claim.upload;
         let step = if is_other && self.transfer().has_segments() {
             Ok(DownloadStep::unavailable(
@@ -76,12 +73,12 @@ impl Download {
         } else {
             upload.clone_from(&claim.upload);
             match &claim.upload {
-                Some(session) if is_own => self.lead(session, upload).await,
+                Some(session) if claim.is_own => self.lead(session, upload).await,
                 Some(session) => self.follow(&claim, session).await,
                 None => Ok(DownloadStep::Overtaken),
             }
         };
-        if is_own {
+        if claim.is_own {
             match (&step, &claim.upload) {
                 (Ok(DownloadStep::Ended(ended)), Some(upload)) if self.is_kept(ended) => {
                     claims.leave(&key, upload).await?;

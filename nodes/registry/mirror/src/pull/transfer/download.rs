@@ -14,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::claims::ClaimedUpload;
 use super::super::downloads::{DownloadEvent, Downloads, RemoteBlobs};
-use super::super::upstream_blob::UpstreamBlob;
 use super::arriving::ArrivingSegment;
 use super::left_upload::LeftUpload;
 use super::segments::{LAST, SegmentSource};
@@ -137,7 +136,7 @@ impl Download {
         let claims = &self.shared().claims;
         if self.repository.source.is_resumed()
             && !self.is_kept(&ended)
-            && let Ok(Some(claim)) = claims.left(&self.resume_key()).await
+            && let Ok(Some(claim)) = claims.find(&self.resume_key()).await
         {
             claims.release(&claim).await;
         }
@@ -149,7 +148,7 @@ impl Download {
         let (claims, key) = (&self.shared().claims, self.resume_key());
         let (name, algorithm) = (&self.repository.name, self.transfer().digest.algorithm());
         let is_resumed = self.repository.source.is_resumed();
-        if is_resumed && let Some(left) = claims.left(&key).await?.and_then(|it| it.upload) {
+        if is_resumed && let Some(left) = claims.find(&key).await?.and_then(|it| it.upload) {
             match self.uploads().progress(name, &left.session).await {
                 Err(RegistryError::UploadUnknown(_)) => {}
                 progress => return progress,
@@ -204,8 +203,8 @@ impl Download {
             self.progress.lock().upload = Some(upload.clone());
         }
         let transfer = self.transfer();
-        let blob = UpstreamBlob::open(&self.repository, &transfer.digest, offset).await;
-        let blob = match blob {
+        let blob = self.repository.download(&transfer.digest, offset..u64::MAX);
+        let blob = match blob.await {
             Ok(blob) => blob,
             Err(error) => return DownloadStep::Ended(TransferState::Failed(error)),
         };
@@ -217,26 +216,21 @@ impl Download {
         }
         transfer.begin();
         self.progress.lock().upload = Some(upload.clone());
-        let source = SegmentSource::new(blob, offset);
         // No other node follows, and clients can read the file while it grows. One segment becomes the blob without a copy.
         let is_alone = !self.shared().claims.are_needed() && !self.repository.source.is_resumed();
         if is_alone && self.repository.store().name() == "filesystem" {
+            let source = SegmentSource::new(blob, offset);
             return tokio::select! {
                 step = Box::pin(self.complete(source, upload)) => step,
                 () = self.until_abandoned() => DownloadStep::unavailable(ABANDONED),
             };
         }
-        let read_ahead = self.registered.read_ahead();
+        let source = SegmentSource::reading_ahead(blob, offset);
         while let Some(body) = source.next().await {
             if self.is_abandoned() {
                 return DownloadStep::unavailable(ABANDONED);
             }
-            let appending = self.uploads().append_chunk(upload, self.chunk(body));
-            let appended = match &read_ahead {
-                Some(_permit) => source.read_ahead(appending).await,
-                None => appending.await,
-            };
-            match appended {
+            match self.uploads().append_chunk(upload, self.chunk(body)).await {
                 Ok(AppendedChunk { session, stored }) => {
                     upload = session;
                     self.appended(&upload, stored);

@@ -33,7 +33,7 @@ impl LeftUpload {
         if shared.claims.are_needed() {
             let is_waiting = !is_stopping && self.pause(HANDOVER).await;
             let key = self.transfer.claim_key();
-            if !is_waiting || shared.claims.is_taken(&key).await.unwrap_or(true) {
+            if !is_waiting || !matches!(shared.claims.find(&key).await, Ok(None)) {
                 return;
             }
         }

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
-use parking_lot::Mutex;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::Hasher;
 use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, layout};
 use roadstead_upstream::PullError;
 use roadstead_util::LargeBuffers;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::super::WAIT_WITHOUT_CACHED;
 use super::super::downloads::RemoteBlobs;
 use super::super::unstored::{UnstoredBlob, read_failed};
 use super::arriving::{ArrivingSegment, SegmentRead};
+use super::segments::LONGEST;
 use super::{ReaderGuard, Transfer, TransferState};
 
 /// Time in which the first bytes or an error should come: then the client gets a status for an error. Clients wait for
@@ -30,11 +30,19 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The memory that a stalled client can keep of an arriving segment: two batches.
 const LARGE_PIECES: usize = 1 << 20;
 
+/// A range that is at most so far ahead of the download waits for it for this time. Most downloads are there before another
+/// request would be answered.
+const NEAR: u64 = 4 << 20;
+const NEAR_WITHIN: Duration = Duration::from_secs(5);
+
+/// Time without requests for ranges of a blob after one has failed or was ignored.
+const RANGE_PAUSE: Duration = Duration::from_secs(30);
+
 /// A blob that arrives, or has arrived.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in super::super) struct ArrivingBlob {
     repository: RemoteBlobs,
-    reader: ReaderGuard,
+    reader: Arc<ReaderGuard>,
     pub(in super::super) size: u64,
 }
 
@@ -44,7 +52,7 @@ impl ArrivingBlob {
         repository: &RemoteBlobs,
         transfer: Arc<Transfer>,
     ) -> Result<Option<Self>, PullError> {
-        let reader = ReaderGuard::new(transfer);
+        let reader = Arc::new(ReaderGuard::new(transfer));
         let transfer = &reader.0;
         let first = transfer.wait_for(TransferState::has_bytes_or_ended);
         let mut first = timeout(FIRST_BYTES, first).await;
@@ -67,6 +75,38 @@ impl ArrivingBlob {
             reader,
             size,
         }))
+    }
+
+    /// A range from the other registry, unverified. `None` once the download is close to it.
+    async fn fetch_ahead(&self, range: Range<u64>) -> Option<ByteStream> {
+        let transfer = &self.reader.0;
+        let gap = |state: &TransferState| match state {
+            TransferState::Arriving { readable } => range.start.saturating_sub(*readable),
+            _ended => 0,
+        };
+        let fetching = async {
+            if gap(&transfer.state.borrow()) <= NEAR {
+                sleep(NEAR_WITHIN).await;
+            }
+            loop {
+                let failed_at = *transfer.range_failed_at.lock();
+                if failed_at.is_none_or(|at| at.elapsed() >= RANGE_PAUSE) {
+                    let download = self.repository.download(&transfer.digest, range.clone());
+                    match download.await {
+                        Ok(it) if it.has_ranges && it.size == Some(self.size) => return it.body,
+                        _failed => *transfer.range_failed_at.lock() = Some(Instant::now()),
+                    }
+                }
+                sleep(RANGE_PAUSE).await;
+            }
+        };
+        // A download that a gateway resumes here is up to a segment ahead. It stays shared, and its end verified.
+        let close = (range.end - range.start).min(LONGEST);
+        tokio::select! {
+            biased;
+            _ = transfer.wait_for(|state| gap(state) <= close) => None,
+            body = fetching => Some(body.map_err(read_failed).boxed()),
+        }
     }
 
     /// The beginning of a range, from the store or from the upstream registry. `attempts` counts failures to open a segment.
@@ -109,13 +149,18 @@ impl ArrivingBlob {
             size: self.size,
             from,
             hasher,
-            download: Mutex::default(),
+            download: Arc::default(),
+            has_ranges: false,
         };
         Box::new(rest).read(range)
     }
 }
 
 impl FileContent for ArrivingBlob {
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        Some(Box::new(self.clone()))
+    }
+
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         let reading = BlobReader {
             blob: self,
@@ -125,7 +170,11 @@ impl FileContent for ArrivingBlob {
             unrecorded: None,
             large: LargeBuffers::new(LARGE_PIECES),
         };
-        stream::try_unfold(reading, BlobReader::next).boxed()
+        let pieces = async {
+            let ahead = reading.blob.fetch_ahead(range).await;
+            ahead.unwrap_or_else(|| stream::try_unfold(reading, BlobReader::next).boxed())
+        };
+        pieces.flatten_stream().boxed()
     }
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream;
 use roadstead_http_server::body::{Body, BodyError};
-use roadstead_upstream::PullError;
-use tokio::sync::{Mutex, Notify};
+use roadstead_storage_driver::{ByteReader, read_ahead};
+use roadstead_upstream::{BlobDownload, PullError};
+use roadstead_util::BUFFERS;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use super::super::unstored::HELD_BACK;
-use super::super::upstream_blob::UpstreamBlob;
 
 /// Bytes of the first segment, and of the longest ones.
 const SHORTEST: u64 = 512 * 1024;
@@ -27,7 +28,7 @@ pub(super) const LAST: u64 = 1 << 20;
 
 /// Bytes that are received while a segment is synced and recorded, which takes about as long as they do in a fast
 /// network.
-pub(super) const READ_AHEAD: usize = 4 << 20;
+const READ_AHEAD: usize = 4 << 20;
 
 /// The upstream registry ends a download that is silent for long, so the bodies here never time out.
 const NEVER: Duration = Duration::from_hours(24);
@@ -36,13 +37,12 @@ const NEVER: Duration = Duration::from_hours(24);
 #[derive(Debug, Clone)]
 pub(super) struct SegmentSource {
     state: Arc<Mutex<SourceState>>,
-    /// A body waits for bytes.
-    wanted: Arc<Notify>,
 }
 
 #[derive(Debug)]
 struct SourceState {
-    blob: UpstreamBlob,
+    bytes: ByteReader<PullError>,
+    size: Option<u64>,
     /// Offset behind the last byte that was read.
     read: u64,
     failure: Option<PullError>,
@@ -52,9 +52,10 @@ struct SourceState {
 }
 
 impl SegmentSource {
-    pub(super) fn new(blob: UpstreamBlob, from: u64) -> Self {
+    pub(super) fn new(blob: BlobDownload, from: u64) -> Self {
         let state = SourceState {
-            blob,
+            bytes: ByteReader::new(blob.body),
+            size: blob.size,
             read: from,
             failure: None,
             length: SHORTEST,
@@ -62,67 +63,46 @@ impl SegmentSource {
         };
         Self {
             state: Arc::new(Mutex::new(state)),
-            wanted: Arc::default(),
         }
+    }
+
+    /// Receives the beginning of the next segment while one is stored, if there is memory for that.
+    pub(super) fn reading_ahead(mut blob: BlobDownload, from: u64) -> Self {
+        let mut memory = BUFFERS.for_connection();
+        if blob.size > Some(LAST) && memory.resize_if_spare(READ_AHEAD) {
+            blob.body = read_ahead(blob.body, memory);
+        }
+        Self::new(blob, from)
     }
 
     /// The next segment, unless the last one follows. It ends early when the download fails.
     pub(super) async fn next(&self) -> Option<Body> {
         let mut source = self.state.lock().await;
-        let size = source.blob.size;
-        let left = size.map(|size| size.saturating_sub(source.read));
+        let left = source.size.map(|size| size.saturating_sub(source.read));
         let left = left.filter(|left| *left > LAST)?;
-        let segment = SegmentBody {
-            source: self.clone(),
-            left: source.length.min(left - HELD_BACK),
-            within: Some(source.within),
-            ends: None,
-        };
+        let body = self.body(source.length.min(left - HELD_BACK), Some(source.within));
         source.length = source.length.saturating_mul(2).min(LONGEST);
         source.within = source.within.saturating_mul(2).min(EACH_WITHIN);
-        Some(segment.into_body())
+        Some(body)
     }
 
     /// The rest of the blob. Its body fails with the download.
     pub(super) fn rest(&self) -> Body {
+        self.body(u64::MAX, None)
+    }
+
+    fn body(&self, left: u64, within: Option<Duration>) -> Body {
         let segment = SegmentBody {
             source: self.clone(),
-            left: u64::MAX,
-            within: None,
+            left,
+            within,
             ends: None,
         };
-        segment.into_body()
+        Body::new(stream::unfold(segment, SegmentBody::next), NEVER, false)
     }
 
     pub(super) async fn failure(&self) -> Option<PullError> {
         self.state.lock().await.failure.clone()
-    }
-
-    /// Does work that stores a segment, and receives the beginning of the next one meanwhile.
-    pub(super) async fn read_ahead<T>(&self, storing: impl Future<Output = T>) -> T {
-        tokio::select! {
-            biased;
-            stored = storing => stored,
-            never = self.receive() => match never {},
-        }
-    }
-
-    async fn receive(&self) -> std::convert::Infallible {
-        loop {
-            let mut source = self.state.lock().await;
-            // The next body reports a failure.
-            let has_room = source.blob.queued < READ_AHEAD && source.failure.is_none();
-            let is_received = tokio::select! {
-                biased;
-                // A body takes what is there, while the registry sends nothing.
-                () = self.wanted.notified() => true,
-                received = source.blob.receive(), if has_room => matches!(received, Ok(true)),
-            };
-            drop(source);
-            if !is_received {
-                self.wanted.notified().await;
-            }
-        }
     }
 }
 
@@ -135,41 +115,29 @@ struct SegmentBody {
 }
 
 impl SegmentBody {
-    fn into_body(self) -> Body {
-        Body::new(stream::unfold(self, Self::next), NEVER, false)
-    }
-
     async fn next(mut self) -> Option<(Result<Bytes, BodyError>, Self)> {
         if self.left == 0 {
             return None;
         }
-        let piece = match self.ends {
-            Some(ends) => timeout_at(ends, self.read()).await.ok()?,
-            None => self.read().await,
-        };
-        match piece? {
-            Ok(piece) => {
-                self.left -= piece.len() as u64;
-                if let (Some(within), None) = (self.within, self.ends) {
-                    self.ends = Some(Instant::now() + within);
-                }
-                Some((Ok(piece), self))
-            }
-            Err(_failed) => {
-                let is_last = self.within.is_none();
-                is_last.then_some((Err(BodyError::Aborted), self))
-            }
-        }
-    }
-
-    async fn read(&self) -> Option<Result<Bytes, PullError>> {
-        self.source.wanted.notify_one();
         let mut source = self.source.state.lock().await;
-        let piece = source.blob.next(self.left).await?;
-        match &piece {
-            Ok(piece) => source.read += piece.len() as u64,
-            Err(error) => source.failure = Some(error.clone()),
-        }
-        Some(piece)
+        let reading = source.bytes.read(self.left);
+        let piece = match self.ends {
+            Some(ends) => timeout_at(ends, reading).await.ok()?,
+            None => reading.await,
+        };
+        let piece = match piece.transpose()? {
+            Ok(piece) => {
+                source.read += piece.len() as u64;
+                self.left -= piece.len() as u64;
+                self.ends = self.ends.or_else(|| Some(Instant::now() + self.within?));
+                Ok(piece)
+            }
+            Err(error) => {
+                source.failure = Some(error);
+                self.within.is_none().then_some(Err(BodyError::Aborted))?
+            }
+        };
+        drop(source);
+        Some((piece, self))
     }
 }

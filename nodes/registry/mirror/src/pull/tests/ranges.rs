@@ -1,0 +1,74 @@
+use std::ops::Range;
+
+use roadstead_storage_driver::FileContent;
+
+use super::*;
+
+const SIZE: usize = 8_000_000;
+
+/// A blob of which a megabyte arrives.
+async fn held(mirror: &TestMirror) -> Box<dyn FileContent> {
+    let digest = mirror.upstream.add("a/b", content(SIZE));
+    mirror.upstream.hold_blobs_at(1_000_000);
+    let repository = mirror.repository("a/b");
+    let found = repository.blob(&digest).await.unwrap();
+    let opened = mirror.registry.blobs.open(&repository.name, found).await;
+    mirror.upstream.requests();
+    opened.unwrap().object
+}
+
+/// Whether the range arrives within ten seconds of the paused clock.
+async fn arrives(blob: &dyn FileContent, range: Range<usize>) -> bool {
+    let mut stream = blob
+        .duplicate()
+        .unwrap()
+        .read(range.start as u64..range.end as u64);
+    let read = tokio::time::timeout(MINUTE / 6, read(&mut stream, usize::MAX)).await;
+    read.map(|read| assert!(read.unwrap() == content(range.end)[range]))
+        .is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_ranges_that_the_download_does_not_reach_soon_are_fetched() {
+    let mirror = TestMirror::proxy().await;
+    let blob = held(&mirror).await;
+    mirror.upstream.break_next_at(7_000_050);
+    for range in [900_000..900_100, 7_000_000..7_000_100, 2_000_000..2_000_100] {
+        assert!(arrives(&*blob, range).await);
+    }
+    assert!(
+        !arrives(&*blob, 2_000_000..SIZE).await,
+        "a resumed download"
+    );
+    let fetched = ["7000000..7000100", "7000050..7000100", "2000000..2000100"];
+    assert_eq!(
+        mirror.upstream.requests(),
+        fetched.map(|it| format!("GET blob {it}"))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn ranges_wait_for_the_download_if_the_upstream_fails_or_ignores_them() {
+    for failure in [None, Some(PullError::RateLimited { retry_after: None })] {
+        let mirror = TestMirror::proxy().await;
+        let blob = held(&mirror).await;
+        mirror.upstream.ignore_ranges();
+        mirror.upstream.fail(failure);
+        assert!(!arrives(&*blob, SIZE - 100..SIZE).await);
+        let release = async { mirror.upstream.hold_blobs_at(usize::MAX) };
+        assert!(tokio::join!(arrives(&*blob, SIZE - 100..SIZE), release).0);
+        assert_eq!(mirror.upstream.requests().len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blob_that_is_not_stored_has_several_ranges_if_the_upstream_has() {
+    let mirror =
+        TestMirror::new("proxy: {remoteurl: 'https://upstream.example', maxsize: 4MiB}").await;
+    let blob = held(&mirror).await;
+    for range in [0..100, SIZE - 100..SIZE, 0..50] {
+        assert!(arrives(&*blob, range).await);
+    }
+    mirror.upstream.ignore_ranges();
+    assert!(held(&mirror).await.duplicate().is_none());
+}
