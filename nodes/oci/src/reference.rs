@@ -1,12 +1,13 @@
 //! Tags, and references to manifests by tag or digest.
 
 use std::str::FromStr;
+use std::sync::Arc;
 
-use crate::{Digest, DigestError};
+use crate::{Digest, DigestError, Name};
 
 /// A tag: `[a-zA-Z0-9_][a-zA-Z0-9._-]{0,127}`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
-pub struct Tag(Box<str>);
+pub struct Tag(Arc<str>);
 
 /// A text that is not a tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -56,6 +57,21 @@ impl FromStr for Tag {
 pub enum Reference {
     Tag(Tag),
     Digest(Digest),
+}
+
+impl Reference {
+    pub fn tag(&self) -> Option<&Tag> {
+        match self {
+            Self::Tag(tag) => Some(tag),
+            Self::Digest(_) => None,
+        }
+    }
+
+    /// The image as clients name it: `team/app:v1` or `team/app@sha256:…`.
+    pub fn in_repository(&self, name: &Name) -> String {
+        let separator = if self.tag().is_some() { ':' } else { '@' };
+        format!("{name}{separator}{self}")
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -9,8 +9,6 @@ mod image_rows;
 mod image_summary;
 pub(crate) mod latest_count;
 mod levels;
-mod manifest;
-mod own_images;
 pub(crate) mod removal;
 mod search;
 mod tag_page;
@@ -18,10 +16,16 @@ mod tag_times;
 mod tagged_images;
 
 use std::hash::Hash;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
+use std::vec::IntoIter;
 
 use futures::future::BoxFuture;
+use futures::stream::{Buffered, Iter, TryCollect};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use lru::LruCache;
+use parking_lot::Mutex;
 use roadstead_content::{
     Backend, Cause, ChangeListener, Content, ContentChange, RegistryError, RepositorySubjects,
     UsageCounter, UsageReport,
@@ -29,7 +33,7 @@ use roadstead_content::{
 use roadstead_oci::{Digest, Name};
 use roadstead_replication::Records;
 use roadstead_repository::{last_change, tag_names_of_each};
-use roadstead_storage_driver::layout;
+use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::is_attachment;
 use roadstead_util::{Freshness, Reading, Refreshed};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -38,11 +42,9 @@ use tokio::time::timeout;
 use crate::views::repositories::{Amount, RepositoryRow};
 use attachments::StoredReport;
 use image_list::ImageList;
-use image_summary::ImageSummaries;
-pub(crate) use levels::RepositoryLevel;
+use image_summary::ImageSummary;
 use tag_times::TagTimes;
 
-pub(crate) use search::SearchResult;
 pub(crate) use tag_page::{DueTags, TagQuery};
 
 /// Rows of each list.
@@ -51,7 +53,7 @@ pub(crate) const ROWS: usize = 100;
 /// Views that are made at a time: pulls have the rest of the machine.
 const VIEWS: usize = 4;
 
-/// Time that a visitor waits for others.
+/// The longest wait for a turn while other visitors' views are rendered.
 const WITHIN: Duration = Duration::from_secs(10);
 
 /// Tags of a repository that are counted for the list of repositories.
@@ -59,6 +61,9 @@ const COUNTED_TAGS: usize = 1000;
 
 /// Repositories whose referrers, untagged images and due tags are remembered. Each may take some megabytes.
 const REPOSITORIES: usize = 16;
+
+/// Summaries of images that are remembered: about ten megabytes.
+const SUMMARIES: NonZeroUsize = NonZeroUsize::new(20_000).expect("more than none");
 
 /// Counts of reports that are remembered, of about 200 bytes each.
 const REPORTS: usize = 2000;
@@ -69,7 +74,7 @@ const WAIT: Duration = Freshness::WAIT;
 /// Readings of one kind at a time. A visit that finds no room leaves the reading to a later one.
 const READINGS: usize = 8;
 
-/// `what` is for the log.
+/// A cache that is refreshed in the background. `what` names its content in the warning after a failed read.
 fn refreshed<K: Hash + Eq + Clone, V: Send + Sync + 'static>(
     what: &str,
     keys: usize,
@@ -78,16 +83,49 @@ fn refreshed<K: Hash + Eq + Clone, V: Send + Sync + 'static>(
     Refreshed::new(keys, READINGS).with_warning(&warning)
 }
 
-/// Collects the data of views.
+/// Runs a few reads at a time, and returns their results in order.
+fn read_all<T, F: Future<Output = Result<T, RegistryError>>>(
+    reads: impl IntoIterator<Item = F>,
+) -> TryCollect<Buffered<Iter<IntoIter<F>>>, Vec<T>> {
+    // The compiler cannot prove a future `Send` that keeps the caller's closure.
+    let reads = stream::iter(Vec::from_iter(reads));
+    reads.buffered(image_rows::AT_ONCE).try_collect()
+}
+
+/// Collects the data for the views of one repository.
+pub(crate) struct RepositoryReader {
+    name: Name,
+    content: Arc<Content>,
+    times: Arc<TagTimes>,
+    browser: Arc<Browser>,
+}
+
+impl RepositoryReader {
+    fn backend(&self) -> &Backend {
+        &self.content.backend
+    }
+
+    /// The link by which the repository contains a manifest.
+    fn link(&self, manifest: &Digest) -> StorePath {
+        layout::revision_link(&self.name, manifest)
+    }
+
+    fn store(&self) -> &dyn Driver {
+        &*self.backend().store
+    }
+}
+
+/// Lists and searches repositories, and keeps what views remember between visits.
 #[derive(Debug)]
 pub(crate) struct Browser {
     backend: Backend,
     content: Arc<Content>,
     times: Arc<TagTimes>,
-    summaries: ImageSummaries,
+    /// By repository as well, since a manifest is only readable in a repository that contains it.
+    summaries: Mutex<LruCache<(Name, Digest), Arc<ImageSummary>>>,
     subjects: Refreshed<Name, Option<Arc<RepositorySubjects>>>,
     untagged: Refreshed<Name, ImageList>,
-    /// Of the tagged images, and with `true` of the untagged ones. In a bucket also by the fingerprint of the tags.
+    /// What retention removes next. The key says whether the list is that of untagged images, and in a bucket has a hash of the tags.
     due: Refreshed<(Name, bool, Option<u64>), DueTags>,
     /// By repository as well, since a blob is only readable in a repository that contains it.
     reports: Refreshed<(Name, Digest), StoredReport>,
@@ -101,7 +139,7 @@ impl Browser {
         let backend = content.backend.clone();
         Self {
             times: Arc::new(TagTimes::new(content, records)),
-            summaries: ImageSummaries::default(),
+            summaries: Mutex::new(LruCache::new(SUMMARIES)),
             subjects: refreshed("signatures and other referrers", REPOSITORIES),
             untagged: refreshed("untagged images", REPOSITORIES),
             due: refreshed("the decisions of retention", REPOSITORIES),
@@ -112,6 +150,21 @@ impl Browser {
             backend,
             content: Arc::clone(content),
         }
+    }
+
+    pub(crate) fn reader(self: &Arc<Self>, name: &Name) -> RepositoryReader {
+        RepositoryReader {
+            name: name.clone(),
+            content: Arc::clone(&self.content),
+            times: Arc::clone(&self.times),
+            browser: Arc::clone(self),
+        }
+    }
+
+    /// Tags or images were deleted: the next visit reads them again.
+    pub(crate) fn tags_changed(&self, name: &Name) {
+        self.times.outdate(name);
+        self.untagged.forget(name);
     }
 
     /// Waits until a view may be made. Drop the permit before the response is sent, at the client's pace.
@@ -150,7 +203,7 @@ impl Browser {
         let counts: Vec<Amount> = counts.collect();
         drop(tags);
         let mut rows = Vec::with_capacity(names.len());
-        // Buckets have no times of directories, so one question is enough there.
+        // Buckets have no times of directories, so the other repositories are skipped after the first without one.
         let mut has_times = true;
         for (name, tags) in names.into_iter().zip(counts) {
             let changed = if has_times {

@@ -19,26 +19,33 @@ pub(crate) fn pull_commands(
     reference: &Reference,
     kind: &ArtifactKind,
 ) -> Vec<PullCommand> {
-    let image = image(frame, name, reference);
+    let image = format!("{}/{}", frame.host, reference.in_repository(name));
     // `plain` is the client's option for a registry without TLS.
     let command = |client, pull: &str, plain: &str| {
         let plain = if frame.is_plain_http { plain } else { "" };
         let text = format!("{pull} {plain}{image}");
         PullCommand { client, text }
     };
-    // Its names are HOST/NAMESPACE/MODEL:TAG, and nothing else.
-    let suits_ollama =
-        matches!(reference, Reference::Tag(_)) && name.as_str().matches('/').count() == 1;
+    // Ollama's names are HOST/NAMESPACE/MODEL:TAG, and nothing else.
+    let suits_ollama = reference.tag().is_some() && name.as_str().matches('/').count() == 1;
     match kind {
         ArtifactKind::Image | ArtifactKind::Index => vec![
             command("docker", "docker pull", ""),
             command("podman", "podman pull", "--tls-verify=false "),
             command("containerd", "ctr images pull", "--plain-http "),
         ],
-        ArtifactKind::HelmChart => vec![PullCommand {
-            client: "helm",
-            text: chart(frame, name, reference),
-        }],
+        ArtifactKind::HelmChart => {
+            // Tags cannot have the plus sign of a version, so Helm pushes an underscore instead.
+            let mut text = match reference.tag().map(|it| it.as_str().replace('_', "+")) {
+                Some(it) => format!("helm pull oci://{}/{name} --version {it}", frame.host),
+                None => format!("helm pull oci://{image}"),
+            };
+            text.extend(frame.is_plain_http.then_some(" --plain-http"));
+            vec![PullCommand {
+                client: "helm",
+                text,
+            }]
+        }
         ArtifactKind::Model(format) => match format {
             ModelFormat::Ollama if !suits_ollama => Vec::new(),
             ModelFormat::Ollama => vec![command("ollama", "ollama pull", "--insecure ")],
@@ -46,33 +53,6 @@ pub(crate) fn pull_commands(
             ModelFormat::Docker => vec![command("docker", "docker model pull", "")],
         },
         ArtifactKind::Other(_) => vec![command("oras", "oras pull", "--plain-http ")],
-    }
-}
-
-fn image(frame: &Frame, name: &Name, reference: &Reference) -> String {
-    let joint = match reference {
-        Reference::Tag(_) => ':',
-        Reference::Digest(_) => '@',
-    };
-    format!("{}/{name}{joint}{reference}", frame.host)
-}
-
-fn chart(frame: &Frame, name: &Name, reference: &Reference) -> String {
-    let plain = if frame.is_plain_http {
-        " --plain-http"
-    } else {
-        ""
-    };
-    match reference {
-        // Tags cannot have the plus sign of a version, so Helm pushes an underscore instead.
-        Reference::Tag(tag) => {
-            let version = tag.as_str().replace('_', "+");
-            format!(
-                "helm pull oci://{}/{name} --version {version}{plain}",
-                frame.host
-            )
-        }
-        Reference::Digest(_) => format!("helm pull oci://{}{plain}", image(frame, name, reference)),
     }
 }
 

@@ -7,7 +7,6 @@ use roadstead_util::parse_time;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::format::platform_name;
 use crate::text::{NAME, shown};
 
 /// Bytes of a name or value that a page shows. Signatures and build records are longer, and not meant to be read there.
@@ -45,14 +44,8 @@ pub(crate) struct BuildStep {
 
 #[derive(Deserialize)]
 struct ConfigDocument {
-    #[serde(default)]
-    os: String,
-    #[serde(default)]
-    architecture: String,
-    #[serde(default)]
-    variant: String,
-    #[serde(default, rename = "os.version")]
-    os_version: String,
+    #[serde(flatten)]
+    platform: DeclaredPlatform,
     created: Option<String>,
     author: Option<String>,
     config: Option<RunConfig>,
@@ -73,13 +66,11 @@ struct RunConfig {
     labels: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct HistoryEntry {
-    #[serde(default)]
     created_by: String,
-    #[serde(default)]
     comment: String,
-    #[serde(default)]
     empty_layer: bool,
 }
 
@@ -127,10 +118,7 @@ impl ImageConfig {
         settings.extend(author.map(|author| ImageProperty::new("Author", &author)));
         let history = document.history.unwrap_or_default();
         Some(Self {
-            platform: platform(
-                [&document.os, &document.architecture, &document.variant],
-                &document.os_version,
-            ),
+            platform: document.platform.name(),
             created: document.created.as_deref().and_then(creation_time),
             settings,
             labels: ImageProperty::all(labels),
@@ -140,10 +128,26 @@ impl ImageConfig {
     }
 }
 
-/// `linux/arm/v7`; `windows/amd64 10.0.20348.2700`, since an image of Windows runs only on its own release.
-pub(crate) fn platform([os, architecture, variant]: [&str; 3], os_version: &str) -> String {
-    let name = platform_name(os, architecture, variant);
-    shown(format!("{name} {os_version}").trim(), NAME / 2)
+/// The platform in a configuration, or in an entry of an index.
+#[derive(Deserialize)]
+pub(crate) struct DeclaredPlatform {
+    #[serde(default)]
+    pub(crate) os: String,
+    #[serde(default)]
+    architecture: String,
+    variant: Option<String>,
+    #[serde(rename = "os.version")]
+    os_version: Option<String>,
+}
+
+impl DeclaredPlatform {
+    /// `linux/arm/v7`; `windows/amd64 10.0.20348.2700`, since an image of Windows runs only on its own release.
+    pub(crate) fn name(self) -> String {
+        let mut parts = vec![self.os, self.architecture, self.variant.unwrap_or_default()];
+        parts.retain(|part| !part.is_empty());
+        let version = self.os_version.unwrap_or_default();
+        shown(format!("{} {version}", parts.join("/")).trim(), NAME / 2)
+    }
 }
 
 /// Reproducible builds set the beginning of 1970, which says nothing.

@@ -5,8 +5,9 @@
 use std::borrow::Borrow;
 use std::time::{Duration, SystemTime};
 
-use roadstead_oci::Digest;
 use roadstead_util::{Age, TimeFormat};
+
+pub(crate) use roadstead_content::short_digest as short;
 
 /// `100,000`
 pub(crate) fn number(number: impl Borrow<usize>) -> String {
@@ -109,11 +110,6 @@ pub(crate) fn machine_date(time: impl Borrow<SystemTime>) -> String {
     TimeFormat::Second.of(*time.borrow())
 }
 
-/// The first twelve hexadecimal digits, by which people and docker distinguish images.
-pub(crate) fn short(digest: &Digest) -> String {
-    roadstead_content::short_digest(digest)
-}
-
 /// A text of at most this many bytes.
 pub(crate) fn cut(mut text: String, bytes: usize) -> String {
     if text.len() > bytes {
@@ -121,13 +117,6 @@ pub(crate) fn cut(mut text: String, bytes: usize) -> String {
         text.push('…');
     }
     text
-}
-
-/// `linux/arm/v7`
-pub(crate) fn platform_name(os: &str, architecture: &str, variant: &str) -> String {
-    let parts = [os, architecture, variant];
-    let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
-    parts.join("/")
 }
 
 #[cfg(test)]

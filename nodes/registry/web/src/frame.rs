@@ -34,7 +34,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// For a view that is read as data.
+    /// For `roadstead status`, which gets the content of a view as JSON.
     pub(crate) fn without_visitor(now: SystemTime) -> Self {
         Self {
             base: String::new(),

@@ -2,12 +2,10 @@
 //!
 //! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
 
-mod collection;
 pub(crate) mod command;
 mod content;
 mod deletion;
 mod form;
-mod history;
 mod images;
 mod manual;
 mod oidc;
@@ -18,6 +16,7 @@ mod session;
 mod status;
 mod tokens;
 mod usage;
+mod visit;
 
 use std::sync::Arc;
 
@@ -28,10 +27,9 @@ use futures::future::BoxFuture;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_admission::{REFUSED, RequestKind};
 use roadstead_api::error::{ErrorResponse, LoggedError};
-use roadstead_api::{Api, ApiRequest, PageHandler, Registry, Viewer};
+use roadstead_api::{Api, ApiRequest, PageHandler, Registry};
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_http_server::responses::set;
 
 use crate::asset::Asset;
 use crate::browse::Browser;
@@ -43,8 +41,8 @@ use crate::views::retention::RetentionOutlook;
 use crate::views::usage::SpaceSummary;
 use crate::{CONTENT_SECURITY_POLICY, render};
 use command::{CommandRunner, Commands};
-use history::history;
 use session::NoVisitor;
+use visit::Visit;
 
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
@@ -53,9 +51,9 @@ const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 enum PageError {
     /// Only a login may help.
     LoginNeeded,
-    /// Another page: a path below the page's own.
+    /// Redirects to this path below `/ui`.
     Elsewhere(String),
-    /// The visitor can do something about it.
+    /// A refusal that the visitor can act on, with the title and the text of its page.
     Refused(StatusCode, &'static str, String),
     #[from(ErrorResponse, RegistryError)]
     Failed(ErrorResponse),
@@ -64,10 +62,22 @@ enum PageError {
 type PageResult = Result<Response<Body>, PageError>;
 
 impl PageError {
+    fn forbidden(title: &'static str, text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::FORBIDDEN, title, text.into())
+    }
+
+    fn conflict(title: &'static str, text: impl Into<String>) -> Self {
+        Self::Refused(StatusCode::CONFLICT, title, text.into())
+    }
+
+    fn refused(status: StatusCode, title: &'static str, text: &str) -> Self {
+        Self::Refused(status, title, text.to_owned())
+    }
+
     /// The same for content that does not exist and for content that the visitor may not see.
     fn not_found() -> Self {
         let text = "There is nothing at this address, or you may not see it.";
-        Self::Refused(StatusCode::NOT_FOUND, "Not found", text.to_owned())
+        Self::refused(StatusCode::NOT_FOUND, "Not found", text)
     }
 }
 
@@ -129,7 +139,7 @@ async fn answer(
         return answered.unwrap_or_else(ErrorResponse::into_response);
     }
     let path = PagePath::parse(path);
-    // The page "Not found" links to it, and is the same for all names.
+    // "Not found" links to the history by this query, since that page must be the same for all names.
     let wants_history = request.query.get("show") == Some("history");
     let path = path.history().filter(|_| wants_history).unwrap_or(path);
     if let PagePath::Asset(asset) = path {
@@ -143,25 +153,30 @@ async fn answer(
     {
         return failure(&frame, refused);
     }
+    let visit = &Visit::new(api, request, frame);
     let answered = match (&path, admitted) {
-        (PagePath::Login, _) => session::log_in(api, &request, &frame, body).await,
-        (PagePath::Logout, _) => session::log_out(api, &request, &frame, body).boxed().await,
-        (PagePath::Oidc, _) => oidc::begin(api, &request, &frame).boxed().await,
-        (PagePath::OidcCallback, _) => oidc::finish(api, &request, &frame).boxed().await,
-        (PagePath::Tokens, Ok(())) => tokens::answer(api, web, &request, &frame, body).boxed().await,
+        (PagePath::Login, _) => session::log_in(visit, body).await,
+        (PagePath::Logout, _) => session::log_out(visit, body).boxed().await,
+        (PagePath::Oidc, _) => oidc::begin(visit).boxed().await,
+        (PagePath::OidcCallback, _) => oidc::finish(visit).boxed().await,
+        (PagePath::Tokens, Ok(())) => tokens::answer(visit, web, body).boxed().await,
         // Operators need the status most in an outage of the storage.
-        (_, Ok(())) | (PagePath::Status, Err(NoVisitor::Unchecked(_))) => visit(api, web, request, &frame, &path, body).await,
+        (_, Ok(())) | (PagePath::Status, Err(NoVisitor::Unchecked(_))) => {
+            dispatch(visit, web, &path, body).await
+        }
         (_, Err(NoVisitor::Unchecked(error))) => Err(error.into()),
         (_, Err(NoVisitor::LoginNeeded)) => Err(PageError::LoginNeeded),
         (_, Err(NoVisitor::Denied(denied))) => Err(denied.into()),
-        (_, Err(NoVisitor::NoLogin)) => Err(PageError::Refused(
-            StatusCode::FORBIDDEN,
-            "No login here",
-            "The users of this registry log in at a token server, which the web UI does not support."
-                .to_owned(),
-        )),
+        (_, Err(NoVisitor::NoLogin)) => {
+            let text = "The users of this registry log in at a token server, which the web UI does not support.";
+            Err(PageError::refused(
+                StatusCode::FORBIDDEN,
+                "No login here",
+                text,
+            ))
+        }
     };
-    answered.unwrap_or_else(|error| error_response(&frame, &path, error))
+    answered.unwrap_or_else(|error| error_response(&visit.frame, &path, error))
 }
 
 /// Views of content read many objects. The status must not wait behind them while the storage hangs.
@@ -182,56 +197,43 @@ fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
     }
 }
 
-async fn visit(
-    api: &Arc<Api>,
-    web: &Web,
-    request: ApiRequest,
-    frame: &Frame,
-    path: &PagePath,
-    body: Incoming,
-) -> PageResult {
-    if request.method == Method::POST {
+async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> PageResult {
+    let frame = &visit.frame;
+    if visit.request.method == Method::POST {
         let allowed = [Method::GET, Method::HEAD];
         return match path {
             PagePath::Retention if frame.shows_status => {
-                Box::pin(retention::answer(api, web, &request, frame, body)).await
+                Box::pin(retention::answer(visit, web, body)).await
             }
-            PagePath::Restore => Box::pin(restore::answer(api, &request, frame, body)).await,
-            PagePath::Usage if frame.shows_status && retention::may_run(api) => {
-                Box::pin(collection::answer(api, web, &request, frame, body)).await
+            PagePath::Restore => Box::pin(restore::answer(visit, body)).await,
+            PagePath::Usage if frame.shows_status && visit.is_removal_on() => {
+                Box::pin(usage::collect(visit, web, body)).await
             }
-            PagePath::Delete => Box::pin(deletion::answer(api, web, request, frame, body)).await,
+            PagePath::Delete => Box::pin(deletion::answer(visit, web, body)).await,
             _ => Ok(roadstead_api::error::method_not_allowed(&allowed)),
         };
     }
     if let PagePath::Download(name, digest) = path {
-        return Box::pin(images::download(api, &request, name, digest)).await;
+        return Box::pin(images::download(visit, name, digest)).await;
     }
     let permit = web.browser.begin_view().await?;
-    let viewer = || Viewer::of(api, &request);
     let html = match path {
         PagePath::Repositories(namespace) => {
-            content::repositories(api, web, &request, frame, namespace.as_ref()).await?
+            content::repositories(visit, web, namespace.as_ref()).await?
         }
-        PagePath::Repository(name) => images::repository(api, web, &request, frame, name).await?,
-        PagePath::Image(name, reference) => {
-            images::image(api, web, &request, frame, name, reference).await?
-        }
-        PagePath::History(name, tag) => history(api, &request, frame, name, tag.as_ref()).await?,
+        PagePath::Repository(name) => images::repository(visit, web, name).await?,
+        PagePath::Image(name, reference) => images::image(visit, web, name, reference).await?,
+        PagePath::History(name, tag) => images::history(visit, name, tag.as_ref()).await?,
         PagePath::Manual(file) => return manual::answer(frame, file).await,
         PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }
-        PagePath::Replication if frame.shows_status => {
-            replication::replication(api, &viewer(), frame).await
-        }
+        PagePath::Replication if frame.shows_status => replication::replication(visit).await,
         PagePath::Status if frame.shows_status => {
-            render(&Box::pin(status::status(api, Some(&viewer()), frame)).await)
+            render(&Box::pin(status::status(&visit.api, Some(&visit.viewer()), frame)).await)
         }
-        PagePath::Usage if frame.shows_status => usage::usage(api, web, viewer(), frame).await,
-        PagePath::Retention if frame.shows_status => {
-            retention::preview(api, web, &request, frame).await?
-        }
+        PagePath::Usage if frame.shows_status => usage::usage(visit, web).await,
+        PagePath::Retention if frame.shows_status => retention::preview(visit, web).await?,
         PagePath::Usage
         | PagePath::Retention
         | PagePath::Replication
@@ -246,7 +248,7 @@ async fn visit(
         | PagePath::Unknown => return Err(PageError::not_found()),
     };
     drop(permit);
-    let html = api.lists.body(html.into_bytes())?;
+    let html = visit.api.lists.body(html.into_bytes())?;
     Ok(html_response(StatusCode::OK, html))
 }
 
@@ -298,6 +300,10 @@ fn failure(frame: &Frame, error: ErrorResponse) -> Response<Body> {
     response
 }
 
+fn page(view: &impl askama::Template) -> Response<Body> {
+    html_response(StatusCode::OK, render(view))
+}
+
 fn html_response(status: StatusCode, html: impl Into<Body>) -> Response<Body> {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
@@ -311,7 +317,7 @@ fn html_response(status: StatusCode, html: impl Into<Body>) -> Response<Body> {
     (status, headers, html.into()).into_response()
 }
 
-/// Leads to a path below the page's own, by GET.
+/// Redirects the browser to a path below `/ui`, which it requests by GET.
 fn redirect(frame: &Frame, path: &str) -> Response<Body> {
     see_other(&format!("{}{path}", frame.base))
 }
@@ -322,9 +328,6 @@ fn see_other(url: &str) -> Response<Body> {
 }
 
 fn asset_response(request: &ApiRequest, asset: &'static Asset) -> Response<Body> {
-    let mut response = Response::new(Body::from(asset.content));
-    set(&mut response, header::CONTENT_TYPE, asset.media_type);
-    set(&mut response, NO_SNIFF, "nosniff");
     // A node of another release may be asked for the version that this one does not have.
     let is_this_version = request.query.get("v") == Some(&asset.version());
     let keep = if is_this_version {
@@ -332,6 +335,10 @@ fn asset_response(request: &ApiRequest, asset: &'static Asset) -> Response<Body>
     } else {
         "no-cache"
     };
-    set(&mut response, header::CACHE_CONTROL, keep);
-    response
+    let headers = [
+        (header::CONTENT_TYPE, asset.media_type),
+        (NO_SNIFF, "nosniff"),
+        (header::CACHE_CONTROL, keep),
+    ];
+    (headers, asset.content).into_response()
 }

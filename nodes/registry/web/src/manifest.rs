@@ -6,10 +6,10 @@ use std::time::SystemTime;
 use roadstead_oci::Digest;
 use serde::Deserialize;
 
-use crate::config::{ImageProperty, creation_time, platform};
+use crate::config::{DeclaredPlatform, ImageProperty, creation_time};
 use crate::text::{NAME, shown};
 
-/// Platforms with names of their own in an index: `unknown/unknown` stands for attestations.
+/// In an index, BuildKit gives attestations the platform `unknown/unknown`.
 const NO_PLATFORM: &str = "unknown";
 
 /// The configuration of a cache that `BuildKit` exports.
@@ -121,17 +121,6 @@ struct IndexEntry {
     size: Option<u64>,
     platform: Option<DeclaredPlatform>,
     annotations: Option<LinkAnnotations>,
-}
-
-#[derive(Deserialize)]
-struct DeclaredPlatform {
-    #[serde(default)]
-    os: String,
-    #[serde(default)]
-    architecture: String,
-    variant: Option<String>,
-    #[serde(rename = "os.version")]
-    os_version: Option<String>,
 }
 
 impl PageManifest {
@@ -262,13 +251,7 @@ impl From<IndexEntry> for ImageLink {
         let named = entry.platform.filter(|_| !is_attestation);
         Self {
             digest: entry.digest,
-            platform: named.map(|it| {
-                let (variant, version) = (
-                    it.variant.unwrap_or_default(),
-                    it.os_version.unwrap_or_default(),
-                );
-                platform([&it.os, &it.architecture, &variant], &version)
-            }),
+            platform: named.map(DeclaredPlatform::name),
             is_attestation,
             attested: entry.annotations.and_then(|it| it.attested?.parse().ok()),
         }

@@ -1,4 +1,4 @@
-//! The paths of the page.
+//! The paths of the web UI, below `/ui`.
 //!
 //! ```text
 //! /                       repositories; ?q= searches
@@ -20,10 +20,10 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 
 use crate::asset::Asset;
 
-/// A path below that of the page.
+/// A path below `/ui`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PagePath {
-    /// The page's own path without its final slash.
+    /// `/ui` without its final slash.
     WithoutSlash,
     /// Repositories, all or those below a namespace.
     Repositories(Option<Name>),
@@ -52,18 +52,14 @@ pub(crate) enum PagePath {
 }
 
 impl PagePath {
-    /// `path` is what follows the page's own path: empty, or beginning with a slash.
+    /// `path` is what follows `/ui`: empty, or beginning with a slash.
     pub(crate) fn parse(path: &str) -> Self {
-        let Some(path) = path.strip_prefix('/') else {
-            return if path.is_empty() {
-                Self::WithoutSlash
-            } else {
-                Self::Unknown
-            };
+        let path = match path.strip_prefix('/') {
+            Some("") => return Self::Repositories(None),
+            Some(path) => path,
+            None if path.is_empty() => return Self::WithoutSlash,
+            None => return Self::Unknown,
         };
-        if path.is_empty() {
-            return Self::Repositories(None);
-        }
         if let Some(blob) = path.strip_prefix("-/download/") {
             return match Self::of_content(blob) {
                 Some(Self::Image(name, Reference::Digest(digest))) => Self::Download(name, digest),
@@ -116,12 +112,8 @@ impl PagePath {
 
     pub(crate) fn history(&self) -> Option<Self> {
         match self {
-            Self::Image(name, Reference::Tag(tag)) => {
-                Some(Self::History(name.clone(), Some(tag.clone())))
-            }
-            Self::Image(name, _) | Self::Repository(name) => {
-                Some(Self::History(name.clone(), None))
-            }
+            Self::Image(name, it) => Some(Self::History(name.clone(), it.tag().cloned())),
+            Self::Repository(name) => Some(Self::History(name.clone(), None)),
             _ => None,
         }
     }
@@ -157,8 +149,7 @@ impl fmt::Display for PagePath {
             Self::WithoutSlash | Self::Unknown | Self::Repositories(None) => f.write_str("/"),
             Self::Repositories(Some(namespace)) => write!(f, "/{namespace}/"),
             Self::Repository(name) => write!(f, "/{name}"),
-            Self::Image(name, Reference::Tag(tag)) => write!(f, "/{name}:{tag}"),
-            Self::Image(name, Reference::Digest(digest)) => write!(f, "/{name}@{digest}"),
+            Self::Image(name, reference) => write!(f, "/{}", reference.in_repository(name)),
             Self::Download(name, digest) => write!(f, "/-/download/{name}@{digest}"),
             Self::History(name, None) => write!(f, "/-/history/{name}"),
             Self::History(name, Some(tag)) => write!(f, "/-/history/{name}:{tag}"),

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use crate::config::creation_time;
 use crate::text::shown;
-use json::{Event, JsonReader, Listener};
+use json::{Event, JsonReader};
 use sarif::SarifRun;
 
 /// Bytes of a scanner's name.
@@ -103,16 +103,16 @@ const TRIVY: usize = 0;
 const GRYPE: usize = 1;
 
 impl Counter {
-    /// It takes two keys: another document with `Results` must not pass for a scan without findings.
+    /// Notes a key that is typical of a scanner. Recognizing the scanner takes two:
+    /// another document with `Results` must not pass for a scan without findings.
     fn sign(&mut self, scanner: usize, key: u8) {
         self.signs[scanner] |= 1 << key;
         if self.signs[scanner].count_ones() > 1 {
             SCANNERS[scanner].clone_into(&mut self.report.scanner);
         }
     }
-}
 
-impl Listener for Counter {
+    /// Takes each event with its path, such as `/Results/*/Target`. The paths in an embedded document begin anew.
     fn event(&mut self, path: &str, event: Event<'_>) {
         // An in-toto statement, and cosign's predicate `vuln`.
         let path = path.strip_prefix("/predicate").unwrap_or(path);

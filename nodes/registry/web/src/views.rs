@@ -23,35 +23,16 @@ use roadstead_oci::Name;
 #[derive(Debug)]
 pub(crate) struct Count<T> {
     pub value: T,
-    /// The time of the view for which it was begun.
+    /// When the reading began.
     pub began: SystemTime,
     pub(crate) objects: usize,
 }
 
-/// A part of the path above a title.
-#[derive(Debug)]
-struct Crumb {
-    label: String,
-    /// Below the page's own path.
-    path: String,
-}
-
-/// The namespaces that contain a repository, from the outermost.
-fn namespaces_above(name: &Name) -> Vec<Crumb> {
-    let mut parts: Vec<&str> = name.as_str().split('/').collect();
-    let _own = parts.pop();
-    let mut path = String::from("/");
-    let parts = parts.into_iter();
-    parts
-        .map(|part| {
-            path.push_str(part);
-            path.push('/');
-            Crumb {
-                label: part.to_owned(),
-                path: path.clone(),
-            }
-        })
-        .collect()
+/// The last part and the whole name of each namespace that contains a repository, from the outermost.
+fn namespaces_above(name: &Name) -> Vec<(&str, String)> {
+    let parts: Vec<&str> = name.as_str().split('/').collect();
+    let namespace = |depth: usize| (parts[depth - 1], parts[..depth].join("/"));
+    (1..parts.len()).map(namespace).collect()
 }
 
 /// The last part of a name.

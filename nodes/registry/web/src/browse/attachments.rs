@@ -12,7 +12,7 @@ use roadstead_util::Freshness;
 use tokio::time::{Instant, timeout_at};
 
 use super::image_rows::{AT_ONCE, AttachmentSources, REFERRERS};
-use super::{Browser, WAIT};
+use super::{RepositoryReader, WAIT};
 use crate::attachment::{Attachment, AttachmentKind, attachments};
 use crate::manifest::{ArtifactKind, PageManifest};
 use crate::report::{Report, ReportReader};
@@ -30,14 +30,8 @@ const REPORT_BYTES: u64 = 256 << 20;
 /// Bytes after which requests on the same thread get their turn.
 const STEP: usize = 64 << 10;
 
-/// A manifest with attachments, and its name if it is not the image of the view itself.
-pub(super) type Subject = (Digest, Option<String>);
-
-/// A manifest that may be attached.
-pub(super) struct Candidate {
-    pub(super) digest: Digest,
-    pub(super) part: Option<String>,
-}
+/// A manifest, and the platform that it is or belongs to. `None` stands for the whole image of the view.
+pub(super) type Part = (Digest, Option<String>);
 
 #[derive(Debug, Default)]
 pub(super) struct FoundAttachments {
@@ -48,25 +42,22 @@ pub(super) struct FoundAttachments {
     pub(super) is_incomplete: bool,
 }
 
-impl Browser {
-    /// `candidates` are those that the caller knows. With `is_large`, the list of tags may be old.
+impl RepositoryReader {
+    /// Finds the files attached to `subjects`, and adds those in the manifests `candidates`. With `is_large`, the list of tags may be old.
     pub(super) async fn attachments(
         &self,
-        name: &Name,
-        subjects: &[Subject],
-        mut candidates: Vec<Candidate>,
+
+        subjects: &[Part],
+        mut candidates: Vec<Part>,
         (sources, is_large): (&AttachmentSources<'_>, bool),
     ) -> Result<FoundAttachments, RegistryError> {
         for (subject, part) in subjects {
-            let candidate = |digest| Candidate {
-                digest,
-                part: part.clone(),
-            };
-            let tagged = self.attached_tags(name, subject, sources, is_large).await?;
+            let candidate = |digest| (digest, part.clone());
+            let tagged = self.attached_tags(subject, sources, is_large).await?;
             candidates.extend(tagged.into_iter().map(candidate));
             candidates.extend(sources.referrers_of(subject).into_iter().map(candidate));
             if is_large || !sources.is_complete {
-                let pushed = self.content.referrers.pushed(name, subject).await?;
+                let pushed = self.content.referrers.pushed(&self.name, subject).await?;
                 candidates.extend(pushed.into_iter().take(REFERRERS).map(candidate));
             }
         }
@@ -77,8 +68,8 @@ impl Browser {
         let mut seen = HashSet::new();
         // The second round is for the lists of referrers that clients keep under a tag.
         for _ in 0..2 {
-            candidates.retain(|it| seen.insert(it.digest.clone()));
-            candidates = self.read_attachments(name, candidates, &mut found).await?;
+            candidates.retain(|it| seen.insert(it.0.clone()));
+            candidates = self.read_attachments(candidates, &mut found).await?;
         }
         found.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
         let all = found.files.len();
@@ -88,7 +79,7 @@ impl Browser {
             listed.1 <= LISTED
         });
         found.unlisted += all - found.files.len();
-        self.count_findings(name, &mut found).await;
+        self.count_findings(&mut found).await;
         // Some files have turned out to be reports.
         found.files.sort_by_key(|it| (it.kind, Reverse(it.created)));
         Ok(found)
@@ -97,28 +88,24 @@ impl Browser {
     /// The manifests under the tags that name the subject.
     async fn attached_tags(
         &self,
-        name: &Name,
+
         subject: &Digest,
         sources: &AttachmentSources<'_>,
         is_large: bool,
     ) -> Result<Vec<Digest>, RegistryError> {
         let listed = sources.tags.iter().flat_map(|it| it.attached_to(subject));
-        let listed: Vec<_> = listed
-            .map(|(tag, digest)| (tag.clone(), digest.clone()))
-            .collect();
+        let (mut tags, digests): (Vec<_>, Vec<_>) =
+            listed.map(|(tag, it)| (tag.clone(), it.clone())).unzip();
         if !is_large {
-            return Ok(listed.into_iter().map(|(_, digest)| digest).collect());
+            return Ok(digests);
         }
         let start = Tag::of_referrers(subject);
         let usual = ["", ".sig", ".att", ".sbom"].into_iter();
         let usual = usual.filter_map(|ending| format!("{start}{ending}").parse().ok());
-        let tags: Vec<Tag> = usual
-            .chain(listed.into_iter().map(|(tag, _)| tag))
-            .collect();
-        let named: Vec<&Tag> = tags.iter().collect();
-        let targets = self.targets(name, &named).await?;
-        let mut found: Vec<Digest> = targets.into_iter().flatten().collect();
-        let own = self.times.own_images.among(name, &found).await?;
+        tags.splice(..0, usual);
+        let tagged = self.resolve(tags).await?;
+        let mut found: Vec<Digest> = tagged.into_iter().map(|it| it.1).collect();
+        let own = self.times.images_among(&self.name, &found).await?;
         found.retain(|it| it != subject && !own.contains(it));
         Ok(found)
     }
@@ -126,12 +113,12 @@ impl Browser {
     /// Adds the files of these manifests. Returns the manifests that lists of referrers among them name.
     async fn read_attachments(
         &self,
-        name: &Name,
-        candidates: Vec<Candidate>,
+
+        candidates: Vec<Part>,
         found: &mut FoundAttachments,
-    ) -> Result<Vec<Candidate>, RegistryError> {
+    ) -> Result<Vec<Part>, RegistryError> {
         let reads = candidates.into_iter().map(|candidate| async move {
-            let manifest = self.page_manifest(name, &candidate.digest).await?;
+            let manifest = self.page_manifest(&candidate.0).await?;
             Ok::<_, RegistryError>(manifest.map(|it| files_of(&candidate, &it)))
         });
         let reads: Vec<_> = reads.collect();
@@ -157,7 +144,7 @@ impl Browser {
     }
 
     /// A report may be attached under any type, so files of unknown kinds are tried as well.
-    async fn count_findings(&self, name: &Name, found: &mut FoundAttachments) {
+    async fn count_findings(&self, found: &mut FoundAttachments) {
         let deadline = Instant::now() + WAIT;
         let mut tried = 0;
         for attachment in &mut found.files {
@@ -166,7 +153,7 @@ impl Browser {
                 continue;
             };
             tried += 1;
-            match timeout_at(deadline, self.report(name, &file.digest)).await {
+            match timeout_at(deadline, self.report(&file.digest)).await {
                 Ok(Some(stored)) => {
                     if let StoredReport::Counted(report) = &*stored {
                         attachment.kind = AttachmentKind::Report;
@@ -179,17 +166,14 @@ impl Browser {
     }
 
     /// `None` while it is being read.
-    pub(super) async fn report(&self, name: &Name, file: &Digest) -> Option<Arc<StoredReport>> {
-        let key = (name.clone(), file.clone());
+    pub(super) async fn report(&self, file: &Digest) -> Option<Arc<StoredReport>> {
+        let key = (self.name.clone(), file.clone());
         let read = Box::pin(read_report(Arc::clone(&self.content), key.clone()));
-        let stored = self
-            .reports
-            .get(key.clone(), Freshness::Any, read)
-            .await
-            .0?;
+        let reading = self.browser.reports.get(key.clone(), Freshness::Any, read);
+        let stored = reading.await.0?;
         // A mirror may fetch it later.
         if matches!(*stored, StoredReport::Absent) {
-            self.reports.forget(&key);
+            self.browser.reports.forget(&key);
         }
         Some(stored)
     }
@@ -203,17 +187,14 @@ pub(super) enum StoredReport {
     Absent,
 }
 
-fn files_of(candidate: &Candidate, manifest: &PageManifest) -> (Vec<Attachment>, Vec<Candidate>) {
-    let part = || candidate.part.clone();
+fn files_of(candidate: &Part, manifest: &PageManifest) -> (Vec<Attachment>, Vec<Part>) {
+    let part = || candidate.1.clone();
     if manifest.kind == ArtifactKind::Index && manifest.subject.is_none() {
         let listed = manifest.images.iter().take(REFERRERS);
-        let listed = listed.map(|it| Candidate {
-            digest: it.digest.clone(),
-            part: part(),
-        });
+        let listed = listed.map(|it| (it.digest.clone(), part()));
         return (Vec::new(), listed.collect());
     }
-    let files = attachments(&candidate.digest, manifest).into_iter();
+    let files = attachments(&candidate.0, manifest).into_iter();
     (
         files.map(|it| Attachment { part: part(), ..it }).collect(),
         Vec::new(),

@@ -5,13 +5,12 @@ use std::time::SystemTime;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::RegistryError;
-use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::layout;
+use roadstead_oci::Digest;
 use tokio::time::timeout;
 
 use super::attachments::{REPORTS, StoredReport};
 use super::image_rows::AttachmentSources;
-use super::{Browser, READINGS, WAIT};
+use super::{READINGS, RepositoryReader, WAIT};
 use crate::attachment::{AttachmentKind, attachments};
 use crate::manifest::PageManifest;
 use crate::views::repository::ImageRow;
@@ -43,17 +42,17 @@ impl ReportFile {
     }
 }
 
-impl Browser {
+impl RepositoryReader {
     /// Returns whether all reports were read in time.
     pub(super) async fn mark_critical(
         &self,
-        name: &Name,
+
         rows: &mut [ImageRow],
         sources: &AttachmentSources<'_>,
     ) -> Result<bool, RegistryError> {
         let each: Vec<_> = rows
             .iter_mut()
-            .map(|row| self.mark_row(name, row, sources))
+            .map(|row| self.mark_row(row, sources))
             .collect();
         let marking = stream::iter(each).buffer_unordered(READINGS / 2);
         let Ok(marked) = timeout(WAIT, marking.try_collect::<Vec<bool>>()).await else {
@@ -65,11 +64,11 @@ impl Browser {
     /// Takes the highest count: scanners and platforms mostly have the same findings.
     async fn mark_row(
         &self,
-        name: &Name,
+
         row: &mut ImageRow,
         sources: &AttachmentSources<'_>,
     ) -> Result<bool, RegistryError> {
-        let (summary, mut files) = (self.summary(name, &row.digest).await?, Vec::new());
+        let (summary, mut files) = (self.summary(&row.digest).await?, Vec::new());
         let subjects: Vec<&Digest> = summary.parts.iter().chain([&row.digest]).collect();
         for (part, subject) in subjects.into_iter().enumerate() {
             let mut manifests = sources.referrers_of(subject);
@@ -77,8 +76,8 @@ impl Browser {
                 manifests.extend(tags.attached_to(subject).map(|(_, digest)| digest.clone()));
             }
             for manifest in manifests {
-                for file in &self.summary(name, &manifest).await?.reports {
-                    files.push((file.clone(), part, layout::revision_link(name, &manifest)));
+                for file in &self.summary(&manifest).await?.reports {
+                    files.push((file.clone(), part, self.link(&manifest)));
                 }
                 files.sort_by_key(|(file, ..)| file.rank);
                 files.truncate(REPORTS);
@@ -89,11 +88,11 @@ impl Browser {
         }
         // The index of referrers keeps deleted ones.
         let links: Vec<_> = files.iter().map(|(.., link)| link.clone()).collect();
-        let mut exist = self.backend.store.which_exist(&links).await?.into_iter();
+        let mut exist = self.store().which_exist(&links).await?.into_iter();
         files.retain(|_| exist.next() == Some(true));
         let mut scans = Vec::new();
         for (file, part, _) in files {
-            let Some(stored) = self.report(name, &file.digest).await else {
+            let Some(stored) = self.report(&file.digest).await else {
                 return Ok(false);
             };
             if let StoredReport::Counted(it) = &*stored {

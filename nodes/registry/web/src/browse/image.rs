@@ -2,23 +2,23 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{Missing, RegistryError};
-use roadstead_oci::{Digest, Manifest, Name, Reference};
+use roadstead_oci::{Digest, Manifest, Reference};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
-use roadstead_util::Freshness;
 use tokio::time::timeout;
 
-use super::attachments::{Candidate, Subject};
+use super::attachments::Part;
 use super::image_list::ListedImage;
 use super::image_rows::AT_ONCE;
 use super::image_summary::old_format;
+use super::tag_page::freshness;
 use super::tagged_images::TaggedImages;
-use super::{Browser, WAIT};
+use super::{RepositoryReader, WAIT, read_all};
 use crate::about::About;
 use crate::attachment::chart_signature;
 use crate::manifest::{ArtifactKind, PageManifest};
 use crate::text::{NAME, shown};
-use crate::views::image::{ImageContent, ParentIndex, PlatformRow, WHOLE_INDEX};
+use crate::views::image::{ImageContent, PlatformRow, WHOLE_INDEX};
 
 /// Images of an index that are shown.
 const PLATFORMS: usize = 64;
@@ -29,18 +29,16 @@ const TAGS: usize = 100;
 /// The newest images among which the index of a platform is looked for.
 const SEARCHED: usize = 200;
 
-impl Browser {
+impl RepositoryReader {
     /// `index` is the image whose view the visitor came from.
     pub(crate) async fn image(
         &self,
-        name: &Name,
+
         reference: &Reference,
         index: Option<&Digest>,
     ) -> Result<ImageContent, RegistryError> {
-        let (mut image, known) = tokio::try_join!(
-            Box::pin(self.own_content(name, reference)),
-            self.known_tags(name)
-        )?;
+        let (mut image, known) =
+            tokio::try_join!(Box::pin(self.own_content(reference)), self.known_tags())?;
         let tags = known.list.as_ref().map(|list| &list.tags);
         image.is_large = known.note.is_some();
         image.are_tags_known = tags.is_some();
@@ -54,7 +52,7 @@ impl Browser {
             image.tags.shown.push(tag.clone());
             image.tags.all = image.tags.all.max(image.tags.shown.len());
             // The list has counted the tag, unless it is newer.
-            if image.tags.immutable.count == 0 && self.content.tags.is_protected(name, tag) {
+            if image.tags.immutable.count == 0 && self.content.tags.is_protected(&self.name, tag) {
                 image.tags.immutable.add(tag);
             }
             if !image
@@ -70,75 +68,64 @@ impl Browser {
         if listed.is_none() && matches!(reference, Reference::Digest(_)) {
             let named = tags.and_then(|it| it.subject(&image.digest));
             image.subject = image.subject.take().or_else(|| named.cloned());
-            parent = self.parent(name, &image.digest, index, tags).await?;
+            parent = self.parent(&image.digest, index, tags).await?;
         }
         let (subjects, candidates) = attachment_places(&image, parent.as_ref());
-        let freshness = if image.is_large {
-            Freshness::Last(WAIT)
-        } else {
-            Freshness::Now
-        };
-        let sources = self.attachment_sources(name, tags, freshness).await;
-        let found = self.attachments(name, &subjects, candidates, (&sources, image.is_large));
+        let freshness = freshness(image.is_large, WAIT);
+        let sources = self.attachment_sources(tags, freshness).await;
+        let found = self.attachments(&subjects, candidates, (&sources, image.is_large));
         let found = Box::pin(found).await?;
         image.attachments.extend(found.files);
         (image.unlisted, image.is_incomplete) = (found.unlisted, found.is_incomplete);
         image.parent = parent.map(|(digest, _)| {
             let first = tags.and_then(|it| it.images.find(&digest)?.tags.first());
-            ParentIndex {
-                tag: first.map(|(_, tag)| tag.clone()),
-                digest,
-            }
+            first.map_or(Reference::Digest(digest), |it| Reference::Tag(it.1.clone()))
         });
         if image.is_large {
-            self.times.refresh(name);
+            self.times.refresh(&self.name);
         }
         Ok(image)
     }
 
     /// What the manifest, its configuration and its platforms say.
-    async fn own_content(
-        &self,
-        name: &Name,
-        reference: &Reference,
-    ) -> Result<ImageContent, RegistryError> {
-        let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
+    async fn own_content(&self, reference: &Reference) -> Result<ImageContent, RegistryError> {
+        let unknown = |why| RegistryError::manifest_unknown(&self.name, reference, why);
         let (digest, link) = match reference {
-            Reference::Digest(digest) => (digest.clone(), layout::revision_link(name, digest)),
+            Reference::Digest(digest) => (digest.clone(), self.link(digest)),
             Reference::Tag(tag) => {
-                let link = layout::tag_current(name, tag);
-                let digest = self.backend.read_link(&link).await?;
+                let link = layout::tag_current(&self.name, tag);
+                let digest = self.backend().read_link(&link).await?;
                 (digest.ok_or_else(|| unknown(Missing::TagUnknown))?, link)
             }
         };
-        let bytes = self.manifest_bytes(name, &digest).await?;
+        let bytes = self.manifest_bytes(&digest).await?;
         let bytes = bytes.ok_or_else(|| unknown(Missing::NotInRepository))?;
         let media_type = Manifest::content_type(&bytes);
         let format = old_format(&media_type).unwrap_or(&media_type);
         let mut image = ImageContent::new(digest, shown(format, NAME));
         let manifest = PageManifest::parse(&bytes);
         drop(bytes);
-        image.pushed = self.backend.store.modified(&link).await?;
+        image.pushed = self.store().modified(&link).await?;
         if let Reference::Tag(tag) = reference {
-            let history = Box::pin(self.backend.journal.push_times(name, Some(tag)));
+            let history = Box::pin(self.backend().journal.push_times(&self.name, Some(tag)));
             let (records, history) = tokio::join!(self.times.records(), history);
             image.pushed_by = history.pushed_by(tag, &image.digest);
             image.pushed = records.push_time(&history, (tag, &image.digest), image.pushed);
         }
         self.content.pulls.reload().await;
-        let summary = self.summary(name, &image.digest).await?;
+        let summary = self.summary(&image.digest).await?;
         image.pulled = self.last_pull(&summary);
         let Some(manifest) = manifest else {
             return Ok(image);
         };
-        image.platforms = self.platform_rows(name, &manifest).await?;
+        image.platforms = self.platform_rows(&manifest).await?;
         // An index has no configuration, so that of its first platform speaks for it.
         let first = match image.platforms.iter().find(|it| it.size.is_some()) {
-            Some(first) => self.page_manifest(name, &first.digest).await?,
+            Some(first) => self.page_manifest(&first.digest).await?,
             None => None,
         };
         let described = first.as_ref().unwrap_or(&manifest);
-        image.config = self.image_config(name, described).await?;
+        image.config = self.image_config(described).await?;
         image.about = About::new(
             &[&manifest.annotations, &described.annotations],
             image.config.as_ref(),
@@ -151,13 +138,9 @@ impl Browser {
         Ok(image)
     }
 
-    async fn platform_rows(
-        &self,
-        name: &Name,
-        index: &PageManifest,
-    ) -> Result<Vec<PlatformRow>, RegistryError> {
+    async fn platform_rows(&self, index: &PageManifest) -> Result<Vec<PlatformRow>, RegistryError> {
         let rows = index.platforms().take(PLATFORMS).map(|link| async move {
-            let summary = self.summary(name, &link.digest).await?;
+            let summary = self.summary(&link.digest).await?;
             let platform = link.platform.as_ref().or_else(|| summary.platforms.first());
             let label = Some(&summary.label).filter(|it| summary.kind.is_some() && !it.is_empty());
             Ok::<_, RegistryError>(PlatformRow {
@@ -170,8 +153,7 @@ impl Browser {
                 is_stored: summary.kind.is_some(),
             })
         });
-        let rows: Vec<_> = rows.collect();
-        let mut rows: Vec<PlatformRow> = stream::iter(rows).buffered(AT_ONCE).try_collect().await?;
+        let mut rows = read_all(rows).await?;
         // Attachments name their platform, and an index may have one twice: with gzip and with zstd.
         let names: Vec<String> = rows.iter().map(|it| it.platform.clone()).collect();
         for row in &mut rows {
@@ -185,7 +167,7 @@ impl Browser {
     /// An index that contains the manifest.
     async fn parent(
         &self,
-        name: &Name,
+
         digest: &Digest,
         named: Option<&Digest>,
         tags: Option<&TaggedImages>,
@@ -194,25 +176,22 @@ impl Browser {
         if let (None, Some(tags)) = (named, tags) {
             let all = tags.images.all();
             let newest = &all[..all.len().min(SEARCHED)];
-            let found = timeout(WAIT, self.find_index(name, digest, newest)).await;
+            let found = timeout(WAIT, self.find_index(digest, newest)).await;
             index = found.ok().transpose()?.flatten();
         }
         let Some(index) = index else { return Ok(None) };
-        let manifest = self.page_manifest(name, &index).await?;
+        let manifest = self.page_manifest(&index).await?;
         let manifest = manifest.filter(|it| it.images.iter().any(|part| part.digest == *digest));
         Ok(manifest.map(|it| (index, it)))
     }
 
     async fn find_index(
         &self,
-        name: &Name,
+
         part: &Digest,
         images: &[ListedImage],
     ) -> Result<Option<Digest>, RegistryError> {
-        let reads: Vec<_> = images
-            .iter()
-            .map(|it| self.summary(name, &it.digest))
-            .collect();
+        let reads: Vec<_> = images.iter().map(|it| self.summary(&it.digest)).collect();
         let mut summaries = stream::iter(reads).buffered(AT_ONCE);
         for image in images {
             let summary = summaries.try_next().await?;
@@ -228,7 +207,7 @@ impl Browser {
 fn attachment_places(
     image: &ImageContent,
     parent: Option<&(Digest, PageManifest)>,
-) -> (Vec<Subject>, Vec<Candidate>) {
+) -> (Vec<Part>, Vec<Part>) {
     let mut subjects = vec![(image.digest.clone(), None)];
     subjects.extend(
         image
@@ -249,10 +228,8 @@ fn attachment_places(
         let subject = subjects
             .iter()
             .find(|(it, _)| Some(it) == link.attested.as_ref());
-        (own.is_some() || subject.is_some()).then(|| Candidate {
-            digest: link.digest.clone(),
-            part: subject.and_then(|(_, part)| part.clone()),
-        })
+        (own.is_some() || subject.is_some())
+            .then(|| (link.digest.clone(), subject.and_then(|it| it.1.clone())))
     });
     let candidates = candidates.collect();
     subjects.extend(parent.map(|(it, _)| (it.clone(), Some(WHOLE_INDEX.to_owned()))));

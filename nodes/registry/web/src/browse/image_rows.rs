@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{RegistryError, RepositorySubjects, link_digest};
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Tag};
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::Freshness;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::image_list::ListedImage;
 use super::image_summary::ImageSummary;
 use super::tagged_images::TaggedImages;
-use super::{Browser, WAIT};
+use super::{RepositoryReader, WAIT, read_all};
 use crate::views::marks::Attached;
 use crate::views::repository::ImageRow;
 
@@ -46,7 +46,7 @@ impl AttachmentSources<'_> {
     }
 }
 
-/// A manifest that gives a mark to a row, unless it was deleted.
+/// An attached signature or SBOM. The row of its image gets a badge for it, unless it was deleted.
 struct Giver {
     /// The image, or one of its platforms.
     subject: Digest,
@@ -55,16 +55,17 @@ struct Giver {
     link: Option<StorePath>,
 }
 
-impl Browser {
+impl RepositoryReader {
     pub(super) async fn attachment_sources<'a>(
         &self,
-        name: &Name,
+
         tags: Option<&'a TaggedImages>,
         freshness: Freshness,
     ) -> AttachmentSources<'a> {
-        let (content, of) = (Arc::clone(&self.content), name.clone());
+        let (content, of) = (Arc::clone(&self.content), self.name.clone());
         let read = async move { content.referrers.index_of(&of).await };
-        let (index, is_current) = self.subjects.get(name.clone(), freshness, read).await;
+        let indexes = &self.browser.subjects;
+        let (index, is_current) = indexes.get(self.name.clone(), freshness, read).await;
         AttachmentSources {
             tags,
             is_complete: tags.is_some()
@@ -77,7 +78,7 @@ impl Browser {
     /// Rows without marks. Manifests that take longer than `within` stay unread.
     pub(super) async fn image_rows(
         &self,
-        name: &Name,
+
         images: &[&ListedImage],
         filter: &str,
         within: Option<Duration>,
@@ -87,47 +88,37 @@ impl Browser {
         let rows = images.iter().map(|image| async move {
             let digest = &image.digest;
             let summary = match deadline {
-                None => Some(self.summary(name, digest).await?),
-                Some(deadline) if deadline <= Instant::now() => self.summaries.known(name, digest),
-                Some(deadline) => timeout_at(deadline, self.summary(name, digest))
+                None => Some(self.summary(digest).await?),
+                Some(deadline) if deadline <= Instant::now() => self.known_summary(digest),
+                Some(deadline) => timeout_at(deadline, self.summary(digest))
                     .await
                     .ok()
                     .transpose()?,
             };
             let (is_unread, summary) = (summary.is_none(), summary.unwrap_or_default());
-            let label = if is_unread {
-                "not read yet"
-            } else {
-                &summary.label
-            };
             Ok::<_, RegistryError>(ImageRow {
                 digest: digest.clone(),
                 tags: image.shown_tags(filter, TAGS),
                 pushed: image.pushed,
                 pulled: self.last_pull(&summary),
                 is_unread,
-                label: label.to_owned(),
+                label: summary.label.clone(),
                 size: summary.size,
                 platforms: summary.platforms.clone(),
                 attached: summary.carries,
                 untagged: image.untagged,
             })
         });
-        let rows: Vec<_> = rows.collect();
-        stream::iter(rows).buffered(AT_ONCE).try_collect().await
+        read_all(rows).await
     }
 
     /// The manifests that these tags have now.
-    pub(super) async fn targets(
-        &self,
-        name: &Name,
-        tags: &[&Tag],
-    ) -> Result<Vec<Option<Digest>>, RegistryError> {
+    async fn targets(&self, tags: &[&Tag]) -> Result<Vec<Option<Digest>>, RegistryError> {
         let links: Vec<StorePath> = tags
             .iter()
-            .map(|tag| layout::tag_current(name, tag))
+            .map(|tag| layout::tag_current(&self.name, tag))
             .collect();
-        let store = &self.backend.store;
+        let store = self.store();
         let reads = links
             .chunks(LINKS)
             .map(|some| store.get_each(some, layout::LINK_LIMIT));
@@ -138,14 +129,20 @@ impl Browser {
             .collect()
     }
 
-    /// Takes the tags out of the rows that were deleted or moved since they were listed, and rows without another tag.
-    pub(super) async fn confirm_tags(
+    /// The tags that still exist, with their manifests.
+    pub(super) async fn resolve(
         &self,
-        name: &Name,
-        rows: &mut Vec<ImageRow>,
-    ) -> Result<(), RegistryError> {
+        tags: Vec<Tag>,
+    ) -> Result<Vec<(Tag, Digest)>, RegistryError> {
+        let targets = self.targets(&Vec::from_iter(&tags)).await?;
+        let found = tags.into_iter().zip(targets);
+        Ok(found.filter_map(|(tag, it)| Some((tag, it?))).collect())
+    }
+
+    /// Takes the tags out of the rows that were deleted or moved since they were listed, and rows without another tag.
+    pub(super) async fn confirm_tags(&self, rows: &mut Vec<ImageRow>) -> Result<(), RegistryError> {
         let tags: Vec<&Tag> = rows.iter().flat_map(|row| &row.tags.shown).collect();
-        let mut targets = self.targets(name, &tags).await?.into_iter();
+        let mut targets = self.targets(&tags).await?.into_iter();
         rows.retain_mut(|ImageRow { tags, digest, .. }| {
             let before = tags.shown.len();
             tags.shown
@@ -159,22 +156,18 @@ impl Browser {
     /// Marks the rows that have a signature, an SBOM or critical findings. Returns whether all attachments were read in time.
     pub(super) async fn mark_rows(
         &self,
-        name: &Name,
+
         rows: &mut [ImageRow],
         sources: &AttachmentSources<'_>,
     ) -> Result<bool, RegistryError> {
-        let each = rows
-            .iter()
-            .map(|row| self.givers(name, &row.digest, sources));
-        let each: Vec<_> = each.collect();
-        let reading = stream::iter(each).buffered(AT_ONCE).try_collect::<Vec<_>>();
-        let Ok(found) = timeout(WAIT, reading).await else {
+        let each = rows.iter().map(|row| self.givers(&row.digest, sources));
+        let Ok(found) = timeout(WAIT, read_all(each)).await else {
             return Ok(false);
         };
         let found = found?;
         let links = found.iter().flat_map(|(_, givers)| givers);
         let links: Vec<StorePath> = links.filter_map(|it| it.link.clone()).collect();
-        let mut exist = self.backend.store.which_exist(&links).await?.into_iter();
+        let mut exist = self.store().which_exist(&links).await?.into_iter();
         for (row, (summary, mut givers)) in rows.iter_mut().zip(found) {
             givers.retain(|it| it.link.is_none() || exist.next() == Some(true));
             let is_signed = |subject: &Digest| {
@@ -187,16 +180,16 @@ impl Browser {
                 || (!parts.is_empty() && !summary.has_more_parts && parts.iter().all(is_signed));
             row.attached.sbom |= givers.iter().any(|it| it.gives.sbom);
         }
-        Ok(Box::pin(self.mark_critical(name, rows, sources)).await? && sources.is_complete)
+        Ok(Box::pin(self.mark_critical(rows, sources)).await? && sources.is_complete)
     }
 
     async fn givers(
         &self,
-        name: &Name,
+
         image: &Digest,
         sources: &AttachmentSources<'_>,
     ) -> Result<(Arc<ImageSummary>, Vec<Giver>), RegistryError> {
-        let summary = self.summary(name, image).await?;
+        let summary = self.summary(image).await?;
         let mut givers = Vec::new();
         let subjects: Vec<&Digest> = summary.parts.iter().chain([image]).collect();
         for subject in subjects {
@@ -213,12 +206,12 @@ impl Browser {
                 .tags
                 .map(|it| it.attached_to(subject).collect::<Vec<_>>());
             for (_, digest) in tags.unwrap_or_default() {
-                add(self.summary(name, digest).await?.gives, None);
+                add(self.summary(digest).await?.gives, None);
             }
             for some in sources.referrers_of(subject).chunks(REFERRERS_AT_ONCE) {
-                let reads: Vec<_> = some.iter().map(|it| self.summary(name, it)).collect();
+                let reads: Vec<_> = some.iter().map(|it| self.summary(it)).collect();
                 for (digest, referrer) in some.iter().zip(try_join_all(reads).await?) {
-                    add(referrer.gives, Some(layout::revision_link(name, digest)));
+                    add(referrer.gives, Some(self.link(digest)));
                 }
             }
         }

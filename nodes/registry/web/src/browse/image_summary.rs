@@ -1,34 +1,32 @@
 //! What lists show of an image. It never changes, so it is remembered: a list costs its manifests once, and the cache for
 //! pulls is left alone.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use lru::LruCache;
-use parking_lot::Mutex;
-use roadstead_content::RegistryError;
-use roadstead_oci::{Digest, Manifest, Name};
+use roadstead_content::{ManifestContent, RegistryError};
+use roadstead_oci::{Digest, Manifest};
 use roadstead_repository::ManifestKey;
+use roadstead_storage_driver::layout;
 use tokio::time::Instant;
 
-use super::Browser;
+use super::RepositoryReader;
 use super::findings::ReportFile;
-use crate::about::About;
+use crate::about::{About, parse_config};
 use crate::attachment::{attachments, chart_signature, label};
 use crate::config::ImageConfig;
 use crate::manifest::{ArtifactKind, PageManifest};
 use crate::text::shown;
 use crate::views::marks::Attached;
 
+/// Bytes of a configuration. Those of images with a long history have some tens of kilobytes.
+const CONFIG_BYTES: usize = 1 << 20;
+
 /// Images of an index that are read for its size. Docker's official images have about ten.
 const IMAGES: usize = 16;
 
 /// Bytes of a description.
 const DESCRIPTION: usize = 300;
-
-/// About ten megabytes.
-const REMEMBERED: NonZeroUsize = NonZeroUsize::new(20_000).expect("more than none");
 
 /// A mirror fetches platforms and configurations when a client asks for them, so a summary without one is made again.
 const INCOMPLETE_FOR: Duration = Duration::from_secs(10);
@@ -48,7 +46,7 @@ pub(super) struct ImageSummary {
     pub(super) has_more_parts: bool,
     /// What it carries itself: the SBOM of a build, the signature of a chart.
     pub(super) carries: Attached,
-    /// What it gives to an image that it is attached to.
+    /// The badges that an image gets if this manifest is attached to it.
     pub(super) gives: Attached,
     /// Its files that may be reports about that image.
     pub(super) reports: Vec<ReportFile>,
@@ -58,33 +56,22 @@ pub(super) struct ImageSummary {
     expires: Option<Instant>,
 }
 
-/// By repository as well, since a manifest is only readable in a repository that contains it.
-#[derive(Debug)]
-pub(super) struct ImageSummaries(Mutex<LruCache<(Name, Digest), Arc<ImageSummary>>>);
-
-impl Default for ImageSummaries {
-    fn default() -> Self {
-        Self(Mutex::new(LruCache::new(REMEMBERED)))
-    }
-}
-
-impl ImageSummaries {
-    pub(super) fn known(&self, name: &Name, digest: &Digest) -> Option<Arc<ImageSummary>> {
-        let known = self.0.lock().get(&(name.clone(), digest.clone())).cloned();
+impl RepositoryReader {
+    pub(super) fn known_summary(&self, digest: &Digest) -> Option<Arc<ImageSummary>> {
+        let key = (self.name.clone(), digest.clone());
+        let known = self.browser.summaries.lock().get(&key).cloned();
         known.filter(|it| it.expires.is_none_or(|it| it > Instant::now()))
     }
-}
 
-impl Browser {
     pub(super) async fn summary(
         &self,
-        name: &Name,
+
         digest: &Digest,
     ) -> Result<Arc<ImageSummary>, RegistryError> {
-        if let Some(known) = self.summaries.known(name, digest) {
+        if let Some(known) = self.known_summary(digest) {
             return Ok(known);
         }
-        let bytes = self.manifest_bytes(name, digest).await?;
+        let bytes = self.manifest_bytes(digest).await?;
         let Some(manifest) = bytes.as_ref().and_then(|it| PageManifest::parse(it)) else {
             let label = bytes.and_then(|it| old_format(&Manifest::content_type(&it)));
             let label = label.unwrap_or("unreadable manifest");
@@ -95,9 +82,9 @@ impl Browser {
             }));
         };
         drop(bytes);
-        let summary = Arc::new(Box::pin(self.summarize(name, digest, manifest)).await?);
-        let key = (name.clone(), digest.clone());
-        self.summaries.0.lock().put(key, Arc::clone(&summary));
+        let summary = Arc::new(Box::pin(self.summarize(digest, manifest)).await?);
+        let key = (self.name.clone(), digest.clone());
+        self.browser.summaries.lock().put(key, Arc::clone(&summary));
         Ok(summary)
     }
 
@@ -110,7 +97,7 @@ impl Browser {
 
     async fn summarize(
         &self,
-        name: &Name,
+
         digest: &Digest,
         manifest: PageManifest,
     ) -> Result<ImageSummary, RegistryError> {
@@ -122,7 +109,9 @@ impl Browser {
         let manifests = parts.iter().chain([digest]);
         let mut summary = ImageSummary {
             label: label(&manifest),
-            manifests: manifests.map(|it| ManifestKey::of(name, it)).collect(),
+            manifests: manifests
+                .map(|it| ManifestKey::of(&self.name, it))
+                .collect(),
             carries: Attached::of(chart_signature(digest, &manifest).as_slice()),
             gives: Attached::of(&attachments(digest, &manifest)),
             reports: ReportFile::all_in(digest, &manifest),
@@ -135,11 +124,11 @@ impl Browser {
         let config = if manifest.kind == ArtifactKind::Index {
             let platforms = manifest.platforms().filter_map(|it| it.platform.clone());
             summary.platforms = platforms.take(IMAGES).collect();
-            is_complete = self.add_parts(name, &manifest, &mut summary).await?;
+            is_complete = self.add_parts(&manifest, &mut summary).await?;
             None
         } else {
             summary.size = Some(manifest.size());
-            self.image_config(name, &manifest).await?
+            self.image_config(&manifest).await?
         };
         let platform = config.as_ref().map(|it| it.platform.clone());
         summary
@@ -156,7 +145,7 @@ impl Browser {
     /// Adds what the manifests of an index say. Returns whether the repository has them all.
     async fn add_parts(
         &self,
-        name: &Name,
+
         index: &PageManifest,
         summary: &mut ImageSummary,
     ) -> Result<bool, RegistryError> {
@@ -168,7 +157,7 @@ impl Browser {
             .chain(attestations.take(IMAGES));
         let links: Vec<_> = links.collect();
         for link in links {
-            match self.page_manifest(name, &link.digest).await? {
+            match self.page_manifest(&link.digest).await? {
                 None => is_complete = false,
                 Some(part) if link.is_attestation => {
                     summary.carries.sbom |= Attached::of(&attachments(&link.digest, &part)).sbom;
@@ -176,7 +165,7 @@ impl Browser {
                 Some(part) if part.kind == ArtifactKind::Index => {}
                 Some(part) => {
                     if summary.size.is_none() {
-                        let config = self.image_config(name, &part).await?;
+                        let config = self.image_config(&part).await?;
                         summary.description = description(&part, config.as_ref());
                     }
                     summary.size = summary.size.max(Some(part.size()));
@@ -196,4 +185,49 @@ pub(super) fn old_format(media_type: &str) -> Option<&'static str> {
 fn description(manifest: &PageManifest, config: Option<&ImageConfig>) -> Option<String> {
     let about = About::new(&[&manifest.annotations], config);
     about.description.map(|it| shown(&it.value, DESCRIPTION))
+}
+
+/// Manifests and configurations, read past the cache for pulls.
+impl RepositoryReader {
+    /// `None` if the repository does not contain it, or if it is no manifest of version 2.
+    pub(super) async fn page_manifest(
+        &self,
+
+        digest: &Digest,
+    ) -> Result<Option<PageManifest>, RegistryError> {
+        let bytes = self.manifest_bytes(digest).await?;
+        Ok(bytes.and_then(|bytes| PageManifest::parse(&bytes)))
+    }
+
+    /// `None` if the repository does not contain it.
+    pub(super) async fn manifest_bytes(
+        &self,
+
+        digest: &Digest,
+    ) -> Result<Option<ManifestContent>, RegistryError> {
+        match self.backend().linked_manifest(&self.name, digest).await? {
+            Some(stored) => self.content.manifests.reader.peek(&stored).await,
+            None => Ok(None),
+        }
+    }
+
+    /// `None` for other content than images, charts and models, and for a configuration that is missing or too long.
+    pub(super) async fn image_config(
+        &self,
+
+        manifest: &PageManifest,
+    ) -> Result<Option<ImageConfig>, RegistryError> {
+        let config = manifest.config.as_ref();
+        let Some(config) = config.filter(|_| !matches!(manifest.kind, ArtifactKind::Other(_)))
+        else {
+            return Ok(None);
+        };
+        let linked = self.backend().linked_blob(&self.name, &config.digest);
+        let Some(stored) = linked.await? else {
+            return Ok(None);
+        };
+        let data = layout::blob_data(&stored);
+        let bytes = self.store().get_lenient(&data, CONFIG_BYTES).await?;
+        Ok(bytes.and_then(|bytes| parse_config(&manifest.kind, &bytes)))
+    }
 }

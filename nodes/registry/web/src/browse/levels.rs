@@ -1,40 +1,16 @@
 //! Repositories as a tree: the names directly below a namespace, a page at a time.
 
-use std::collections::BTreeMap;
-
 use roadstead_content::{RegistryError, RepositoryFilter};
 use roadstead_oci::Name;
 
 use super::{Browser, ROWS};
-use crate::views::repositories::{Amount, Folder};
+use crate::views::repositories::{Amount, Folder, Listing};
 
 /// Repositories that are read together. A namespace with more is counted up to here and skipped.
 const BATCH: usize = 25;
 
 /// Sorts after all names below a namespace.
 const LAST: char = '~';
-
-/// Repositories and namespaces below a namespace.
-#[derive(Debug, Default)]
-pub(crate) struct RepositoryLevel {
-    pub folders: Vec<Folder>,
-    pub repositories: Vec<Name>,
-    /// Where the next page begins.
-    pub next: Option<String>,
-}
-
-impl RepositoryLevel {
-    /// The repositories by namespace, those without one first.
-    pub(crate) fn by_namespace(names: Vec<Name>) -> BTreeMap<Option<Name>, Vec<Name>> {
-        let mut groups: BTreeMap<Option<Name>, Vec<Name>> = BTreeMap::new();
-        for name in names {
-            let above = name.as_str().rsplit_once('/');
-            let above = above.and_then(|(above, _)| above.parse().ok());
-            groups.entry(above).or_default().push(name);
-        }
-        groups
-    }
-}
 
 impl Browser {
     /// The entries below a namespace and after `after`: all repositories, if they fit on one page, else one level of
@@ -44,19 +20,19 @@ impl Browser {
         namespace: Option<&Name>,
         after: &str,
         shown: &dyn RepositoryFilter,
-    ) -> Result<RepositoryLevel, RegistryError> {
+    ) -> Result<Listing, RegistryError> {
         let catalog = &self.content.catalog;
         if after.is_empty() {
             let all = catalog.list_below(namespace, "", ROWS, shown).await?;
             if !all.more {
-                return Ok(RepositoryLevel {
+                return Ok(Listing {
                     repositories: all.items,
-                    ..RepositoryLevel::default()
+                    ..Listing::default()
                 });
             }
         }
         let beginning = namespace.map_or_else(String::new, |namespace| format!("{namespace}/"));
-        let (mut level, mut last) = (RepositoryLevel::default(), after.to_owned());
+        let (mut level, mut last) = (Listing::default(), after.to_owned());
         loop {
             let rows = level.folders.len() + level.repositories.len();
             if rows >= ROWS {
@@ -92,7 +68,7 @@ impl Browser {
     }
 }
 
-impl RepositoryLevel {
+impl Listing {
     fn add(&mut self, beginning: &str, name: Name) {
         let rest = name.as_str().strip_prefix(beginning).unwrap_or_default();
         let Some((component, _)) = rest.split_once('/') else {

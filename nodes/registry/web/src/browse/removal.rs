@@ -1,15 +1,15 @@
-//! What a deletion would remove. The answers are read for the question, not taken from an old list.
+//! What a deletion would remove. It is read from the store for each confirmation page, since a cached list may be outdated.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use roadstead_content::{RegistryError, RepositoryImages};
-use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_repository::{DigestId, Hold, manifests_to_delete};
+use roadstead_oci::{Algorithm, Digest, Tag};
+use roadstead_repository::{DigestId, Hold, manifests_to_delete, tag_names};
 use roadstead_tag_rules::subject_of;
 
-use super::{Browser, ROWS};
+use super::{ROWS, RepositoryReader};
 use crate::views::deletion::{SelectedImage, SelectedTag};
 use crate::views::repositories::Amount;
 
@@ -29,7 +29,7 @@ pub(crate) struct RemovalPlan {
 }
 
 impl RemovalPlan {
-    /// Identifies what goes.
+    /// A hash of the manifests and tags to delete. A confirmation counts only while it is unchanged.
     pub(crate) fn fingerprint(&self) -> Digest {
         let manifests = self.manifests.iter().map(Digest::as_str);
         let named: Vec<&str> = manifests.chain(self.tags.iter().map(Tag::as_str)).collect();
@@ -37,18 +37,19 @@ impl RemovalPlan {
     }
 }
 
-impl Browser {
+impl RepositoryReader {
     /// The newest tags and the number of all. By name, if the store cannot tell the times soon enough.
     pub(crate) async fn newest_tags(
         &self,
-        name: &Name,
+
         limit: usize,
     ) -> Result<(Vec<SelectedTag>, Amount), RegistryError> {
         let selected = |tag: &Tag, digest: &Digest| SelectedTag {
             tag: tag.clone(),
             digest: digest.clone(),
         };
-        if let Some(list) = self.times.current(name).await?.filter(|it| !it.is_too_long) {
+        let list = self.times.current(&self.name).await?;
+        if let Some(list) = list.filter(|it| !it.is_too_long) {
             let mut all: Vec<_> = list.tags.all().collect();
             all.sort_by_cached_key(|(pushed, tag, _)| {
                 Reverse((subject_of(tag).is_none(), *pushed, *tag))
@@ -60,16 +61,11 @@ impl Browser {
             let (counted, more) = (all.len(), false);
             return Ok((tags.collect(), Amount { counted, more }));
         }
-        let names = self.tag_names(name, None, ROWS + 1).await?;
-        let tags: Vec<Tag> = names
-            .iter()
-            .filter_map(|it| it.name.parse().ok())
-            .take(limit)
-            .collect();
-        let tags: Vec<&Tag> = tags.iter().collect();
-        let targets = self.targets(name, &tags).await?;
-        let tags = tags.into_iter().zip(targets);
-        let tags = tags.filter_map(|(tag, digest)| Some(selected(tag, &digest?)));
+        let names = tag_names(self.store(), &self.name, None, ROWS + 1).await?;
+        let tags = names.iter().filter_map(|it| it.name.parse().ok());
+        let tags: Vec<Tag> = tags.take(limit).collect();
+        let tags = self.resolve(tags).await?;
+        let tags = tags.iter().map(|(tag, digest)| selected(tag, digest));
         let (counted, more) = (names.len().min(ROWS), names.len() > ROWS);
         Ok((tags.collect(), Amount { counted, more }))
     }
@@ -77,11 +73,11 @@ impl Browser {
     /// The tags that the rows of these images stand for under this filter. `None` if they are not known soon enough.
     pub(crate) async fn tags_of(
         &self,
-        name: &Name,
+
         images: &[Digest],
         filter: &str,
     ) -> Result<Option<Vec<SelectedTag>>, RegistryError> {
-        let Some(list) = self.known_tags(name).await?.list else {
+        let Some(list) = self.known_tags().await?.list else {
             return Ok(None);
         };
         let images = images.iter().filter_map(|it| list.tags.images.find(it));
@@ -98,16 +94,16 @@ impl Browser {
     /// Considers all manifests of the repository: any of them may be an index that contains a selected one.
     pub(crate) async fn removal_plan(
         &self,
-        name: &Name,
+
         selected: &[Digest],
     ) -> Result<RemovalPlan, RegistryError> {
         // A new reader reads the records after the tags: retention lists a tag before it removes it.
-        let read = self.content.image_reader().read_indexed(name).await?;
+        let read = self.content.image_reader().read_indexed(&self.name).await?;
         let (view, inventory, linked) = (&read.view, &read.inventory, read.view.linked());
         let id_of = |digest: &Digest| inventory.digests.find(digest);
         let mut roots: Vec<DigestId> = selected.iter().filter_map(id_of).collect();
         roots.retain(|id| linked.contains(id) || view.roots.tagged.contains(id));
-        let deleted = self.manifests_to_delete(name, &read, &roots).await?;
+        let deleted = self.manifests_to_delete(&read, &roots).await?;
         // Also an index whose link is lost, or was written after the listing.
         let unlinked = view.implied.tagged.iter().map(|id| (*id, *id));
         let all = view.revisions.iter().map(|it| (it.name, it.content));
@@ -146,7 +142,7 @@ impl Browser {
     /// The roots, and all that belongs to them and to nothing else.
     async fn manifests_to_delete(
         &self,
-        name: &Name,
+
         read: &RepositoryImages,
         roots: &[DigestId],
     ) -> Result<HashSet<DigestId>, RegistryError> {
@@ -166,7 +162,7 @@ impl Browser {
             .iter()
             .filter(|it| it.1.is_some() && reached.contains(&it.0));
         let named: Vec<Digest> = named.map(|it| digests.digest(it.0)).collect();
-        let images = self.times.own_images.among(name, &named).await?;
+        let images = self.times.images_among(&self.name, &named).await?;
         for (id, subject) in &mut tags {
             subject.take_if(|_| images.contains(&digests.digest(*id)));
         }

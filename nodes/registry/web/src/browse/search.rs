@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Browser, ROWS};
 use crate::search_query::SearchQuery;
+use crate::views::repositories::Listing;
 
 /// A search without an index reads every name. After this time it shows what it found, and can be continued.
 const WITHIN: Duration = Duration::from_secs(2);
@@ -28,17 +29,6 @@ const SAME_BEGINNING: usize = 3;
 /// Begins the position of a search that has passed the names, and looks for images.
 const IN_IMAGES: char = ':';
 
-/// The result of a search.
-#[derive(Debug, Default)]
-pub(crate) struct SearchResult {
-    pub repositories: Vec<Name>,
-    pub images: Vec<(Name, Reference)>,
-    /// Where the search can be continued.
-    pub next: Option<String>,
-    /// Whether it ended before it had seen all repositories, or a full page.
-    pub is_partial: bool,
-}
-
 /// Decides about a repository by its name.
 type NameTest<'a> = &'a (dyn Fn(&Name) -> bool + Sync);
 
@@ -49,7 +39,6 @@ struct SearchFilter<'a> {
     seen: Mutex<SeenRepositories>,
 }
 
-#[derive(Default)]
 struct SeenRepositories {
     matching: Vec<Name>,
     last: String,
@@ -79,9 +68,9 @@ impl Browser {
         after: &str,
         shown: &dyn RepositoryFilter,
         may_pull: &(dyn Fn(&Name) -> bool + Sync),
-    ) -> Result<SearchResult, RegistryError> {
+    ) -> Result<Listing, RegistryError> {
         let mut found = Box::pin(self.search_as_typed(query, after, shown, may_pull)).await?;
-        // Such a host looks like a namespace, so it is the second guess.
+        // A host without a dot or a port looks like a namespace, so the first attempt took it for one.
         if after.is_empty()
             && found.repositories.is_empty()
             && found.images.is_empty()
@@ -104,7 +93,7 @@ impl Browser {
         after: &str,
         shown: &dyn RepositoryFilter,
         may_pull: NameTest<'_>,
-    ) -> Result<SearchResult, RegistryError> {
+    ) -> Result<Listing, RegistryError> {
         let by_name = |name: &Name| query.matches(name);
         let readable = |name: &Name| (query.is_word || query.matches(name)) && may_pull(name);
         if let Some(after) = after.strip_prefix(IN_IMAGES) {
@@ -118,9 +107,9 @@ impl Browser {
             named.retain(|name| shown.has(name) && may_pull(name));
             let images = self.images_in(&named, query).await?;
             if !images.is_empty() {
-                return Ok(SearchResult {
+                return Ok(Listing {
                     images,
-                    ..SearchResult::default()
+                    ..Listing::default()
                 });
             }
             let found = self
@@ -139,7 +128,7 @@ impl Browser {
         } else {
             BESIDE_NAMES
         };
-        Ok(SearchResult {
+        Ok(Listing {
             repositories: names.repositories,
             ..self
                 .search_images(query, "", shown, &readable, within)
@@ -152,33 +141,32 @@ impl Browser {
         after: &str,
         shown: &dyn RepositoryFilter,
         matches: NameTest<'_>,
-    ) -> Result<SearchResult, RegistryError> {
+    ) -> Result<Listing, RegistryError> {
         let filter = SearchFilter {
             matches,
             shown,
-            seen: Mutex::default(),
+            seen: Mutex::new(SeenRepositories {
+                matching: Vec::new(),
+                last: after.to_owned(),
+            }),
         };
         let catalog = &self.content.catalog;
         let found = timeout(WITHIN, catalog.list_below(None, after, ROWS, &filter)).await;
         if let Ok(page) = found {
             let page = page?;
             let last = page.items.last().filter(|_| page.more);
-            return Ok(SearchResult {
+            return Ok(Listing {
                 next: last.map(ToString::to_string),
                 repositories: page.items,
-                ..SearchResult::default()
+                ..Listing::default()
             });
         }
         let SeenRepositories { matching, last } = filter.seen.into_inner();
-        Ok(SearchResult {
+        Ok(Listing {
             repositories: matching,
-            images: Vec::new(),
-            next: Some(if last.is_empty() {
-                after.to_owned()
-            } else {
-                last
-            }),
+            next: Some(last),
             is_partial: true,
+            ..Listing::default()
         })
     }
 
@@ -189,8 +177,8 @@ impl Browser {
         shown: &dyn RepositoryFilter,
         matches: NameTest<'_>,
         within: Duration,
-    ) -> Result<SearchResult, RegistryError> {
-        let (began, mut result) = (Instant::now(), SearchResult::default());
+    ) -> Result<Listing, RegistryError> {
+        let (began, mut result) = (Instant::now(), Listing::default());
         let mut last = after.to_owned();
         loop {
             let names = self.search_names(&last, shown, matches).await?;

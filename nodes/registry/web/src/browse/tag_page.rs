@@ -5,19 +5,18 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::RegistryError;
-use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_oci::{Digest, Reference, Tag};
 use roadstead_repository::tag_names;
+use roadstead_retention::RetentionPlanner;
 use roadstead_storage_driver::DirectoryEntry;
 use roadstead_tag_rules::subject_of;
 use roadstead_util::Freshness;
 
 use super::image_list::{ImageList, ListedImage};
-use super::image_rows::AT_ONCE;
 use super::tag_times::{TagList, is_fresh};
 use super::tagged_images::{LATEST, TaggedImages};
-use super::{Browser, ROWS, WAIT};
+use super::{ROWS, RepositoryReader, WAIT, read_all};
 use crate::manifest::ArtifactKind;
 use crate::views::marks::{ImageTags, SomeTags};
 use crate::views::repository::{
@@ -60,18 +59,14 @@ pub(super) struct KnownTags {
     pub(super) list: Option<Arc<TagList>>,
     /// The first names, if they were listed.
     first: Option<Vec<DirectoryEntry>>,
-    /// Set for a long list.
+    /// Tells the visitor that the list is old or missing, which happens only if it is long.
     pub(super) note: Option<OrderNote>,
 }
 
-impl Browser {
-    /// It does not wait for many tags: it has those of an earlier visit, or else is ordered by name.
-    pub(crate) async fn tag_page(
-        &self,
-        name: &Name,
-        query: &TagQuery<'_>,
-    ) -> Result<TagPage, RegistryError> {
-        let KnownTags { list, first, note } = self.known_tags(name).await?;
+impl RepositoryReader {
+    /// A page of images. It does not wait for a long list of tags: it uses that of an earlier visit, or else orders by name.
+    pub(crate) async fn tag_page(&self, query: &TagQuery<'_>) -> Result<TagPage, RegistryError> {
+        let KnownTags { list, first, note } = self.known_tags().await?;
         let tags = list.as_ref().map(|list| &list.tags);
         let set = match (query.set, tags) {
             (ImageSet::Tagged, Some(tags))
@@ -92,43 +87,41 @@ impl Browser {
             ..TagPage::default()
         };
         match (set, tags.filter(|_| query.after.is_none())) {
-            (ImageSet::Untagged, _) => match self.untagged(name, page.is_large).await {
+            (ImageSet::Untagged, _) => match self.untagged(page.is_large).await {
                 (Some(images), is_current) => {
                     page.note = (!is_current).then_some(OrderNote::UntaggedOutdated);
-                    self.fill(name, query, (&*images, tags), &mut page).await?;
+                    self.fill(query, (&*images, tags), &mut page).await?;
                 }
                 (None, _) => page.note = Some(OrderNote::UntaggedPending),
             },
             (ImageSet::Tagged, Some(all)) => {
-                self.fill(name, query, (&all.images, tags), &mut page)
-                    .await?;
+                self.fill(query, (&all.images, tags), &mut page).await?;
             }
             (ImageSet::Detached, Some(all)) => {
-                self.fill(name, query, (&all.detached, tags), &mut page)
-                    .await?;
+                self.fill(query, (&all.detached, tags), &mut page).await?;
             }
-            (_, None) => self.fill_by_name(name, query, first, &mut page).await?,
+            (_, None) => self.fill_by_name(query, first, &mut page).await?,
         }
         if let Some(tags) = tags {
-            page.suggestion = self.suggestion(name, tags).await?;
+            page.suggestion = self.suggestion(tags).await?;
         }
         if page.is_large {
-            // After the page, with which it would compete.
-            self.times.refresh(name);
+            // Only now, since reading all tags would slow this page down.
+            self.times.refresh(&self.name);
         }
         Ok(page)
     }
 
-    pub(super) async fn known_tags(&self, name: &Name) -> Result<KnownTags, RegistryError> {
-        let kept = self.times.kept(name);
+    pub(super) async fn known_tags(&self) -> Result<KnownTags, RegistryError> {
+        let kept = self.times.kept(&self.name);
         let mut first = None;
         // Listing the names of very many tags takes longer than all the rest of a view.
         if !kept.as_ref().is_some_and(|list| {
             is_fresh(list) || list.value.is_too_long || list.value.tags.count > 2 * self.times.few
         }) {
-            let names = self.tag_names(name, None, self.times.few + 1).await?;
+            let names = tag_names(self.store(), &self.name, None, self.times.few + 1).await?;
             if names.len() <= self.times.few
-                && let Some(list) = self.times.current(name).await?
+                && let Some(list) = self.times.current(&self.name).await?
             {
                 return Ok(KnownTags {
                     list: Some(list),
@@ -154,27 +147,28 @@ impl Browser {
         })
     }
 
-    /// Tags or images were deleted: the next visit reads them again.
-    pub(crate) fn tags_changed(&self, name: &Name) {
-        self.times.outdate(name);
-        self.untagged.forget(name);
-    }
-
-    /// Marks the tags that `read` finds. Returns whether they are known. A view of a large repository does not wait for it.
+    /// Marks the tags that retention removes next. Returns whether they are known. A view of a large repository does not wait for it.
     pub(crate) async fn mark_due(
         &self,
-        (name, is_untagged, is_large): (&Name, bool, bool),
+
+        planner: Option<&RetentionPlanner>,
+        (is_untagged, is_large): (bool, bool),
         images: Vec<(&Digest, &mut ImageTags)>,
-        read: impl Future<Output = Result<DueTags, RegistryError>> + Send + 'static,
     ) -> bool {
-        let tags = self.times.fingerprint(name);
+        let Some(planner) = planner.filter(|it| it.has_rules_for(&self.name) && !images.is_empty())
+        else {
+            return true;
+        };
+        let (planner, of) = (planner.clone(), self.name.clone());
+        let read = Box::pin(async move { planner.due(of, is_untagged).await });
+        let tags = self.times.fingerprint(&self.name);
         let tags = tags.filter(|_| !is_untagged && !is_large);
         let freshness = match tags {
             Some(_) => Freshness::Within(DUE_REUSED_FOR),
-            None => freshness(is_large),
+            None => freshness(is_large, Duration::ZERO),
         };
-        let key = (name.clone(), is_untagged, tags);
-        let (Some(due), _) = self.due.get(key, freshness, read).await else {
+        let key = (self.name.clone(), is_untagged, tags);
+        let (Some(due), _) = self.browser.due.get(key, freshness, read).await else {
             return false;
         };
         for (digest, tags) in images {
@@ -183,8 +177,8 @@ impl Browser {
         true
     }
 
-    async fn untagged(&self, name: &Name, is_large: bool) -> (Option<Arc<ImageList>>, bool) {
-        let (content, of) = (Arc::clone(&self.content), name.clone());
+    async fn untagged(&self, is_large: bool) -> (Option<Arc<ImageList>>, bool) {
+        let (content, of) = (Arc::clone(&self.content), self.name.clone());
         let read = async move {
             let images = content.image_reader().report(&of).await?;
             let images = images.untagged().into_iter().rev();
@@ -197,19 +191,15 @@ impl Browser {
             });
             Ok::<_, RegistryError>(ImageList::new(images.collect()))
         };
-        let freshness = if is_large {
-            Freshness::Last(WAIT)
-        } else {
-            Freshness::Now
-        };
-        self.untagged
-            .get(name.clone(), freshness, Box::pin(read))
+        let (lists, freshness) = (&self.browser.untagged, freshness(is_large, WAIT));
+        lists
+            .get(self.name.clone(), freshness, Box::pin(read))
             .await
     }
 
     async fn fill(
         &self,
-        name: &Name,
+
         query: &TagQuery<'_>,
         (images, tags): (&ImageList, Option<&TaggedImages>),
         page: &mut TagPage,
@@ -227,7 +217,7 @@ impl Browser {
         let (order, filter) = (page.order, query.filter);
         let (all, shown) = if matches!(order, ImageOrder::Pulled | ImageOrder::Size) {
             let (all, images) = images.page(order, filter, 0, READ_FOR_ORDER);
-            let sorted = self.sort_by_summary(name, images, order).await?;
+            let sorted = self.sort_by_summary(images, order).await?;
             (
                 all,
                 sorted.into_iter().skip(query.from).take(ROWS).collect(),
@@ -240,29 +230,26 @@ impl Browser {
             all,
         };
         let (rows, sources) = tokio::join!(
-            self.image_rows(name, &shown, filter, None),
-            self.attachment_sources(name, tags, freshness(page.is_large))
+            self.image_rows(&shown, filter, None),
+            self.attachment_sources(tags, freshness(page.is_large, Duration::ZERO))
         );
         page.rows = rows?;
         if page.is_large && page.set != ImageSet::Untagged {
-            self.confirm_tags(name, &mut page.rows).await?;
+            self.confirm_tags(&mut page.rows).await?;
         }
-        page.lacks_marks = !self.mark_rows(name, &mut page.rows, &sources).await?;
+        page.lacks_marks = !self.mark_rows(&mut page.rows, &sources).await?;
         Ok(())
     }
 
     async fn sort_by_summary<'a>(
         &self,
-        name: &Name,
+
         images: Vec<&'a ListedImage>,
         order: ImageOrder,
     ) -> Result<Vec<&'a ListedImage>, RegistryError> {
         self.content.pulls.reload().await;
-        let reads: Vec<_> = images
-            .iter()
-            .map(|it| self.summary(name, &it.digest))
-            .collect();
-        let summaries: Vec<_> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
+        let summaries = read_all(images.iter().map(|it| self.summary(&it.digest)));
+        let summaries = summaries.await?;
         let mut all: Vec<_> = images.into_iter().zip(summaries).collect();
         if order == ImageOrder::Size {
             all.sort_by_key(|(_, summary)| Reverse(summary.size));
@@ -273,15 +260,11 @@ impl Browser {
     }
 
     /// The image that the repository's command pulls.
-    async fn suggestion(
-        &self,
-        name: &Name,
-        tags: &TaggedImages,
-    ) -> Result<Option<Suggestion>, RegistryError> {
+    async fn suggestion(&self, tags: &TaggedImages) -> Result<Option<Suggestion>, RegistryError> {
         let mut first = None;
         for at in &tags.preferred {
             let image = &tags.images.all()[*at];
-            let summary = self.summary(name, &image.digest).await?;
+            let summary = self.summary(&image.digest).await?;
             let kind = summary.kind.clone().unwrap_or(ArtifactKind::Image);
             // Helm takes only versions.
             let suits = |tag: &&Tag| kind != ArtifactKind::HelmChart || tag.as_str() != LATEST;
@@ -300,19 +283,10 @@ impl Browser {
         Ok(first)
     }
 
-    pub(super) async fn tag_names(
-        &self,
-        name: &Name,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, RegistryError> {
-        Ok(tag_names(&*self.backend.store, name, after, limit).await?)
-    }
-
     /// The images of the next tags, without marks. With the `first` names, the page is wanted at once.
     async fn fill_by_name(
         &self,
-        name: &Name,
+
         query: &TagQuery<'_>,
         first: Option<Vec<DirectoryEntry>>,
         page: &mut TagPage,
@@ -324,18 +298,20 @@ impl Browser {
             FILTERED
         };
         let (names, within) = match first {
-            Some(names) if self.backend.is_on_bucket() => (names, Some(Duration::ZERO)),
+            Some(names) if self.backend().is_on_bucket() => (names, Some(Duration::ZERO)),
             Some(names) => (names, Some(MANIFESTS_WITHIN)),
-            None => (self.tag_names(name, query.after, limit + 1).await?, None),
+            None => (
+                tag_names(self.store(), &self.name, query.after, limit + 1).await?,
+                None,
+            ),
         };
         let (mut tags, mut next) = image_tags_among(&names, limit, query.filter);
         let last = next.as_deref().and_then(|it| it.parse().ok());
         if last
             .is_some_and(|it: Tag| subject_of(&it).is_some() && it.as_str().starts_with("sha256-"))
         {
-            let names = self
-                .tag_names(name, Some(AFTER_ATTACHMENTS), limit + 1)
-                .await?;
+            let names =
+                tag_names(self.store(), &self.name, Some(AFTER_ATTACHMENTS), limit + 1).await?;
             let later;
             (later, next) = image_tags_among(&names, limit, query.filter);
             tags.extend(later);
@@ -344,14 +320,12 @@ impl Browser {
             tags.truncate(ROWS);
             next = tags.last().map(Tag::to_string);
         }
-        let named: Vec<&Tag> = tags.iter().collect();
-        let targets = self.targets(name, &named).await?;
-        let found = tags.into_iter().zip(targets);
-        let found = found.filter_map(|(tag, digest)| Some((None, tag, digest?)));
-        let is_immutable = |it: &Tag| self.content.tags.is_protected(name, it);
+        let found = self.resolve(tags).await?.into_iter();
+        let found = found.map(|(tag, digest)| (None, tag, digest));
+        let is_immutable = |it: &Tag| self.content.tags.is_protected(&self.name, it);
         let found = TaggedImages::new(found.collect(), &HashSet::new(), is_immutable);
         let (_, shown) = found.images.page(ImageOrder::Name, "", 0, ROWS);
-        page.rows = self.image_rows(name, &shown, query.filter, within).await?;
+        page.rows = self.image_rows(&shown, query.filter, within).await?;
         page.position = PagePosition::ByName { next };
         page.lacks_marks = true;
         Ok(())
@@ -373,18 +347,15 @@ fn image_tags_among(
         .filter(|it| subject_of(it).is_none())
         .take(ROWS + 1)
         .collect();
-    let last = if tags.len() > ROWS {
-        tags.last().map(Tag::to_string)
-    } else {
-        None
-    };
+    let last = tags.get(ROWS).map(Tag::to_string);
     let next = last.or_else(|| (names.len() > limit).then(|| names[limit - 1].name.clone()));
     (tags, next)
 }
 
-fn freshness(is_large: bool) -> Freshness {
+/// A small repository is read for each view. A large one uses its last reading, and waits this long for the first.
+pub(super) fn freshness(is_large: bool, wait: Duration) -> Freshness {
     if is_large {
-        Freshness::Last(Duration::ZERO)
+        Freshness::Last(wait)
     } else {
         Freshness::Now
     }

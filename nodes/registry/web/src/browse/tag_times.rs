@@ -3,25 +3,33 @@
 //! The store lists names in byte order, so the newest tags are found by looking at all of them: 100,000 take a fraction
 //! of a second in a directory, and seconds in a bucket. Long lists are therefore kept, and read again in the background.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
+use futures::future::try_join_all;
+use parking_lot::Mutex;
 use roadstead_content::{Content, RegistryError};
 use roadstead_oci::{Digest, Name};
 use roadstead_replication::Records;
-use roadstead_repository::{read_revisions, read_tags, tag_names};
+use roadstead_repository::{ManifestKey, read_revisions, read_tags, tag_names};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
 use roadstead_util::{Reading, Refreshed};
 use tokio::task::spawn_blocking;
 
 use super::WAIT;
-use super::own_images::OwnImages;
 use super::tagged_images::{ListedTag, TaggedImages};
+use crate::manifest::PageManifest;
+
+/// Manifests of a list that are read.
+const PARTS: usize = 16;
+
+/// Manifests whose kind is remembered: about eight megabytes, and more than the longest list of tags.
+const REMEMBERED: usize = 400_000;
 
 /// Lists up to this length are read again for each view, so that they show every push.
 const SMALL: usize = 10_000;
@@ -61,7 +69,8 @@ pub(super) struct TagList {
 pub(super) struct TagTimes {
     content: Arc<Content>,
     records: Records,
-    pub(super) own_images: OwnImages,
+    /// For each manifest under the tag of an attachment, whether it is an image of its own.
+    own_images: Mutex<HashMap<ManifestKey, bool>>,
     /// A view waits for the times of up to so many tags.
     pub(super) few: usize,
     lists: Refreshed<Name, TagList>,
@@ -83,7 +92,7 @@ impl TagTimes {
         Self {
             content: Arc::clone(content),
             records: records.clone(),
-            own_images: OwnImages::new(content),
+            own_images: Mutex::default(),
             few: if is_on_bucket { SMALL_IN_BUCKET } else { SMALL },
             lists: Refreshed::new(KEPT_LISTS, AT_ONCE),
         }
@@ -191,7 +200,7 @@ impl TagTimes {
             .iter()
             .filter(|(_, tag, digest)| subject_of(tag).is_some_and(|it| it != *digest));
         let named: Vec<Digest> = named.map(|(_, _, digest)| digest.clone()).collect();
-        let own = Box::pin(self.own_images.among(name, &named)).await?;
+        let own = Box::pin(self.images_among(name, &named)).await?;
         let (content, name) = (Arc::clone(&self.content), name.clone());
         let grouping = spawn_blocking(move || {
             let all = TaggedImages::new(tags, &own, |it| content.tags.is_protected(&name, it));
@@ -223,5 +232,62 @@ impl TagTimes {
             is_too_long,
             is_outdated: AtomicBool::new(false),
         })
+    }
+}
+
+/// Tells images from attachments under tags such as `sha256-….sig`: a client may push anything under any tag.
+impl TagTimes {
+    /// Those of these tagged manifests that are or list images of their own.
+    pub(super) async fn images_among(
+        &self,
+        name: &Name,
+        manifests: &[Digest],
+    ) -> Result<HashSet<Digest>, RegistryError> {
+        let mut images = HashSet::new();
+        for some in manifests.chunks(super::image_rows::AT_ONCE) {
+            let reads: Vec<_> = some.iter().map(|it| self.is_image(name, it)).collect();
+            for (digest, is_image) in some.iter().zip(try_join_all(reads).await?) {
+                images.extend(is_image.then(|| digest.clone()));
+            }
+            // Cached files are read without a wait, and requests share this thread.
+            tokio::task::yield_now().await;
+        }
+        Ok(images)
+    }
+
+    async fn is_image(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {
+        let key = ManifestKey::of(name, digest);
+        let known = self.own_images.lock().get(&key).copied();
+        if let Some(is_image) = known {
+            return Ok(is_image);
+        }
+        // A mirror and a repaired store add manifests later, so their absence is not remembered.
+        let Some(manifest) = self.manifest(digest).await? else {
+            return Ok(false);
+        };
+        let (mut is_image, mut is_complete) = (manifest.is_product(), true);
+        let parts = manifest.platforms().take(PARTS).map(|it| it.digest.clone());
+        let parts: Vec<Digest> = parts.collect();
+        for part in &parts {
+            if is_image {
+                break;
+            }
+            let part = self.manifest(part).await?;
+            is_complete &= part.is_some();
+            is_image = part.is_some_and(|it| it.is_product());
+        }
+        if is_image || is_complete {
+            let mut known = self.own_images.lock();
+            if known.len() >= REMEMBERED {
+                known.clear();
+            }
+            known.insert(key, is_image);
+        }
+        Ok(is_image)
+    }
+
+    async fn manifest(&self, digest: &Digest) -> Result<Option<PageManifest>, RegistryError> {
+        let bytes = self.content.manifests.reader.peek(digest).await?;
+        Ok(bytes.and_then(|it| PageManifest::parse(&it)))
     }
 }

@@ -11,7 +11,7 @@ use http::{Method, Response, header};
 use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
 use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
-use roadstead_api::{Api, ApiRequest, Viewer, authorize, enter_admission, read_form};
+use roadstead_api::{Api, ApiRequest, authorize, enter_admission, read_form};
 use roadstead_auth::RequiredAccess;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
@@ -25,8 +25,7 @@ use tokio::time::timeout;
 use tracing::{Instrument as _, Span};
 
 use super::tokens::TokenPage;
-use super::{content, history, retention, session, status};
-use crate::frame::Frame;
+use super::{Visit, retention, session, status};
 use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
 
 /// Commands at a time; each takes a thread. Those of administrators may wait for hours, as `replication wait` in each
@@ -83,9 +82,7 @@ impl Commands {
         let words: Vec<String> = form.all(WORD).map(str::to_owned).collect();
         let (events, queued) = mpsc::channel(QUEUED);
         let caller = Arc::new(Caller {
-            api: Arc::clone(api),
-            request,
-            frame,
+            visit: Visit::new(api, request, frame),
             events,
             runtime: Handle::current(),
         });
@@ -156,50 +153,48 @@ pub enum Right<'a> {
 #[derive(derive_more::Debug)]
 #[debug("Caller")]
 pub struct Caller {
-    api: Arc<Api>,
-    request: ApiRequest,
-    frame: Frame,
+    visit: Visit,
     events: mpsc::Sender<CommandEvent>,
     runtime: Handle,
 }
 
 impl Caller {
     pub fn user(&self) -> &str {
-        self.request.user().unwrap_or_default()
+        self.visit.request.user().unwrap_or_default()
     }
 
     pub fn backend(&self) -> &Backend {
-        &self.api.registry.content.backend
+        self.visit.backend()
     }
 
     pub fn tokens(&self) -> AccessTokenAdmin {
-        self.api.registry.logins.access_tokens.admin()
+        self.visit.api.registry.logins.access_tokens.admin()
     }
 
     /// The reason of a refusal is the same whether a repository exists or not.
     pub fn check(&self, right: Right<'_>) -> Result<(), String> {
-        let (api, request) = (&*self.api, &self.request);
+        let visit = &self.visit;
         let (is_allowed, reason) = match right {
             Right::Pull(name) => (
-                content::check_pull(api, request, name).is_ok(),
+                visit.check_pull(name).is_ok(),
                 "this login may not pull from the repository",
             ),
             Right::SeeActors(name) => (
-                history::shows_actors(request, name),
+                visit.shows_actors(name),
                 "this login may not push to the repository",
             ),
             Right::Restore(name) => (
-                self.check(Right::Pull(name)).is_ok() && content::may_restore(api, request, name),
+                self.check(Right::Pull(name)).is_ok() && visit.may_restore(name),
                 "this login may not push to the repository, or it is read-only",
             ),
             Right::Tokens => return self.token_page().map(drop),
             Right::Administer => (
-                self.frame.shows_status,
+                self.visit.frame.shows_status,
                 "this needs a user who may do everything, logged in with the password; a token is not enough",
             ),
             Right::Remove => (
                 self.check(Right::Administer)
-                    .map(|()| retention::may_run(api))?,
+                    .map(|()| visit.is_removal_on())?,
                 "this registry is read-only, or storage.delete.enabled is off",
             ),
         };
@@ -216,7 +211,7 @@ impl Caller {
     }
 
     fn token_page(&self) -> Result<TokenPage<'_>, String> {
-        TokenPage::admit(&self.api, &self.request, &self.frame).map_err(|error| match error {
+        TokenPage::admit(&self.visit).map_err(|error| match error {
             super::PageError::Refused(_, _, text) => text,
             _ => "this login cannot manage tokens".to_owned(),
         })
@@ -224,14 +219,15 @@ impl Caller {
 
     /// The content of the page "Status".
     pub async fn status(&self) -> Value {
-        let viewer = Viewer::of(&self.api, &self.request);
-        let view = Box::pin(status::status(&self.api, Some(&viewer), &self.frame));
+        let (Visit { api, frame, .. }, viewer) = (&self.visit, self.visit.viewer());
+        let view = Box::pin(status::status(api, Some(&viewer), frame));
         view.await.document()
     }
 
     /// Carries typed commands to the leading node, in the caller's name. They outlive the caller's connection.
     pub fn leader(&self) -> AdminClient {
-        let (api, requester) = (Arc::clone(&self.api), retention::requester(&self.request));
+        let api = Arc::clone(&self.visit.api);
+        let requester = retention::requester(&self.visit.request);
         AdminClient::Node(Box::new(move |command: AdminCommand| {
             let (commands, requester) = (api.options.commands.clone(), Some(requester.clone()));
             let (output, replies) = mpsc::unbounded_channel();
@@ -258,7 +254,7 @@ impl Caller {
             tokio::select! {
                 biased;
                 () = self.events.closed() => None,
-                () = self.api.options.commands.drain.cancelled() => None,
+                () = self.visit.api.options.commands.drain.cancelled() => None,
                 ended = work => Some(ended),
             }
         })

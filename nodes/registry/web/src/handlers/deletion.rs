@@ -1,24 +1,26 @@
 //! Deletions: first a page that names what will go, then the deletion.
 
-mod images;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Response, StatusCode};
-use roadstead_api::{Api, ApiRequest, error};
-use roadstead_content::{Cause, RegistryError, refuse_abandoned};
+use http::StatusCode;
+use roadstead_api::{Api, error};
+use roadstead_content::{Cause, Origin, RegistryError, refuse_abandoned};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use super::form::Form;
-use super::{PageError, PageResult, Web, content, html_response};
-use crate::frame::Frame;
-use crate::render;
-use crate::views::deletion::{DeletionAnswer, DeletionQuestion, SelectedTag, UndeletedTag};
+use super::{PageError, PageResult, Visit, Web, page};
+use crate::browse::removal::RemovalPlan;
+use crate::views::deletion::{
+    DeletionAnswer, DeletionQuestion, ImageDeletionQuestion, SelectedTag,
+};
 use crate::views::repositories::Amount;
+
+/// Proxies give up on an answer after a minute.
+const PLAN_WITHIN: Duration = Duration::from_secs(40);
 
 /// Tags that the page names before a repository is deleted.
 const NAMED: usize = 20;
@@ -29,55 +31,46 @@ const ASKED: usize = 250;
 /// Proxies and browsers give up on an answer after a minute or less. The deletion goes on without it.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-pub(super) async fn answer(
-    api: &Arc<Api>,
-    web: &Web,
-    request: ApiRequest,
-    frame: &Frame,
-    body: Incoming,
-) -> PageResult {
-    let form = Form::read(api, &request, body).await?;
+pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
+    let form = Form::read(visit, body).await?;
     let name = form.field("name").parse::<Name>();
     let name = name.map_err(|_malformed| PageError::not_found())?;
-    content::check_pull(api, &request, &name)?;
-    if !content::may_delete(api, &request, &name) {
+    visit.check_pull(&name)?;
+    if !visit.may_delete(&name) {
         let text = "You may not delete from this repository, or deletion is off.";
         return Err(refused("Nothing was deleted", text));
     }
-    if !api.registry.content.backend.lease.is_held() {
+    if !visit.backend().lease.is_held() {
         return Ok(error::no_lease());
     }
     if form.field("what") == "images" {
-        return images::answer(api, web, request, frame, name, &form).await;
+        return delete_images(visit, web, name, &form).await;
     }
     let is_sure = form.field("sure") == "yes";
     if form.field("what") == "repository" {
-        let mut confirmation = repository_question(api, web, frame, name.clone()).await?;
-        // A script, or an open page from before 1.0.0, sends no such field.
+        let mut confirmation = repository_question(visit, web, name.clone()).await?;
+        // The fingerprint of the tags that the question showed. A script may leave it out.
         let named = form.field("named");
         confirmation.has_changed =
             is_sure && !named.is_empty() && named != confirmation.fingerprint().as_str();
         return if is_sure && !confirmation.has_changed {
-            delete_repository(api, request, frame, name).await
+            delete_repository(visit, name).await
         } else {
-            Ok(question(&confirmation))
+            Ok(page(&confirmation))
         };
     }
     let (tags, has_more) = selected_tags(web, &name, &form).await?;
-    let rules = &api.registry.content.tags;
-    let immutable = tags.iter().map(|it| it.tag.clone());
-    let immutable = immutable.filter(|it| rules.is_protected(&name, it));
-    let immutable: Vec<Tag> = immutable.collect();
-    check_deletable(api, &name, &immutable)?;
+    let named: Vec<Tag> = tags.iter().map(|it| it.tag.clone()).collect();
+    let immutable = immutable_among(visit, &name, &named)?;
     if is_sure {
-        return delete_tags(api, web, &request, frame, name, tags).await;
+        return delete_tags(visit, web, name, tags).await;
     }
     let count = Amount {
         counted: tags.len(),
         more: has_more,
     };
-    Ok(question(&DeletionQuestion {
-        frame,
+    Ok(page(&DeletionQuestion {
+        frame: &visit.frame,
         name,
         tags,
         count,
@@ -87,23 +80,33 @@ pub(super) async fn answer(
     }))
 }
 
-fn check_deletable(api: &Api, name: &Name, tags: &[Tag]) -> Result<(), PageError> {
-    let rules = &api.registry.content.tags;
-    let checked = tags
-        .iter()
-        .try_for_each(|it| rules.check_deletable(name, it));
-    checked.map_err(|error| {
+/// The immutable ones of these tags, of which the question warns. Fails if the configuration forbids deleting one.
+fn immutable_among(visit: &Visit, name: &Name, tags: &[Tag]) -> Result<Vec<Tag>, PageError> {
+    let rules = &visit.content().tags;
+    let immutable = tags.iter().filter(|it| rules.is_protected(name, it));
+    let checked = immutable.map(|it| rules.check_deletable(name, it).map(|()| it.clone()));
+    checked.collect::<Result<_, _>>().map_err(|error| {
         let text = format!("The {error}.");
-        PageError::Refused(StatusCode::FORBIDDEN, "Nothing was deleted", text)
+        PageError::forbidden("Nothing was deleted", text)
     })
 }
 
-fn refused(title: &'static str, text: &str) -> PageError {
-    PageError::Refused(StatusCode::BAD_REQUEST, title, text.to_owned())
+/// The page after a deletion. The caller adds what it has deleted.
+fn outcome(visit: &Visit, name: Name) -> DeletionAnswer<'_> {
+    DeletionAnswer {
+        frame: &visit.frame,
+        may_undo: visit.may_restore(&name),
+        name,
+        deleted: Vec::new(),
+        failed: Vec::new(),
+        images: 0,
+        is_whole: false,
+        continues: false,
+    }
 }
 
-fn question(question: &DeletionQuestion<'_>) -> Response<axum::body::Body> {
-    html_response(StatusCode::OK, render(question))
+fn refused(title: &'static str, text: &str) -> PageError {
+    PageError::refused(StatusCode::BAD_REQUEST, title, text)
 }
 
 fn selected_images(form: &Form) -> Vec<Digest> {
@@ -127,10 +130,8 @@ async fn selected_tags(
     let mut has_more = false;
     // A confirmation deletes only tags that its question has named.
     if tags.is_empty() && !images.is_empty() && form.field("sure").is_empty() {
-        let found = web
-            .browser
-            .tags_of(name, &images, form.field("filter"))
-            .await?;
+        let reader = web.browser.reader(name);
+        let found = reader.tags_of(&images, form.field("filter")).await?;
         tags = found.ok_or(RegistryError::Busy(
             "the tags of the repository are being read",
         ))?;
@@ -180,16 +181,15 @@ pub(super) async fn in_background(
 }
 
 async fn repository_question<'a>(
-    api: &Api,
+    visit: &'a Visit,
     web: &Web,
-    frame: &'a Frame,
     name: Name,
 ) -> Result<DeletionQuestion<'a>, PageError> {
-    let immutable = api.registry.content.tags.immutable_tags(&name).await?;
-    check_deletable(api, &name, &immutable)?;
-    let (tags, count) = web.browser.newest_tags(&name, NAMED).await?;
+    let immutable = visit.content().tags.immutable_tags(&name).await?;
+    let immutable = immutable_among(visit, &name, &immutable)?;
+    let (tags, count) = web.browser.reader(&name).newest_tags(NAMED).await?;
     Ok(DeletionQuestion {
-        frame,
+        frame: &visit.frame,
         name,
         tags,
         count,
@@ -201,73 +201,116 @@ async fn repository_question<'a>(
 
 /// Deletes each tag, unless it points to another image than the page named. The store compares it once more when it
 /// removes it.
-async fn delete_tags(
-    api: &Api,
-    web: &Web,
-    request: &ApiRequest,
-    frame: &Frame,
-    name: Name,
-    tags: Vec<SelectedTag>,
-) -> PageResult {
-    let origin = request.origin(Cause::WebDeletion);
-    refuse_abandoned(&api.registry.content.backend, origin.client).await?;
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+async fn delete_tags(visit: &Visit, web: &Web, name: Name, tags: Vec<SelectedTag>) -> PageResult {
+    let origin = visit.request.origin(Cause::WebDeletion);
+    refuse_abandoned(visit.backend(), origin.client).await?;
+    let mut view = outcome(visit, name.clone());
     for SelectedTag { tag, digest } in tags {
-        let service = &api.registry.content.tags;
+        let service = &visit.content().tags;
         match service.delete(&name, &tag, Some(&digest), &origin).await {
-            Ok(true) => deleted.push(tag),
-            Ok(false) => {
-                let why = "points to another image by now".to_owned();
-                failed.push(UndeletedTag { tag, why });
-            }
+            Ok(true) => view.deleted.push(tag),
+            Ok(false) => view.failed.push((tag, "points to another image by now")),
             // Another visitor was faster.
             Err(RegistryError::ManifestUnknown { .. }) => {}
             Err(error) => {
                 tracing::warn!(%name, %tag, %error, "could not delete a tag");
-                let why = "the registry is busy: try again".to_owned();
-                failed.push(UndeletedTag { tag, why });
+                view.failed.push((tag, "the registry is busy: try again"));
             }
         }
     }
     // Also if no tag was deleted: then the page was out of date.
     web.browser.tags_changed(&name);
-    let view = DeletionAnswer {
-        frame,
-        may_undo: !deleted.is_empty() && content::may_restore(api, request, &name),
-        name,
-        deleted,
-        failed,
-        images: 0,
-        is_whole: false,
-        continues: false,
-    };
-    Ok(html_response(StatusCode::OK, render(&view)))
+    view.may_undo &= !view.deleted.is_empty();
+    Ok(page(&view))
 }
 
-async fn delete_repository(
-    api: &Arc<Api>,
-    request: ApiRequest,
-    frame: &Frame,
-    name: Name,
-) -> PageResult {
-    let origin = request.origin(Cause::WebDeletion);
-    refuse_abandoned(&api.registry.content.backend, origin.client).await?;
-    let (shared, of) = (Arc::clone(api), name.clone());
+async fn delete_repository(visit: &Visit, name: Name) -> PageResult {
+    let origin = visit.request.origin(Cause::WebDeletion);
+    refuse_abandoned(visit.backend(), origin.client).await?;
+    let (shared, of) = (Arc::clone(&visit.api), name.clone());
     let deletion = async move {
         let is_stopping = &|| shared.options.readiness.is_stopping();
         let manifests = &shared.registry.content.manifests;
         manifests.delete_repository(&of, &origin, is_stopping).await
     };
-    let continues = in_background(api, "deletion", Box::pin(deletion)).await?;
-    let view = DeletionAnswer {
-        frame,
-        may_undo: content::may_restore(api, &request, &name),
-        name,
-        deleted: Vec::new(),
-        failed: Vec::new(),
-        images: 0,
-        is_whole: true,
-        continues,
-    };
-    Ok(html_response(StatusCode::OK, render(&view)))
+    let continues = in_background(&visit.api, "deletion", Box::pin(deletion)).await?;
+    let mut view = outcome(visit, name);
+    (view.is_whole, view.continues) = (true, continues);
+    Ok(page(&view))
+}
+
+/// Deletes images by digest, with the platforms and attachments that nothing else needs.
+async fn delete_images(visit: &Visit, web: &Web, name: Name, form: &Form) -> PageResult {
+    let plan = plan(web, &name, form).await?;
+    let immutable = immutable_among(visit, &name, &plan.tags)?;
+    let (is_sure, fingerprint) = (form.field("sure") == "yes", plan.fingerprint());
+    if !is_sure || form.field("named") != fingerprint.as_str() {
+        let question = ImageDeletionQuestion {
+            frame: &visit.frame,
+            name,
+            parts: plan.manifests.len().saturating_sub(plan.images.len()),
+            images: plan.images,
+            immutable,
+            fingerprint,
+            has_changed: is_sure,
+        };
+        return Ok(page(&question));
+    }
+    refuse_abandoned(visit.backend(), visit.request.other_end.address).await?;
+    let (images, shared, of) = (plan.images.len(), Arc::clone(&visit.api), name.clone());
+    let origin = visit.request.origin(Cause::WebDeletion);
+    let deletion = async move { delete(&shared, &origin, &of, &plan).await };
+    let mut view = outcome(visit, name);
+    view.images = images;
+    view.continues = in_background(&visit.api, "deletion", Box::pin(deletion)).await?;
+    Ok(page(&view))
+}
+
+async fn plan(web: &Web, name: &Name, form: &Form) -> Result<RemovalPlan, PageError> {
+    let selected = selected_images(form);
+    if selected.is_empty() {
+        return Err(refused("No image is selected", "Go back and select some."));
+    }
+    let browser = &web.browser;
+    let _turn = browser.begin_view().await?;
+    let conflict = |text: &str| PageError::conflict("Nothing was deleted", text);
+    let reader = browser.reader(name);
+    let plan = timeout(PLAN_WITHIN, Box::pin(reader.removal_plan(&selected))).await;
+    let plan = plan.map_err(|_elapsed| {
+        conflict(&format!(
+            "The manifests of {name} could not be read within {} s, so it is unknown which other images need these. \
+             Delete them by digest with a client, such as crane or skopeo.",
+            PLAN_WITHIN.as_secs()
+        ))
+    })??;
+    if let Some((part, index)) = &plan.needed {
+        return Err(conflict(&format!(
+            "{part} is a part of the image {index}. Delete that image instead."
+        )));
+    }
+    if plan.images.is_empty() {
+        return Err(conflict(
+            "The repository no longer has the selected images.",
+        ));
+    }
+    Ok(plan)
+}
+
+/// Deletes each manifest as a request to the API would.
+async fn delete(
+    api: &Api,
+    origin: &Origin,
+    name: &Name,
+    plan: &RemovalPlan,
+) -> Result<(), RegistryError> {
+    let content = &api.registry.content;
+    for digest in &plan.manifests {
+        if api.options.readiness.is_stopping() {
+            return Err(RegistryError::Busy("the registry is stopping"));
+        }
+        let (manifests, plan) = (&content.manifests, Some((&*plan.manifests, &*plan.known)));
+        manifests.check_deletable(name, digest).await?;
+        manifests.remove(name, digest, origin, plan).await?;
+    }
+    Ok(())
 }

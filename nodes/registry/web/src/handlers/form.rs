@@ -6,14 +6,14 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use http::{HeaderName, StatusCode, header};
+use http::{HeaderName, header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use roadstead_api::{Api, ApiRequest, Query, read_form};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_util::unix_seconds;
 use sha2::Sha256;
 
-use super::PageError;
+use super::{PageError, Visit};
 
 /// A hundred selected tags with their digests take 20 KiB.
 const FORM_BYTES: usize = 64 << 10;
@@ -31,21 +31,14 @@ const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 pub(super) struct Form(Query);
 
 impl Form {
-    pub(super) async fn read(
-        api: &Api,
-        request: &ApiRequest,
-        body: Incoming,
-    ) -> Result<Self, PageError> {
-        let refused = |text: &str| {
-            let title = "Please try again";
-            PageError::Refused(StatusCode::FORBIDDEN, title, text.to_owned())
-        };
-        if !is_same_origin(api, request) {
-            return Err(refused(&other_site(request)));
+    pub(super) async fn read(visit: &Visit, body: Incoming) -> Result<Self, PageError> {
+        let refused = |text: &str| PageError::forbidden("Please try again", text);
+        if !is_same_origin(visit) {
+            return Err(refused(&other_site(&visit.request)));
         }
         let fields = read_form(body, FORM_BYTES).await?;
         let token = fields.get("token").unwrap_or_default();
-        if !is_valid(api, request.user(), token) {
+        if !is_valid(&visit.api, visit.request.user(), token) {
             return Err(refused(
                 "The page was open for too long, or you logged in or out since. Go back and reload it.",
             ));
@@ -78,20 +71,21 @@ fn other_site(request: &ApiRequest) -> String {
 }
 
 /// Browsers name the page that sent a form; other clients name none, and need the token like them.
-fn is_same_origin(api: &Api, request: &ApiRequest) -> bool {
-    if let Some(site) = request.header(FETCH_SITE) {
+fn is_same_origin(visit: &Visit) -> bool {
+    if let Some(site) = visit.request.header(FETCH_SITE) {
         return matches!(site, "same-origin" | "none");
     }
-    let Some(origin) = request.header(header::ORIGIN) else {
+    let Some(origin) = visit.request.header(header::ORIGIN) else {
         return true;
     };
     // Without the scheme: a proxy that ends TLS may not tell it.
     let Some((_, origin)) = origin.split_once("://") else {
         return false;
     };
-    let configured = api.registry.config().http.host.as_deref();
+    let configured = visit.config().http.host.as_deref();
     let configured = configured.and_then(|url| Some(url.split_once("://")?.1));
-    let mut own = request.via.host.as_deref().into_iter().chain(configured);
+    let host = visit.request.via.host.as_deref();
+    let mut own = host.into_iter().chain(configured);
     own.any(|own| own.trim_end_matches('/').eq_ignore_ascii_case(origin))
 }
 

@@ -2,41 +2,31 @@
 
 use axum::response::IntoResponse as _;
 use http::header;
-use roadstead_api::{Api, ApiRequest, Viewer};
-use roadstead_content::{BlockedContent, RegistryError};
-use roadstead_oci::{Digest, Name, Reference, References};
+use roadstead_api::Api;
+use roadstead_content::{BlockedContent, HistoryQuery, RegistryError};
+use roadstead_oci::{Digest, Name, Reference, References, Tag};
 
-use super::content::{check_pull, may_delete};
-use super::history::shows_actors;
-use super::{NO_SNIFF, PageError, PageResult, Web};
+use super::{NO_SNIFF, PageError, PageResult, Visit, Web};
 use crate::browse::{ROWS, TagQuery};
-use crate::frame::Frame;
 use crate::render;
 use crate::text::file_name;
+use crate::views::history::HistoryView;
 use crate::views::image::ImageView;
-use crate::views::marks::ImageTags;
-use crate::views::repository::{ImageOrder, ImageSet, MirrorOrigin, RepositoryView};
+use crate::views::repository::{ImageOrder, ImageSet, RepositoryView};
 
 /// The images of a repository.
-pub(super) async fn repository(
-    api: &Api,
-    web: &Web,
-    request: &ApiRequest,
-    frame: &Frame,
-    name: &Name,
-) -> Result<String, PageError> {
-    let browser = &web.browser;
-    let parameter = |key| request.query.get(key).unwrap_or_default();
+pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<String, PageError> {
+    let (browser, reader) = (&web.browser, web.browser.reader(name));
     // A form sends spaces as plus signs, which no tag has.
-    let filter = parameter("tag").trim_matches([' ', '+']);
+    let filter = visit.parameter("tag").trim_matches([' ', '+']);
     let query = TagQuery {
-        set: ImageSet::parse(parameter("show")),
-        order: ImageOrder::parse(parameter("order")),
+        set: ImageSet::parse(visit.parameter("show")),
+        order: ImageOrder::parse(visit.parameter("order")),
         filter,
-        from: parameter("from").parse().unwrap_or_default(),
-        after: request.query.get("after"),
+        from: visit.parameter("from").parse().unwrap_or_default(),
+        after: visit.request.query.get("after"),
     };
-    let (shown, allowed) = (Viewer::of(api, request), check_pull(api, request, name));
+    let (shown, allowed) = (visit.viewer(), visit.check_pull(name));
     let is_allowed = allowed.is_ok();
     // At the same time: each takes a bucket several requests.
     let reading = async {
@@ -44,7 +34,7 @@ pub(super) async fn repository(
         if !is_allowed || !browser.is_repository(name).await? {
             return Ok(None);
         }
-        Ok::<_, RegistryError>(Some(Box::pin(browser.tag_page(name, &query)).await?))
+        Ok::<_, RegistryError>(Some(Box::pin(reader.tag_page(&query)).await?))
     };
     let (has_children, page) = tokio::try_join!(browser.has_children(name, &shown), reading)?;
     // The name may be that of a namespace, whose path has a slash at its end.
@@ -54,19 +44,20 @@ pub(super) async fn repository(
     allowed?;
     let mut page = page.ok_or_else(PageError::not_found)?;
     for (digest, tags) in page.tags_mut() {
-        tags.blocked = blocked(api, digest).await;
+        tags.blocked = blocked(&visit.api, digest).await;
     }
-    let list = (name, page.set == ImageSet::Untagged, page.is_large);
-    page.lacks_marks |= !mark_due(api, web, list, page.tags_mut()).await;
+    let list = (page.set == ImageSet::Untagged, page.is_large);
+    let planner = visit.api.registry.retention.planner.as_ref();
+    page.lacks_marks |= !reader.mark_due(planner, list, page.tags_mut()).await;
     Ok(render(&RepositoryView {
-        frame,
+        frame: &visit.frame,
         name: name.clone(),
         filter: filter.to_owned(),
         page,
         rows: ROWS,
         has_children,
-        mirror: origin(api, frame, name),
-        may_delete: may_delete(api, request, name),
+        mirror: origin(visit, name),
+        may_delete: visit.may_delete(name),
     }))
 }
 
@@ -88,61 +79,41 @@ async fn blocked(api: &Api, digest: &Digest) -> Option<BlockedContent> {
 }
 
 pub(super) async fn image(
-    api: &Api,
+    visit: &Visit,
     web: &Web,
-    request: &ApiRequest,
-    frame: &Frame,
     name: &Name,
     reference: &Reference,
 ) -> Result<String, PageError> {
-    check_pull(api, request, name)?;
-    let index = request.query.get("in").and_then(|it| it.parse().ok());
-    let mut image = Box::pin(web.browser.image(name, reference, index.as_ref())).await?;
-    image.tags.blocked = blocked(api, &image.digest).await;
+    visit.check_pull(name)?;
+    let index = visit.parameter("in").parse().ok();
+    let reader = web.browser.reader(name);
+    let mut image = Box::pin(reader.image(reference, index.as_ref())).await?;
+    image.tags.blocked = blocked(&visit.api, &image.digest).await;
     for attachment in &mut image.attachments {
-        if blocked(api, &attachment.manifest).await.is_some() {
+        if blocked(&visit.api, &attachment.manifest).await.is_some() {
             (attachment.file, attachment.report) = (None, None);
             attachment.label.push_str(", blocked");
         }
     }
-    image.pushed_by.take_if(|_| !shows_actors(request, name));
-    mark_due(
-        api,
-        web,
-        (name, false, image.is_large),
-        vec![(&image.digest, &mut image.tags)],
-    )
-    .await;
+    image.pushed_by.take_if(|_| !visit.shows_actors(name));
+    let planner = visit.api.registry.retention.planner.as_ref();
+    let (list, tags) = ((false, image.is_large), &mut image.tags);
+    reader
+        .mark_due(planner, list, vec![(&image.digest, tags)])
+        .await;
     Ok(render(&ImageView {
-        frame,
+        frame: &visit.frame,
         name: name.clone(),
         reference: reference.clone(),
         image,
-        mirror: origin(api, frame, name),
-        may_delete: may_delete(api, request, name),
+        mirror: origin(visit, name),
+        may_delete: visit.may_delete(name),
     }))
 }
 
-/// Marks what the rules of retention no longer keep. Returns whether that is known. The rules stay hidden.
-async fn mark_due(
-    api: &Api,
-    web: &Web,
-    list: (&Name, bool, bool),
-    images: Vec<(&Digest, &mut ImageTags)>,
-) -> bool {
-    let (name, is_untagged, _) = list;
-    let planner = api.registry.retention.planner.as_ref();
-    let Some(planner) = planner.filter(|it| it.has_rules_for(name) && !images.is_empty()) else {
-        return true;
-    };
-    let (planner, name) = (planner.clone(), name.clone());
-    let read = Box::pin(async move { planner.due(name, is_untagged).await });
-    web.browser.mark_due(list, images, read).await
-}
-
-/// `None` for a repository of this registry.
-fn origin(api: &Api, frame: &Frame, name: &Name) -> Option<MirrorOrigin> {
-    let config = api.registry.config();
+/// The registry that this repository mirrors, if any. Only administrators learn its address.
+fn origin(visit: &Visit, name: &Name) -> Option<String> {
+    let config = visit.config();
     let is_below = |prefix: &Name| {
         let rest = name.as_str().strip_prefix(prefix.as_str());
         rest.is_some_and(|rest| rest.starts_with('/'))
@@ -150,32 +121,28 @@ fn origin(api: &Api, frame: &Frame, name: &Name) -> Option<MirrorOrigin> {
     let mirrors = config.proxy.iter().chain(&config.mirrors);
     let mirrors = mirrors.filter(|it| it.prefix.as_ref().is_none_or(is_below));
     let mirror = mirrors.max_by_key(|it| it.prefix.as_ref().map(|it| it.as_str().len()))?;
-    Some(MirrorOrigin {
-        registry: frame.shows_status.then(|| mirror.remote_url.to_string()),
-    })
+    let address = visit.frame.shows_status.then_some(&mirror.remote_url);
+    Some(address.map_or_else(|| "another registry".to_owned(), ToString::to_string))
 }
 
 /// Sends a stored blob as a file that a browser saves and never shows: its bytes are a client's, and the origin is that
 /// of the session. A redirect would leave the headers to the bucket.
-pub(super) async fn download(
-    api: &Api,
-    request: &ApiRequest,
-    name: &Name,
-    digest: &Digest,
-) -> PageResult {
-    check_pull(api, request, name)?;
-    let manifest = request.query.get("in").and_then(|it| it.parse().ok());
+pub(super) async fn download(visit: &Visit, name: &Name, digest: &Digest) -> PageResult {
+    visit.check_pull(name)?;
+    let manifest = visit.parameter("in").parse().ok();
     for digest in manifest.iter().chain([digest]) {
-        api.registry.content.backend.blocked.check(name, digest)?;
+        visit.backend().blocked.check(name, digest)?;
     }
-    let blobs = &api.registry.content.blobs;
+    let blobs = &visit.content().blobs;
     let opened = blobs.open(name, blobs.find(name, digest).await?).await?;
     let size = opened.size;
-    api.notify_blob_pulled(request, name, digest, size);
-    let opened = Some(opened).filter(|_| !request.is_head());
+    visit
+        .api
+        .notify_blob_pulled(&visit.request, name, digest, size);
+    let opened = Some(opened).filter(|_| !visit.request.is_head());
     let mut response = roadstead_api::blob_response(roadstead_oci::ByteRange::Whole, size, opened)?;
     response.headers_mut().remove(header::ACCEPT_RANGES);
-    let file = file_name(request.query.get("as").unwrap_or_default());
+    let file = file_name(visit.parameter("as"));
     let attachment = format!("attachment; filename=\"{file}\"");
     let policy = "sandbox; default-src 'none'";
     let headers = [
@@ -185,4 +152,30 @@ pub(super) async fn download(
         (NO_SNIFF, "nosniff"),
     ];
     Ok((headers, response).into_response())
+}
+
+/// The history of a tag or repository.
+pub(super) async fn history(
+    visit: &Visit,
+    name: &Name,
+    tag: Option<&Tag>,
+) -> Result<String, PageError> {
+    visit.check_pull(name)?;
+    let query = HistoryQuery {
+        name,
+        only: tag.cloned().map(Reference::Tag),
+        from: visit.parameter("from").parse().unwrap_or(0),
+        rows: ROWS,
+        is_grouped: true,
+    };
+    let page = Box::pin(visit.backend().journal.page(&query)).await?;
+    Ok(render(&HistoryView {
+        frame: &visit.frame,
+        name,
+        tag,
+        shows_actors: visit.shows_actors(name),
+        may_restore: visit.may_restore(name),
+        is_first: query.from == 0,
+        page,
+    }))
 }

@@ -30,9 +30,5 @@ pub(super) async fn answer(frame: &Frame, file: &str) -> PageResult {
     }
     let text = "This page of the manual is not installed on the server. The manual comes with the package, the archive and \
                 the image, and is the directory docs of the source.";
-    Err(PageError::Refused(
-        StatusCode::NOT_FOUND,
-        "Manual",
-        text.to_owned(),
-    ))
+    Err(PageError::refused(StatusCode::NOT_FOUND, "Manual", text))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use roadstead_api::{Api, Viewer};
 use roadstead_replication::{SiteReport, SiteStatus};
 
-use crate::frame::Frame;
+use super::Visit;
 use crate::render;
 use crate::views::replication::ReplicationView;
 
@@ -50,9 +50,11 @@ fn hide_images(status: &mut SiteStatus, viewer: &Viewer) {
     }
 }
 
-pub(super) async fn replication(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
-    render(&ReplicationView::new(
-        frame,
-        report(api, Some(viewer)).await,
-    ))
+pub(super) async fn replication(visit: &Visit) -> String {
+    let report = report(&visit.api, Some(&visit.viewer())).await.transpose();
+    render(&ReplicationView {
+        frame: &visit.frame,
+        failure: report.as_ref().err().cloned(),
+        report: report.ok().flatten(),
+    })
 }

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use http::StatusCode;
 use roadstead_admin::{RestoreSelection, RetentionReply};
-use roadstead_api::{Api, ApiRequest, error};
+use roadstead_api::error;
 use roadstead_content::{Cause, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Timestamp;
@@ -12,34 +12,28 @@ use roadstead_oci::Name;
 
 use super::deletion::in_background;
 use super::form::Form;
-use super::{PageError, PageResult, content, message, redirect};
+use super::{PageError, PageResult, Visit, message, redirect};
 use crate::format::plain;
-use crate::frame::Frame;
 
 /// Failures that the page names.
 const NAMED: usize = 5;
 
-pub(super) async fn answer(
-    api: &Api,
-    request: &ApiRequest,
-    frame: &Frame,
-    body: Incoming,
-) -> PageResult {
-    let form = Form::read(api, request, body).await?;
+pub(super) async fn answer(visit: &Visit, body: Incoming) -> PageResult {
+    let form = Form::read(visit, body).await?;
     let name = form.field("name").parse::<Name>().ok();
     let (name, selection) = name
         .zip(selection(&form))
         .ok_or_else(PageError::not_found)?;
-    content::check_pull(api, request, &name)?;
-    if !content::may_restore(api, request, &name) {
+    visit.check_pull(&name)?;
+    if !visit.may_restore(&name) {
         let text = "You may not push to this repository, or it is read-only.";
-        return Ok(message(frame, StatusCode::FORBIDDEN, "Not restored", text));
+        return Err(PageError::forbidden("Not restored", text));
     }
-    if !api.registry.content.backend.lease.is_held() {
+    if !visit.backend().lease.is_held() {
         return Ok(error::no_lease());
     }
-    let (retention, page) = (api.registry.retention.clone(), format!("/{name}"));
-    let mut origin = request.origin(Cause::Restore);
+    let (retention, page) = (visit.api.registry.retention.clone(), format!("/{name}"));
+    let mut origin = visit.request.origin(Cause::Restore);
     // The restoration goes on without the visitor.
     origin.client = None;
     let (failed, failures) = mpsc::sync_channel(NAMED);
@@ -52,21 +46,19 @@ pub(super) async fn answer(
         let selected = (&name, &selection);
         retention.undo(selected, origin, false, print).await
     };
-    let (status, title, text) = match in_background(api, "restoration", Box::pin(restoring)).await {
-        Ok(false) => return Ok(redirect(frame, &page)),
-        Ok(true) => (
-            StatusCode::OK,
-            "Restoring",
-            "The restoration continues.".into(),
-        ),
+    match in_background(&visit.api, "restoration", Box::pin(restoring)).await {
+        Ok(false) => Ok(redirect(&visit.frame, &page)),
+        Ok(true) => {
+            let text = "The restoration continues.";
+            Ok(message(&visit.frame, StatusCode::OK, "Restoring", text))
+        }
         Err(RegistryError::Unsupported(_)) => {
             let text = failures.try_iter().reduce(|all, next| all + &next);
             let text = text.unwrap_or_else(|| "The tags or images exist again.".into());
-            (StatusCode::CONFLICT, "Not restored", text)
+            Err(PageError::conflict("Not restored", plain(&text)))
         }
-        Err(error) => return Err(error.into()),
-    };
-    Ok(message(frame, status, title, &plain(&text)))
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn selection(form: &Form) -> Option<RestoreSelection> {

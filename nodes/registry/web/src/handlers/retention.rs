@@ -1,7 +1,5 @@
 //! The commands of retention, for visitors who may do everything.
 
-mod decisions;
-
 use std::time::Duration;
 
 use http::StatusCode;
@@ -9,54 +7,45 @@ use roadstead_admin::{
     AdminCommand, AdminError, AdminReply, Envelope, Requester, RetentionCommand, StopReason,
     TagSelection,
 };
-use roadstead_api::{Api, ApiRequest, Viewer, error};
+use roadstead_api::{ApiRequest, Viewer, error};
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Unavailable;
-use roadstead_retention::{Retention, RetentionPlanner, TagCount};
+use roadstead_retention::{RepositoryDecisions, Retention, RetentionPlanner, TagCount};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-use super::content::check_pull;
 use super::deletion::ANSWER_WITHIN;
 use super::form::Form;
-use super::{PageError, PageResult, Web, html_response, message, redirect};
+use super::{PageError, PageResult, Visit, Web, message, page, redirect};
 use crate::browse::ROWS;
 use crate::format::plain;
-use crate::frame::Frame;
 use crate::render;
-use crate::views::retention::{RestorableRow, RetentionQuestion, RetentionSchedule, RetentionView};
+use crate::views::retention::{
+    DecisionList, DecisionRow, RetentionOutlook, RetentionQuestion, RetentionSchedule,
+    RetentionView,
+};
 
 /// The preview is shown without the metadata service, too.
 const COMPARED_WITHIN: Duration = Duration::from_secs(1);
 
 /// What goes and when, the decisions a page at a time, and the tags that can be restored.
-pub(super) async fn preview(
-    api: &Api,
-    web: &Web,
-    request: &ApiRequest,
-    frame: &Frame,
-) -> Result<String, PageError> {
-    let retention = api.registry.retention.clone();
-    let filter = request.query.get("removed").unwrap_or_default().trim();
-    let settings = api.registry.config().retention.as_ref();
+pub(super) async fn preview(visit: &Visit, web: &Web) -> Result<String, PageError> {
+    let retention = visit.api.registry.retention.clone();
+    let filter = visit.parameter("removed").trim();
+    let settings = visit.config().retention.as_ref();
     let mut removed = retention.restorable().await?;
-    let viewer = Viewer::of(api, request);
+    let viewer = visit.viewer();
     removed.retain(|it| viewer.may_read(Some(&it.repository)));
     removed.retain(|it| format!("{}:{}", it.repository, it.tag).contains(filter));
-    let rows = removed.iter().take(ROWS).map(|it| RestorableRow {
-        image: format!("{}:{}", it.repository, it.tag),
-        digest: it.digest.clone(),
-        until: it.until.into(),
-    });
     let differences = timeout(COMPARED_WITHIN, retention.differences()).await;
     let differences = differences.ok().and_then(Result::ok).unwrap_or_default();
-    let is_paused = !differences.is_empty() || api.registry.content.backend.is_read_only();
+    let is_paused = !differences.is_empty() || visit.backend().is_read_only();
     let mut view = RetentionView {
-        frame,
+        frame: &visit.frame,
         rules: settings.map_or(&[], |it| &it.rules),
-        problem: api.registry.config().suspects.retention(),
-        may_run: may_run(api),
+        problem: visit.config().suspects.retention(),
+        may_run: visit.is_removal_on(),
         settings: retention.fingerprint().to_string(),
         differences,
         schedule: match retention.scheduled_run().await? {
@@ -68,84 +57,67 @@ pub(super) async fn preview(
         outlook: None,
         later: None,
         filter: filter.to_owned(),
-        restorable: rows.collect(),
+        restorable: &removed[..removed.len().min(ROWS)],
         all_restorable: removed.len(),
     };
     if let Some(planner) = &retention.planner {
         let audience = viewer.audience();
         let planner = &planner.showing(move |name| viewer.may_read(Some(name)));
-        let count = Box::pin(decisions::outlook(planner.clone()));
-        view.outlook = web.outlook.get(audience, frame.now, count).await;
-        if let Some(from) = request.query.get("from").and_then(|it| it.parse().ok()) {
-            let removes = request.query.get("list") == Some("going");
-            let after = request.query.get("after").unwrap_or_default();
-            view.later =
-                Some(Box::pin(decisions::later_page(planner, removes, after, from)).await?);
+        let count = Box::pin(outlook(planner.clone()));
+        view.outlook = web.outlook.get(audience, visit.frame.now, count).await;
+        if let Ok(from) = visit.parameter("from").parse() {
+            let removes = visit.request.query.get("list") == Some("going");
+            let after = visit.parameter("after");
+            view.later = Some(Box::pin(later_page(planner, removes, after, from)).await?);
         }
     }
     Ok(render(&view))
 }
 
-/// A registry without a login has only this setting to keep its visitors from removing tags.
-pub(super) fn may_run(api: &Api) -> bool {
-    api.registry.config().storage.delete_enabled && !api.registry.content.backend.is_read_only()
-}
-
 /// Restores a tag, or asks for the confirmation of a run, or runs.
-pub(super) async fn answer(
-    api: &Api,
-    web: &Web,
-    request: &ApiRequest,
-    frame: &Frame,
-    body: Incoming,
-) -> PageResult {
-    let form = Form::read(api, request, body).await?;
-    if api.registry.content.backend.is_read_only() {
+pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
+    let form = Form::read(visit, body).await?;
+    if visit.backend().is_read_only() {
         return Ok(error::read_only());
     }
-    if !api.registry.content.backend.lease.is_held() {
+    if !visit.backend().lease.is_held() {
         return Ok(error::no_lease());
     }
-    let retention = api.registry.retention.clone();
+    let retention = visit.api.registry.retention.clone();
     if let Ok(tag) = form.field("restore").parse::<TagSelection>() {
-        check_pull(api, request, &tag.repository)?;
+        visit.check_pull(&tag.repository)?;
         // Like a push, this needs no leader.
         let command = RetentionCommand::Restore(vec![tag]);
-        Box::pin(api.options.commands.retention.carry_out(&command, &drop)).await?;
+        let commands = &visit.api.options.commands;
+        Box::pin(commands.retention.carry_out(&command, &drop)).await?;
         forget_counts(web);
-        return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
+        let image = format!("/{}", form.field("restore"));
+        return Ok(redirect(&visit.frame, &image));
     }
-    if let Some(refusal) = api.registry.config().suspects.retention() {
-        return Err(PageError::Refused(
-            StatusCode::CONFLICT,
-            "Retention",
-            refusal,
-        ));
+    if let Some(text) = visit.config().suspects.retention() {
+        return Err(PageError::conflict("Retention", text));
     }
     check_settings(&retention, form.field("settings")).await?;
-    let planner = retention.planner.as_ref().filter(|_| may_run(api));
+    let planner = retention.planner.as_ref().filter(|_| visit.is_removal_on());
     let planner = planner.ok_or_else(PageError::not_found)?;
-    let counted = Box::pin(count(planner, Viewer::of(api, request))).await?;
+    let counted = Box::pin(count(planner, visit.viewer())).await?;
     let (all, to_remove) = (counted.all, counted.to_remove);
     // The visitor is asked again if more would go than the page named.
-    if !form
-        .field("sure")
-        .parse()
-        .is_ok_and(|named: usize| to_remove.total() <= named)
-    {
-        let settings = api.registry.config().retention.as_ref();
+    let confirmed = form.field("sure").parse::<usize>();
+    if !confirmed.is_ok_and(|named| to_remove.total() <= named) {
+        let settings = visit.config().retention.as_ref();
         let undo = settings.map(|it| it.undo).unwrap_or_default();
         let question = RetentionQuestion {
-            frame,
+            frame: &visit.frame,
             all,
             to_remove,
             undo,
             settings: retention.fingerprint().to_string(),
             warnings: [counted.warnings, counted.unmatched].concat(),
         };
-        return Ok(html_response(StatusCode::OK, render(&question)));
+        return Ok(page(&question));
     }
-    run(api, web, request, frame).await
+    run(visit, web).await
 }
 
 pub(super) fn requester(request: &ApiRequest) -> Requester {
@@ -153,16 +125,16 @@ pub(super) fn requester(request: &ApiRequest) -> Requester {
     Requester {
         user: request.user().map(str::to_owned),
         token: token.map(str::to_owned),
-        address: request.remote(),
+        address: request.remote().to_owned(),
         request: request.id.to_string(),
     }
 }
 
-async fn run(api: &Api, web: &Web, request: &ApiRequest, frame: &Frame) -> PageResult {
-    let commands = api.options.commands.clone();
+async fn run(visit: &Visit, web: &Web) -> PageResult {
+    let commands = visit.api.options.commands.clone();
     let envelope = Envelope {
         command: AdminCommand::Retention(RetentionCommand::Run(commands.retention.fingerprint())),
-        requester: Some(requester(request)),
+        requester: Some(requester(&visit.request)),
     };
     let running = async move {
         let (mut last, mut untagged) = (String::new(), 0);
@@ -175,14 +147,14 @@ async fn run(api: &Api, web: &Web, request: &ApiRequest, frame: &Frame) -> PageR
         let ended = commands.send(envelope, &mut on_reply).await.map(|()| last);
         ended.inspect_err(|error| tracing::error!(%error, "a requested run of retention failed"))
     };
-    let background = &api.registry.content.backend.background;
+    let background = &visit.backend().background;
     let text = match timeout(ANSWER_WITHIN, background.spawn(running.in_current_span())).await {
         Ok(Ok(summary)) => format!("{}.", plain(&summary.map_err(command_error)?)),
         Ok(Err(_stopping)) => return Err(command_error(AdminError::Disconnected).into()),
         Err(_elapsed) => "The run goes on in the background.".to_owned(),
     };
     forget_counts(web);
-    Ok(message(frame, StatusCode::OK, "Retention", &text))
+    Ok(message(&visit.frame, StatusCode::OK, "Retention", &text))
 }
 
 /// The numbers are of all repositories, since a run is. The warnings name only those that the visitor may see.
@@ -202,7 +174,7 @@ fn forget_counts(web: &Web) {
 }
 
 /// Refuses a run by other settings than those of the preview, which another node may have shown, or this one before a
-/// restart. Pages of earlier releases name no settings.
+/// restart. A form without a fingerprint is not compared.
 async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), PageError> {
     let text = match retention.differences().await?.first() {
         Some(difference) => format!("The {difference}. Restart them with the same settings."),
@@ -214,11 +186,7 @@ async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), Pa
                 .to_owned()
         }
     };
-    Err(PageError::Refused(
-        StatusCode::CONFLICT,
-        "Nothing was removed",
-        text,
-    ))
+    Err(PageError::conflict("Nothing was removed", text))
 }
 
 fn command_error(error: AdminError) -> RegistryError {
@@ -229,5 +197,71 @@ fn command_error(error: AdminError) -> RegistryError {
         AdminError::Store(error) => error.into(),
         AdminError::Disconnected => RegistryError::Busy("the registry is stopping"),
         error => Unavailable::because(error).into(),
+    }
+}
+
+/// Decides about all repositories, and keeps the first page of each list. Also returns the number of tags that it read.
+async fn outlook(planner: RetentionPlanner) -> Result<(RetentionOutlook, usize), RegistryError> {
+    let (mut walk, mut after) = (planner.walk().await?, String::new());
+    let mut outlook = RetentionOutlook::default();
+    outlook.going.removes = true;
+    while let Some(decided) = walk.next().await? {
+        outlook.count.add(&decided);
+        let attached = decided.images.iter().filter(|it| it.0.subject().is_some());
+        outlook.attachments += attached.filter(|it| !it.1.removes()).count();
+        fill(&mut outlook.going, &decided, &after, 0);
+        fill(&mut outlook.staying, &decided, &after, 0);
+        let rows = &mut outlook.going_untagged.rows;
+        for untagged in decided.untagged.into_iter().take(ROWS - rows.len()) {
+            rows.push(DecisionRow {
+                image: format!("{}@{}", decided.name, untagged.image.digest),
+                reason: untagged.removal.unwrap_or_default(),
+            });
+        }
+        after = decided.name.to_string();
+    }
+    outlook.count.warnings.extend(walk.unmatched_patterns());
+    let read = outlook.count.all;
+    Ok((outlook, read))
+}
+
+/// The page begins `from` tags into the repository that follows `after`.
+async fn later_page(
+    planner: &RetentionPlanner,
+    removes: bool,
+    after: &str,
+    mut from: usize,
+) -> Result<DecisionList, RegistryError> {
+    let (mut walk, mut after) = (planner.walk_after(after).await?, after.to_owned());
+    let mut list = DecisionList {
+        removes,
+        ..DecisionList::default()
+    };
+    while list.next.is_none()
+        && let Some(decided) = walk.next().await?
+    {
+        fill(&mut list, &decided, &after, from);
+        (after, from) = (decided.name.to_string(), 0);
+    }
+    Ok(list)
+}
+
+/// Adds a repository's rows to a page, except signatures that stay. `after` is the repository before this one.
+fn fill(list: &mut DecisionList, decided: &RepositoryDecisions, after: &str, from: usize) {
+    for (at, (image, decision)) in decided.images.iter().enumerate().skip(from) {
+        if list.next.is_some() {
+            return;
+        }
+        if decision.removes() != list.removes || !list.removes && image.subject().is_some() {
+            continue;
+        }
+        if list.rows.len() == ROWS {
+            list.next = Some((after.to_owned(), at));
+        } else {
+            list.rows.push(DecisionRow {
+                image: format!("{}:{}", decided.name, image.tag),
+                reason: decision.reason(),
+            });
+        }
     }
 }

@@ -12,7 +12,7 @@ use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::forwarded_prefix;
 
 use super::form::{Form, form_token};
-use super::{PageResult, html_response, message, redirect};
+use super::{PageResult, Visit, html_response, message, redirect};
 use crate::format::plain;
 use crate::frame::Frame;
 use crate::path::PagePath;
@@ -44,7 +44,7 @@ pub(super) async fn admit(
     path: &PagePath,
 ) -> Result<(), NoVisitor> {
     let authenticator = &api.options.authenticator;
-    // Those credentials would count as wrong passwords, and soon block the login.
+    // On these pages, a proxy's own credentials would count as wrong passwords, and soon block the login.
     let is_login = matches!(
         path,
         PagePath::Login | PagePath::Oidc | PagePath::OidcCallback
@@ -98,22 +98,23 @@ async fn has_ended(
 }
 
 /// Whether the session by which the request was admitted, if any, has not ended since.
-pub(super) async fn is_still_valid(api: &Api, request: &ApiRequest) -> bool {
-    if let Some((granted, session)) = session_of(api, request).await
-        && matches!(has_ended(api, &granted, session).await, Ok(false))
+pub(super) async fn is_still_valid(visit: &Visit) -> bool {
+    if let Some((granted, session)) = session_of(&visit.api, &visit.request).await
+        && matches!(has_ended(&visit.api, &granted, session).await, Ok(false))
     {
         return true;
     }
-    if !request.headers.contains_key(header::AUTHORIZATION) {
+    if !visit.request.headers.contains_key(header::AUTHORIZATION) {
         return false;
     }
-    let by_credentials = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
-    by_credentials.is_ok_and(|granted| granted.token_owner() == request.user())
+    let by_credentials =
+        authorize::authorize(&visit.api, &visit.request, &RequiredAccess::nothing()).await;
+    by_credentials.is_ok_and(|granted| granted.token_owner() == visit.request.user())
 }
 
 pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
-    let configured = request.base.split_once("://");
-    let (scheme, host) = configured.unwrap_or_else(|| {
+    let base = request.base();
+    let (scheme, host) = base.split_once("://").unwrap_or_else(|| {
         let host = request.via.host.as_deref().unwrap_or_default();
         (request.via.scheme, host)
     });
@@ -121,7 +122,7 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
     let (path, trusted) = (request.uri.path(), &api.registry.config().proxies.trusted);
     let removed = forwarded_prefix(&request.headers, path, request.other_end, trusted);
     let removed = removed.unwrap_or_default();
-    let prefix = request.prefix.trim_end_matches('/');
+    let prefix = request.prefix().trim_end_matches('/');
     let granted = request.granted.as_ref();
     let labelled = |user: &str| match granted.and_then(Granted::label) {
         Some(label) => format!("{user} ({label})"),
@@ -155,48 +156,39 @@ pub(super) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)>
 }
 
 /// The form, and the answer to it.
-pub(super) async fn log_in(
-    api: &Api,
-    request: &ApiRequest,
-    frame: &Frame,
-    body: Incoming,
-) -> PageResult {
-    let Some(sessions) = api.options.authenticator.sessions() else {
-        return Ok(redirect(frame, "/"));
+pub(super) async fn log_in(visit: &Visit, body: Incoming) -> PageResult {
+    let Some(sessions) = visit.api.options.authenticator.sessions() else {
+        return Ok(redirect(&visit.frame, "/"));
     };
-    let form = |status, problem: Option<String>, user: &str, then: &str| {
-        login_form(api, frame, status, problem, user, then)
-    };
-    if request.method != Method::POST {
-        let then = request.query.get("then").unwrap_or_default();
-        return Ok(form(StatusCode::OK, None, "", then));
+    if visit.request.method != Method::POST {
+        let then = visit.parameter("then");
+        return Ok(login_form(visit, StatusCode::OK, None, "", then));
     }
-    let sent = Form::read(api, request, body).await?;
+    let sent = Form::read(visit, body).await?;
     let (user, then) = (sent.field("user"), sent.field("then"));
-    let client = authorize::client(request);
+    let client = authorize::client(&visit.request);
     match sessions.open(user, sent.field("password"), client).await {
         Ok(session) => {
             tracing::info!(audit = "login", user, "logged in on the page");
-            Ok(logged_in(frame, &session, then))
+            Ok(logged_in(&visit.frame, &session, then))
         }
         Err(denied) => {
             let (status, problem) = login_problem(&denied);
-            Ok(form(status, Some(problem), user, then))
+            Ok(login_form(visit, status, Some(problem), user, then))
         }
     }
 }
 
 pub(super) fn login_form(
-    api: &Api,
-    frame: &Frame,
+    visit: &Visit,
     status: StatusCode,
     problem: Option<String>,
     user: &str,
     then: &str,
 ) -> Response<Body> {
-    let oidc = api.registry.config().ui.oidc.as_ref();
+    let oidc = visit.config().ui.oidc.as_ref();
     let view = LoginView {
-        frame,
+        frame: &visit.frame,
         problem,
         user: user.to_owned(),
         then: then.to_owned(),
@@ -247,24 +239,19 @@ fn login_problem(denied: &Denied) -> (StatusCode, String) {
     }
 }
 
-pub(super) async fn log_out(
-    api: &Api,
-    request: &ApiRequest,
-    frame: &Frame,
-    body: Incoming,
-) -> PageResult {
-    let mut response = redirect(frame, "/");
-    if request.method == Method::POST {
-        let _verified = Form::read(api, request, body).await?;
-        if let Some((granted, session)) = session_of(api, request).await {
-            let (user, ended) = (granted.user(), &api.registry.logins.ended_sessions);
+pub(super) async fn log_out(visit: &Visit, body: Incoming) -> PageResult {
+    let mut response = redirect(&visit.frame, "/");
+    if visit.request.method == Method::POST {
+        let _verified = Form::read(visit, body).await?;
+        if let Some((granted, session)) = session_of(&visit.api, &visit.request).await {
+            let (user, ended) = (granted.user(), &visit.api.registry.logins.ended_sessions);
             match ended.end(&granted, session).await {
                 Ok(()) => tracing::info!(audit = "logout", user, "logged out on the page"),
                 Err(error) => {
                     tracing::warn!(audit = "logout", user, %error, "could not record a logout in the storage; a copy of the session's cookie works at other nodes until it expires");
                     let text = "You are logged out in this browser, but the storage did not record it. A copy of this login may work until it expires.";
                     response = message(
-                        frame,
+                        &visit.frame,
                         StatusCode::FAILED_DEPENDENCY,
                         "Logged out here only",
                         text,
@@ -272,7 +259,7 @@ pub(super) async fn log_out(
                 }
             }
         }
-        set_cookie(&mut response, frame, COOKIE, None);
+        set_cookie(&mut response, &visit.frame, COOKIE, None);
     }
     Ok(response)
 }

@@ -9,14 +9,14 @@ use roadstead_api::cluster_state::{
 use roadstead_api::node_reports::NodeReport;
 use roadstead_api::{Api, Viewer};
 use roadstead_metadata_client::{
-    ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
-    wrong_clocks,
+    ClusterView, CollectionState, MemberAnswer, StatusResponse, Timestamp, wrong_clocks,
 };
 use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
+use crate::format;
 use crate::frame::Frame;
-use crate::views::status::{CollectionStatus, MemberStatus, MirrorStatus, StatusView};
+use crate::views::status::{MemberStatus, MirrorStatus, StatusView};
 use crate::views::usage::quota_warnings;
 
 /// Without a quorum, the metadata service takes longer to answer than a visitor waits.
@@ -75,7 +75,8 @@ pub(super) async fn status<'a>(
         is_degraded,
         refuses_pushes: reports.iter().any(|(_, report)| report.refuses_pushes),
         uploads,
-        collection: collection.map(|state| collection_status(state.as_ref(), interval, now)),
+        collection: collection.map(|state| collection_text(state.as_ref(), now)),
+        interval,
         mirrors: mirrors(api, &reports),
         gateways: cluster.gateways,
         nodes: cluster.nodes,
@@ -118,7 +119,8 @@ async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
 /// The reports of nodes, and sentences about problems that are recorded in the storage.
 async fn stored_state(api: &Api) -> Result<(StoredReports, Vec<String>), StoreError> {
     let backend = &api.registry.content.backend;
-    let reports = StoredReports::read(&*backend.store).await?;
+    let store = &*backend.store;
+    let (reports, ()) = tokio::try_join!(StoredReports::read(store), store.check_image_reads())?;
     backend.damage.catch_up().await;
     let is_damaged = backend.damage.count() + backend.damage.broken_references() > 0;
     let damage = "The storage has damaged or missing content, which `roadstead verify` names";
@@ -144,26 +146,6 @@ fn reports(api: &Api, nodes: &mut [NodeStatus]) -> Reports {
     reports.extend(own.map(|own| (String::new(), own)));
     reports.sort_by(|one, other| one.0.cmp(&other.0));
     reports
-}
-
-fn collection_status(
-    state: Option<&CollectionState>,
-    interval: Option<Duration>,
-    now: Timestamp,
-) -> CollectionStatus {
-    let run = state.and_then(CollectionState::run);
-    let ripe = run.and_then(CollectionRun::reap_after);
-    CollectionStatus {
-        interval,
-        condemned: run.map_or(0, |run| run.condemned().len()),
-        removing: run.map_or(0, |run| run.reaping().len()),
-        left: ripe.map(|ripe| since(now, ripe)),
-        is_running: run.is_some(),
-    }
-}
-
-fn since(earlier: Timestamp, later: Timestamp) -> Duration {
-    Duration::from_millis(later.0.saturating_sub(earlier.0))
 }
 
 fn member((address, answer): &MemberAnswer) -> MemberStatus {
@@ -220,4 +202,19 @@ fn mirrors(api: &Api, reports: &Reports) -> Vec<MirrorStatus> {
         }
     });
     mirrors.collect()
+}
+
+fn collection_text(state: Option<&CollectionState>, now: Timestamp) -> String {
+    let Some(run) = state.and_then(CollectionState::run) else {
+        return "not running".to_owned();
+    };
+    if !run.reaping().is_empty() {
+        return format!("removing {}", format::count(run.reaping().len(), "object"));
+    }
+    let condemned = format::count(run.condemned().len(), "object");
+    let left = |end: Timestamp| Duration::from_millis(end.0.saturating_sub(now.0));
+    match run.reap_after().map(left) {
+        Some(left) => format!("removes {condemned} in {}", format::duration(left)),
+        None => format!("found {condemned} without references, and waits for open requests"),
+    }
 }

@@ -1,30 +1,28 @@
 //! Access tokens: users list, create, renew and revoke their own, and administrators also those of robots. Administrators
 //! see and revoke those of other users.
 
-mod changes;
-
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
-use roadstead_api::{Api, ApiRequest};
 use roadstead_auth::Granted;
 use roadstead_config::OIDC_PREFIX;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
+use roadstead_metadata_client::AccessTokenRecord;
 use roadstead_tokens::{AccessTokenAdmin, AccessTokenError, NewAccessToken, TokenList};
 
 use super::form::Form;
-use super::{PageError, PageResult, Web, html_response, session};
-use crate::frame::Frame;
+use super::{PageError, PageResult, Visit, Web, html_response, page, redirect, session};
+use crate::browse::ROWS;
+use crate::path::PagePath;
 use crate::render;
-use crate::views::tokens::{TokenForm, TokenRow, TokenSecretView, TokenStatus, TokensView};
+use crate::views::tokens::{
+    TokenForm, TokenQuestion, TokenRow, TokenSecretView, TokenStatus, TokensView,
+};
 
-/// As in the other lists.
-const ROWS: usize = 100;
+const DAY_MILLISECONDS: u64 = 86_400_000;
 
 /// Valid tokens of one user, who must not use up the limit of all users.
 const PER_OWNER: usize = 100;
@@ -35,66 +33,40 @@ const MAX_DAYS: u32 = 3650;
 
 /// The page for a user who may manage tokens.
 pub(super) struct TokenPage<'a> {
-    api: &'a Api,
-    frame: &'a Frame,
+    visit: &'a Visit,
+    now: SystemTime,
     user: &'a str,
     granted: &'a Granted,
 }
 
-/// Facts about tokens that follow from the whole list.
-struct TokenMarks {
-    to_review: BTreeSet<AccessTokenId>,
-    renewed: BTreeSet<AccessTokenId>,
-}
-
-impl TokenMarks {
-    fn of(tokens: &TokenList, now: SystemTime) -> Self {
-        Self {
-            to_review: tokens.to_review(now.into()),
-            renewed: tokens.renewed(now.into()),
-        }
-    }
-}
-
-pub(super) async fn answer(
-    api: &Api,
-    web: &Web,
-    request: &ApiRequest,
-    frame: &Frame,
-    body: Incoming,
-) -> PageResult {
-    let page = TokenPage::admit(api, request, frame)?;
-    let form = if request.method == Method::POST {
-        Some(Form::read(api, request, body).await?)
+pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
+    let page = TokenPage::admit(visit)?;
+    let form = if visit.request.method == Method::POST {
+        Some(Form::read(visit, body).await?)
     } else {
         None
     };
     // Each of these reads all tokens.
     let _permit = web.browser.begin_view().await?;
     match form {
-        None => page.list(request.query.get("from")).await,
+        None => page.list().await,
         Some(form) if !form.field("revoke").is_empty() => page.revoke(&form).await,
-        Some(form) if !form.field("renew").is_empty() => Box::pin(page.renew(request, &form)).await,
-        Some(form) => Box::pin(page.create(request, &form)).await,
+        Some(form) if !form.field("renew").is_empty() => Box::pin(page.renew(&form)).await,
+        Some(form) => Box::pin(page.create(&form)).await,
     }
 }
 
 impl<'a> TokenPage<'a> {
-    pub(super) fn admit(
-        api: &'a Api,
-        request: &'a ApiRequest,
-        frame: &'a Frame,
-    ) -> Result<Self, PageError> {
-        let granted = request.granted.as_ref().filter(|_| frame.has_login);
+    pub(super) fn admit(visit: &'a Visit) -> Result<Self, PageError> {
+        let granted = visit.request.granted.as_ref();
+        let granted = granted.filter(|_| visit.frame.has_login);
         let granted = granted.ok_or_else(PageError::not_found)?;
-        let refused = |text: &str| {
-            PageError::Refused(StatusCode::FORBIDDEN, "No access tokens", text.to_owned())
-        };
+        let refused = |text: &str| PageError::forbidden("No access tokens", text);
         granted.user().ok_or(PageError::LoginNeeded)?;
         let user = granted.token_owner().ok_or_else(|| {
             refused("A login with a token cannot manage tokens. Log in as a user.")
         })?;
-        let config = api.registry.config();
+        let config = visit.config();
         let is_alone = config
             .cluster
             .as_ref()
@@ -105,38 +77,38 @@ impl<'a> TokenPage<'a> {
             ));
         }
         Ok(Self {
-            api,
-            frame,
+            visit,
+            now: visit.frame.now,
             user,
             granted,
         })
     }
 
-    async fn list(&self, from: Option<&str>) -> PageResult {
+    async fn list(&self) -> PageResult {
         let days = self.max_days().unwrap_or(MAX_DAYS).min(USUAL_DAYS);
         let form = TokenForm {
             actions: vec!["pull".to_owned()],
             days: days.to_string(),
             ..TokenForm::default()
         };
-        let from = from.and_then(|from| from.parse().ok()).unwrap_or(0);
+        let from = self.visit.parameter("from").parse().unwrap_or(0);
         let tokens = self.tokens().await?;
         self.show(&tokens, from, form, None)
     }
 
     fn admin(&self) -> AccessTokenAdmin {
-        self.api.registry.logins.access_tokens.admin()
+        self.visit.api.registry.logins.access_tokens.admin()
     }
 
     async fn tokens(&self) -> Result<TokenList, PageError> {
         let mut tokens = self.admin().list().await?;
-        if let Some(users) = self.api.options.authenticator.accounts() {
+        if let Some(users) = self.visit.api.options.authenticator.accounts() {
             tokens.check_owners(&users.current().await);
         }
         Ok(tokens)
     }
 
-    async fn create(&self, request: &ApiRequest, sent: &Form) -> PageResult {
+    async fn create(&self, sent: &Form) -> PageResult {
         let form = TokenForm {
             name: sent.field("name").trim().to_owned(),
             repositories: sent.field("repositories").to_owned(),
@@ -145,46 +117,45 @@ impl<'a> TokenPage<'a> {
             is_robot: sent.field("robot") == "yes",
         };
         let tokens = self.tokens().await?;
-        let created = match self.new_token(&form, &tokens) {
-            Ok(new) => self.issue(request, new, None).await?,
-            Err(problem) => Err(problem),
-        };
+        let new = self.new_token(&form, &tokens);
+        let created = self.issue(new, None).await?;
         created.or_else(|problem| self.show(&tokens, 0, form, Some(problem)))
     }
 
     /// The page with the secret, or a problem that the visitor can mend in the form.
     async fn issue(
         &self,
-        request: &ApiRequest,
-        new: NewAccessToken,
+        new: Result<NewAccessToken, String>,
         renewed: Option<&TokenRow>,
     ) -> Result<Result<Response<Body>, String>, PageError> {
-        let admin = self.admin();
-        let scope = new
-            .owner
-            .is_some()
-            .then(|| (new.repositories.clone(), new.actions.clone()));
+        let new = match new {
+            Ok(new) => new,
+            Err(problem) => return Ok(Err(problem)),
+        };
+        let (admin, mut warnings) = (self.admin(), Vec::new());
+        if new.owner.is_some() {
+            warnings = self.granted.scope_warnings(&new.repositories, &new.actions);
+        }
         let created = match renewed {
             Some(_) => admin.renew(new).await,
             None => admin.create(new).await,
         };
         match created {
             // A login that ends this session revokes the tokens that it finds, and may have missed this one.
-            Ok(created) if !session::is_still_valid(self.api, request).await => {
+            Ok(created) if !session::is_still_valid(self.visit).await => {
                 let by = "the registry: the session has ended";
-                admin.revoke_ids(&[created.id], by, self.frame.now).await?;
+                admin.revoke_ids(&[created.id], by, self.now).await?;
                 Err(PageError::LoginNeeded)
             }
             Ok(created) => {
-                let warnings = scope.map(|it| self.granted.scope_warnings(&it.0, &it.1));
                 let view = TokenSecretView {
-                    frame: self.frame,
+                    frame: &self.visit.frame,
                     name: &created.name,
                     secret: created.secret.expose(),
-                    warnings: warnings.unwrap_or_default(),
+                    warnings,
                     replaces: renewed.is_some_and(TokenRow::is_valid),
                 };
-                Ok(Ok(html_response(StatusCode::OK, render(&view))))
+                Ok(Ok(page(&view)))
             }
             Err(error @ (AccessTokenError::Unavailable(_) | AccessTokenError::NotStored(_))) => {
                 Err(error.into())
@@ -199,7 +170,7 @@ impl<'a> TokenPage<'a> {
         is_robot: bool,
         tokens: &TokenList,
     ) -> Result<(Option<String>, Vec<String>), String> {
-        let now = self.frame.now.into();
+        let now = self.now.into();
         let own = tokens
             .iter()
             .filter(|(_, record)| self.owns(record) && record.is_valid(now));
@@ -248,26 +219,20 @@ impl<'a> TokenPage<'a> {
             .ok()
             .filter(|days| (1..=most).contains(days));
         let days = days.ok_or_else(|| format!("choose 1 to {most} days"))?;
-        Ok(Some(self.frame.now + Duration::from_hours(24) * days))
+        Ok(Some(self.now + Duration::from_hours(24) * days))
     }
 
-    /// The limit for users of the OIDC provider.
+    /// The longest lifetime of this visitor's tokens. Only users of the OIDC provider have a limit.
     fn max_days(&self) -> Option<u32> {
-        let oidc = self.api.registry.config().ui.oidc.as_ref()?;
+        let oidc = self.visit.config().ui.oidc.as_ref()?;
         self.user
             .starts_with(OIDC_PREFIX)
             .then_some(oidc.token_days)
     }
 
-    fn visible<'t>(&self, tokens: &'t TokenList) -> Vec<(AccessTokenId, &'t AccessTokenRecord)> {
-        let administers = self.granted.administers();
-        let visible = tokens.iter().filter(|(_, it)| administers || self.owns(it));
-        visible.collect()
-    }
-
     /// The provider may have written the owner's address with other capitals.
     fn owns(&self, record: &AccessTokenRecord) -> bool {
-        let oidc = self.api.registry.config().ui.oidc.as_ref();
+        let oidc = self.visit.config().ui.oidc.as_ref();
         record
             .token
             .owner
@@ -283,29 +248,16 @@ impl<'a> TokenPage<'a> {
         form: TokenForm,
         problem: Option<String>,
     ) -> PageResult {
-        let (administers, now) = (self.granted.administers(), self.frame.now);
-        let mut shown = self.visible(tokens);
-        shown.sort_by_key(|(_, record)| {
-            Reverse((
-                record.is_valid(now.into()),
-                self.owns(record),
-                record.created,
-            ))
+        let (administers, now) = (self.granted.administers(), self.now);
+        let mut shown = self.rows(tokens);
+        shown.sort_by_key(|TokenRow { record: it, .. }| {
+            Reverse((it.is_valid(now.into()), self.owns(it), it.created))
         });
-        let marks = TokenMarks::of(tokens, now);
-        let rows = shown
-            .iter()
-            .map(|(id, record)| self.row(tokens, *id, record, &marks));
-        let ending = rows
-            .clone()
-            .filter(|row| row.needs_renewal && row.may_renew);
         let status = form_status(problem.as_deref());
         let html = render(&TokensView {
-            frame: self.frame,
-            ending: ending
-                .filter_map(|row| Some((row.name, row.expires?)))
-                .collect(),
-            rows: rows.skip(from).take(ROWS).collect(),
+            frame: &self.visit.frame,
+            all: &shown,
+            rows: shown.iter().skip(from).take(ROWS).collect(),
             previous: (from > 0).then(|| from.saturating_sub(ROWS)),
             next: from.checked_add(ROWS).filter(|next| *next < shown.len()),
             administers,
@@ -315,47 +267,43 @@ impl<'a> TokenPage<'a> {
         });
         Ok(html_response(
             status,
-            self.api.lists.body(html.into_bytes())?,
+            self.visit.api.lists.body(html.into_bytes())?,
         ))
     }
 
-    fn row(
-        &self,
-        tokens: &TokenList,
-        id: AccessTokenId,
-        record: &AccessTokenRecord,
-        marks: &TokenMarks,
-    ) -> TokenRow {
-        let (token, now) = (record.token.clone(), self.frame.now);
-        let status = if record.revoked.is_some() {
-            TokenStatus::Revoked
-        } else if !record.is_valid(now.into()) {
-            TokenStatus::Expired
-        } else if tokens.is_orphaned(id) {
-            TokenStatus::OwnerRemoved
-        } else if marks.to_review.contains(&id) {
-            TokenStatus::Restored
-        } else {
-            TokenStatus::Valid
-        };
-        let (expires, is_renewed) = (token.expires.map(Into::into), marks.renewed.contains(&id));
-        let is_alive = record.revoked.is_none() && !tokens.is_orphaned(id);
-        let is_near_end = expires.is_some_and(|end| TokenRow::is_near_end(end, now));
-        TokenRow {
-            id: id.to_string(),
-            // The secret of another user's token would let an administrator act in that user's name.
-            may_renew: is_alive && (token.owner.is_none() || self.owns(record)),
-            needs_renewal: is_alive && is_near_end && !is_renewed,
-            is_renewed,
-            name: token.name,
-            owner: token.owner,
-            creator: token.creator,
-            repositories: token.repositories,
-            actions: token.actions,
-            expires,
-            last_used: record.last_used.map(Into::into),
-            status,
-        }
+    /// The tokens that the visitor may see.
+    fn rows(&self, tokens: &TokenList) -> Vec<TokenRow> {
+        let (administers, now) = (self.granted.administers(), self.now);
+        let (to_review, renewed) = (tokens.to_review(now.into()), tokens.renewed(now.into()));
+        let visible = tokens.iter().filter(|(_, it)| administers || self.owns(it));
+        let rows = visible.map(|(id, record)| {
+            let token = &record.token;
+            let status = if record.revoked.is_some() {
+                TokenStatus::Revoked
+            } else if !record.is_valid(now.into()) {
+                TokenStatus::Expired
+            } else if tokens.is_orphaned(id) {
+                TokenStatus::OwnerRemoved
+            } else if to_review.contains(&id) {
+                TokenStatus::Restored
+            } else {
+                TokenStatus::Valid
+            };
+            let (expires, is_renewed) = (token.expires.map(Into::into), renewed.contains(&id));
+            let is_alive = record.revoked.is_none() && !tokens.is_orphaned(id);
+            let is_near_end = expires.is_some_and(|end| TokenRow::is_near_end(end, now));
+            TokenRow {
+                id: id.to_string(),
+                // The secret of another user's token would let an administrator act in that user's name.
+                may_renew: is_alive && (token.owner.is_none() || self.owns(record)),
+                needs_renewal: is_alive && is_near_end && !is_renewed,
+                is_renewed,
+                record: record.clone(),
+                expires,
+                status,
+            }
+        });
+        rows.collect()
     }
 }
 
@@ -370,10 +318,10 @@ impl From<AccessTokenError> for PageError {
             AccessTokenError::NotStored(_) | AccessTokenError::RevocationNotStored(_) => {
                 tracing::warn!("{error}");
                 let text = "The storage did not take the change: a new token was not created, and a revocation holds but may not outlast a restore. The log of the registry has the reason.";
-                Self::Refused(
+                Self::refused(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "Try again in a moment",
-                    text.to_owned(),
+                    text,
                 )
             }
             refused => Self::Refused(
@@ -382,5 +330,85 @@ impl From<AccessTokenError> for PageError {
                 format!("No token was changed: {refused}."),
             ),
         }
+    }
+}
+
+/// Revokes and renews a token, each after a question.
+impl TokenPage<'_> {
+    async fn revoke(&self, form: &Form) -> PageResult {
+        let (id, tokens) = (form.field("revoke"), self.tokens().await?);
+        let row = self.find(&tokens, id, TokenRow::can_be_revoked)?;
+        if form.field("sure").is_empty() {
+            return Ok(self.question(&row, None, None));
+        }
+        let admin = self.admin();
+        admin.revoke(id, None, self.user, self.now).await?;
+        Ok(redirect(&self.visit.frame, &PagePath::Tokens.to_string()))
+    }
+
+    async fn renew(&self, form: &Form) -> PageResult {
+        let tokens = self.tokens().await?;
+        let row = self.find(&tokens, form.field("renew"), |row| row.may_renew)?;
+        let record = &row.record;
+        if form.field("sure").is_empty() {
+            return Ok(self.question(&row, Some(self.usual_days(record)), None));
+        }
+        let days = form.field("days");
+        let is_robot = record.token.owner.is_none();
+        let new = self.holder(is_robot, &tokens).and_then(|(owner, groups)| {
+            let like =
+                NewAccessToken::like(&record.token, self.expiry(days)?, self.user.to_owned());
+            Ok(NewAccessToken {
+                owner,
+                groups,
+                ..like
+            })
+        });
+        let created = self.issue(new, Some(&row)).await?;
+        Ok(created
+            .unwrap_or_else(|problem| self.question(&row, Some(days.to_owned()), Some(problem))))
+    }
+
+    /// A token that the visitor may not see is treated as absent.
+    fn find(
+        &self,
+        tokens: &TokenList,
+        id: &str,
+        is_fit: impl Fn(&TokenRow) -> bool,
+    ) -> Result<TokenRow, AccessTokenError> {
+        let mut rows = self.rows(tokens).into_iter();
+        let found = rows.find(|row| row.id == id && is_fit(row));
+        found.ok_or_else(|| AccessTokenError::Unknown(id.to_owned()))
+    }
+
+    /// As long as the old token was valid, within the limit.
+    fn usual_days(&self, record: &AccessTokenRecord) -> String {
+        let lifetime = record
+            .token
+            .expires
+            .map(|it| it.0.saturating_sub(record.created.0));
+        let days =
+            lifetime.map(|it| (it.saturating_add(DAY_MILLISECONDS / 2) / DAY_MILLISECONDS).max(1));
+        let most = u64::from(self.max_days().unwrap_or(MAX_DAYS));
+        let days = days.or_else(|| self.max_days().map(u64::from));
+        days.map(|days| days.min(most).to_string())
+            .unwrap_or_default()
+    }
+
+    fn question(
+        &self,
+        row: &TokenRow,
+        renewal: Option<String>,
+        problem: Option<String>,
+    ) -> Response<Body> {
+        let status = form_status(problem.as_deref());
+        let view = TokenQuestion {
+            frame: &self.visit.frame,
+            row,
+            renewal,
+            max_days: self.max_days(),
+            problem,
+        };
+        html_response(status, render(&view))
     }
 }

@@ -1,15 +1,24 @@
 //! Where the space is, for visitors who may do everything.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_api::{Api, Viewer};
+use axum::body::Body;
+use futures::channel::mpsc;
+use http::StatusCode;
+use roadstead_admin::{AdminCommand, AdminReply, CollectTiming, CollectTotals, Envelope};
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::responses::set;
+use roadstead_repository::CollectOptions;
+use roadstead_util::format_size;
 
-use super::Web;
+use super::form::Form;
+use super::{PageResult, Visit, Web, html_response};
 use crate::browse::ROWS;
-use crate::frame::Frame;
+use crate::remote::UNBUFFERED;
 use crate::render;
-use crate::views::usage::{SpaceSummary, UsageView};
+use crate::views::usage::{CollectionPage, ProgressLine, SpaceSummary, UsageView};
 
 /// The visitor came for these numbers, so the page waits longer for them than a list does.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,32 +26,82 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Blobs are only listed, which costs less than reading a tag or a manifest.
 const BLOBS_FOR_ONE_READ: usize = 10;
 
-pub(super) async fn usage(api: &Api, web: &Web, viewer: Viewer, frame: &Frame) -> String {
+pub(super) async fn usage(visit: &Visit, web: &Web) -> String {
     let counter = Arc::clone(&web.browser.counter);
-    let registry = Arc::clone(&api.registry);
+    let registry = Arc::clone(&visit.api.registry);
+    let viewer = visit.viewer();
     let audience = viewer.audience();
     let count = async move {
         let usage = counter.count().await?;
         let untagged = counter.count_untagged(registry.config()).await?;
-        let objects = usage.total.tags
-            + usage
-                .total
-                .manifests
-                .max(untagged.blobs / BLOBS_FOR_ONE_READ);
+        let reads = untagged.blobs / BLOBS_FOR_ONE_READ;
+        let objects = usage.total.tags + usage.total.manifests.max(reads);
         let summary = SpaceSummary::of(&usage, &untagged, ROWS, |it| viewer.may_read(Some(it)));
         Ok((summary, objects))
     };
     let (space, quotas, disk) = tokio::join!(
-        web.space.get(audience, frame.now, Box::pin(count)),
-        api.registry.content.quotas.status(TIMEOUT),
-        api.registry.content.backend.store.disk_space(),
+        web.space.get(audience, visit.frame.now, Box::pin(count)),
+        visit.content().quotas.status(TIMEOUT),
+        visit.backend().store.disk_space(),
     );
     render(&UsageView {
-        frame,
+        frame: &visit.frame,
         space,
         quotas,
         disk,
-        may_collect: super::retention::may_run(api),
-        collects_untagged: api.registry.config().gc.untagged,
+        may_collect: visit.is_removal_on(),
+        collects_untagged: visit.config().gc.untagged,
     })
+}
+
+/// The button "Free space now". The response grows with the progress, so it needs no script, and no state at any node.
+pub(super) async fn collect(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
+    let untagged = Form::read(visit, body).await?.field("untagged") == "yes";
+    tracing::warn!(
+        untagged,
+        user = visit.request.user(),
+        "garbage collection requested (web UI)"
+    );
+    let options = CollectOptions {
+        dry_run: false,
+        delete_untagged: untagged,
+    };
+    let (now, no_wait) = (true, false);
+    let envelope = Envelope::from(AdminCommand::CollectWith(
+        options,
+        CollectTiming { now, no_wait },
+    ));
+    let (commands, space) = (visit.api.options.commands.clone(), Arc::clone(&web.space));
+    let (page, (sender, parts)) = (
+        render(&CollectionPage {
+            frame: &visit.frame,
+        }),
+        mpsc::unbounded(),
+    );
+    visit.backend().background.spawn(async move {
+        let send = |html: String| drop(sender.unbounded_send(Ok::<_, Infallible>(html)));
+        let (head, tail) = page.split_once("<p></p>").unwrap_or_default();
+        send(head.to_owned());
+        let mut totals = CollectTotals::default();
+        let mut on_reply = |reply| {
+            if let AdminReply::Collect(event) = reply {
+                for mut text in totals.summarize(&event) {
+                    text.get_mut(..1)
+                        .into_iter()
+                        .for_each(str::make_ascii_uppercase);
+                    send(render(&ProgressLine(text)));
+                }
+            }
+            Ok(())
+        };
+        let result = match commands.send(envelope, &mut on_reply).await {
+            Ok(()) => format!("Freed {}", format_size(totals.bytes)),
+            Err(error) => format!("The collection has not finished: {error}"),
+        };
+        space.forget();
+        send(render(&ProgressLine(result)) + tail);
+    });
+    let mut response = html_response(StatusCode::OK, Body::from_stream(parts));
+    set(&mut response, UNBUFFERED, "no");
+    Ok(response)
 }

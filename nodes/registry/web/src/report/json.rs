@@ -2,6 +2,8 @@
 //!
 //! `serde_json` holds each string that it decodes in memory, and an attestation has its whole report in one string.
 
+use super::Counter;
+
 /// Levels of objects and arrays.
 const DEPTH: usize = 64;
 
@@ -18,11 +20,6 @@ pub(super) enum Event<'a> {
     End,
     /// A string, a number or a literal.
     Value(&'a str),
-}
-
-/// Gets each event with its path: `/Results/*/Target`. The paths in an embedded document begin anew.
-pub(super) trait Listener {
-    fn event(&mut self, path: &str, event: Event<'_>);
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -58,9 +55,9 @@ struct Embedded {
 }
 
 impl Embedded {
-    fn read(&mut self, byte: u8, listener: &mut impl Listener) -> Option<()> {
+    fn read(&mut self, byte: u8, counter: &mut Counter) -> Option<()> {
         let Some((bits, count)) = &mut self.bits else {
-            return self.reader.read(byte, listener);
+            return self.reader.read(byte, counter);
         };
         // DSSE allows both alphabets.
         let digit = match byte {
@@ -78,7 +75,7 @@ impl Embedded {
         }
         *count -= 8;
         self.reader
-            .read((*bits >> *count).to_le_bytes()[0], listener)
+            .read((*bits >> *count).to_le_bytes()[0], counter)
     }
 }
 
@@ -88,38 +85,38 @@ impl JsonReader {
     }
 
     /// `None` if the bytes cannot be an object.
-    pub(super) fn read(&mut self, byte: u8, listener: &mut impl Listener) -> Option<()> {
+    pub(super) fn read(&mut self, byte: u8, counter: &mut Counter) -> Option<()> {
         match (self.state, byte) {
-            (State::Text, b'"') => return self.end_text(listener),
+            (State::Text, b'"') => return self.end_text(counter),
             (State::Text, b'\\') => self.state = State::Escape,
             (State::Escape, b'u') => self.state = State::Unicode(4, 0),
-            (State::Escape, b'n' | b'r' | b't' | b'b' | b'f') => return self.text(b' ', listener),
-            (State::Text | State::Escape, _) => return self.text(byte, listener),
+            (State::Escape, b'n' | b'r' | b't' | b'b' | b'f') => return self.text(b' ', counter),
+            (State::Text | State::Escape, _) => return self.text(byte, counter),
             (State::Unicode(left, code), _) => {
                 let code = code * 16 + char::from(byte).to_digit(16)?;
                 if left == 1 {
                     let ascii = u8::try_from(code).ok().filter(u8::is_ascii);
-                    return self.text(ascii.unwrap_or(b'?'), listener);
+                    return self.text(ascii.unwrap_or(b'?'), counter);
                 }
                 self.state = State::Unicode(left - 1, code);
             }
             // Also the byte order mark of PowerShell.
             (_, b' ' | b'\n' | b'\r' | b'\t') | (State::Before, 0xef | 0xbb | 0xbf) => {}
-            (State::Before, b'{') | (State::Between, _) => return self.structure(byte, listener),
+            (State::Before, b'{') | (State::Between, _) => return self.structure(byte, counter),
             (State::Before | State::After, _) => return None,
         }
         Some(())
     }
 
-    fn structure(&mut self, byte: u8, listener: &mut impl Listener) -> Option<()> {
+    fn structure(&mut self, byte: u8, counter: &mut Counter) -> Option<()> {
         self.state = State::Between;
         if matches!(byte, b',' | b'}' | b']') && !self.value.is_empty() {
-            self.end_value(listener);
+            self.end_value(counter);
         }
         match byte {
             b'{' | b'[' => {
                 (self.open.len() < DEPTH).then_some(())?;
-                listener.event(&self.path, Event::Begin);
+                counter.event(&self.path, Event::Begin);
                 self.expects_key = byte == b'{';
                 let end = if self.expects_key { b'}' } else { b']' };
                 self.open.push((end, self.path.len()));
@@ -129,7 +126,7 @@ impl JsonReader {
                 let (_, length) = self.open.pop().filter(|(end, _)| *end == byte)?;
                 self.path.truncate(length);
                 self.expects_key = false;
-                listener.event(&self.path, Event::End);
+                counter.event(&self.path, Event::End);
                 if self.open.is_empty() {
                     self.state = State::After;
                 }
@@ -159,10 +156,10 @@ impl JsonReader {
         self.embedded = Some(Box::new(Embedded { reader, bits }));
     }
 
-    fn text(&mut self, byte: u8, listener: &mut impl Listener) -> Option<()> {
+    fn text(&mut self, byte: u8, counter: &mut Counter) -> Option<()> {
         self.state = State::Text;
         if let Some(embedded) = &mut self.embedded {
-            return embedded.read(byte, listener);
+            return embedded.read(byte, counter);
         }
         self.keep(byte);
         Some(())
@@ -174,7 +171,7 @@ impl JsonReader {
         }
     }
 
-    fn end_text(&mut self, listener: &mut impl Listener) -> Option<()> {
+    fn end_text(&mut self, counter: &mut Counter) -> Option<()> {
         self.state = State::Between;
         if let Some(embedded) = self.embedded.take() {
             return embedded.reader.is_complete().then_some(());
@@ -187,13 +184,13 @@ impl JsonReader {
             self.path
                 .extend(key.map(|it| if matches!(it, '/' | '*') { '?' } else { it }));
         } else {
-            self.end_value(listener);
+            self.end_value(counter);
         }
         Some(())
     }
 
-    fn end_value(&mut self, listener: &mut impl Listener) {
-        listener.event(
+    fn end_value(&mut self, counter: &mut Counter) {
+        counter.event(
             &self.path,
             Event::Value(&String::from_utf8_lossy(&self.value)),
         );

@@ -67,15 +67,9 @@ impl SarifRun {
             let rule = result.id.and_then(|id| by_id.get(&id).copied());
             let rule = rule.or_else(by_index).copied().unwrap_or_default();
             if !result.is_no_vulnerability && !rule.is_no_vulnerability {
-                let told = [
-                    result.named,
-                    rule.named,
-                    result.scored,
-                    rule.scored,
-                    result.level,
-                    rule.level,
-                ];
-                let told = told.into_iter().flatten().next();
+                let told = result.named.or(rule.named);
+                let told = told.or(result.scored).or(rule.scored);
+                let told = told.or(result.level).or(rule.level);
                 counts[told.map_or(UNKNOWN, Severity::from)] += count;
             }
         }

@@ -54,7 +54,7 @@ pub(crate) struct ImageDeletionQuestion<'a> {
     /// The number of platforms and attachments that go with them.
     pub parts: usize,
     pub immutable: Vec<Tag>,
-    /// Identifies what goes.
+    /// A hash of the manifests and tags to delete, which the confirmation sends back.
     pub fingerprint: Digest,
     /// Whether the visitor has confirmed a question that named something else.
     pub has_changed: bool,
@@ -77,10 +77,6 @@ impl ImageDeletionQuestion<'_> {
     fn what(&self) -> String {
         format::count(self.images.len(), "image")
     }
-
-    fn immutable_warning(&self) -> Option<String> {
-        immutable_warning(&self.immutable)
-    }
 }
 
 fn immutable_warning(tags: &[Tag]) -> Option<String> {
@@ -94,13 +90,6 @@ fn immutable_warning(tags: &[Tag]) -> Option<String> {
     })
 }
 
-/// A tag that was not deleted, with the reason.
-#[derive(Debug)]
-pub(crate) struct UndeletedTag {
-    pub tag: Tag,
-    pub why: String,
-}
-
 /// Says what was deleted.
 #[derive(Debug, Template)]
 #[template(path = "deleted.html")]
@@ -108,7 +97,8 @@ pub(crate) struct DeletionAnswer<'a> {
     pub frame: &'a Frame,
     pub name: Name,
     pub deleted: Vec<Tag>,
-    pub failed: Vec<UndeletedTag>,
+    /// The tags that were not deleted, each with the reason.
+    pub failed: Vec<(Tag, &'static str)>,
     /// The number of deleted images.
     pub images: usize,
     /// Whether the repository was to go. It still exists if something was pushed meanwhile.
@@ -131,10 +121,6 @@ impl DeletionQuestion<'_> {
 
     fn is_immutable(&self, selected: &SelectedTag) -> bool {
         self.immutable.contains(&selected.tag)
-    }
-
-    fn immutable_warning(&self) -> Option<String> {
-        immutable_warning(&self.immutable)
     }
 
     /// `3 tags`
@@ -166,9 +152,8 @@ impl DeletionAnswer<'_> {
                 self.name
             ),
             (false, false, 0) => "Nothing was deleted".to_owned(),
-            (false, false, 1) => format!("Deleted 1 tag of {}", self.name),
             (false, false, count) => {
-                format!("Deleted {} tags of {}", format::number(count), self.name)
+                format!("Deleted {} of {}", format::count(count, "tag"), self.name)
             }
         }
     }

@@ -6,9 +6,8 @@ use std::time::SystemTime;
 use askama::Template;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 
+use super::last_part;
 use super::marks::{Attached, ImageTags, Mark};
-use super::repository::MirrorOrigin;
-use super::{Crumb, last_part, namespaces_above};
 use crate::about::About;
 use crate::attachment::{AttachedFile, Attachment, AttachmentKind, label};
 use crate::commands::{PullCommand, pull_commands};
@@ -45,7 +44,8 @@ pub(crate) struct ImageContent {
     pub(crate) config: Option<ImageConfig>,
     pub(crate) about: About,
     pub(crate) platforms: Vec<PlatformRow>,
-    pub(crate) parent: Option<ParentIndex>,
+    /// The index that contains this platform: its first tag, or else its digest.
+    pub(crate) parent: Option<Reference>,
     /// The manifest that this one is attached to.
     pub(crate) subject: Option<Digest>,
     pub(crate) attachments: Vec<Attachment>,
@@ -53,13 +53,6 @@ pub(crate) struct ImageContent {
     pub(crate) unlisted: usize,
     /// A later visit may find more attachments or findings.
     pub(crate) is_incomplete: bool,
-}
-
-/// The index that contains a platform.
-#[derive(Debug)]
-pub(crate) struct ParentIndex {
-    pub(crate) digest: Digest,
-    pub(crate) tag: Option<Tag>,
 }
 
 #[derive(Debug)]
@@ -78,7 +71,8 @@ pub(crate) struct ImageView<'a> {
     /// As in the path: a tag or a digest.
     pub reference: Reference,
     pub image: ImageContent,
-    pub mirror: Option<MirrorOrigin>,
+    /// The mirrored registry, if the repository is a cache.
+    pub mirror: Option<String>,
     pub may_delete: bool,
 }
 
@@ -130,25 +124,7 @@ impl Attachment {
     }
 }
 
-impl ParentIndex {
-    /// `:v1` or `@sha256:…`, for a path; and the same for a reader.
-    fn references(&self) -> (String, String) {
-        match &self.tag {
-            Some(tag) => (format!(":{tag}"), tag.to_string()),
-            None => (format!("@{}", self.digest), format::short(&self.digest)),
-        }
-    }
-}
-
 impl ImageView<'_> {
-    fn crumbs(&self) -> Vec<Crumb> {
-        namespaces_above(&self.name)
-    }
-
-    fn repository(&self) -> &str {
-        last_part(&self.name)
-    }
-
     fn title(&self) -> String {
         match &self.reference {
             Reference::Tag(tag) => format!("{}:{tag}", last_part(&self.name)),
@@ -158,17 +134,16 @@ impl ImageView<'_> {
         }
     }
 
+    fn manifest(&self) -> Option<&PageManifest> {
+        self.image.manifest.as_ref()
+    }
+
     fn kind(&self) -> &ArtifactKind {
-        self.image
-            .manifest
-            .as_ref()
-            .map_or(&ArtifactKind::Image, |it| &it.kind)
+        self.manifest().map_or(&ArtifactKind::Image, |it| &it.kind)
     }
 
     fn label(&self) -> String {
-        self.image
-            .manifest
-            .as_ref()
+        self.manifest()
             .map_or_else(|| self.image.media_type.clone(), label)
     }
 
@@ -197,22 +172,23 @@ impl ImageView<'_> {
 
     fn other_tags(&self) -> Vec<&Tag> {
         let tags = self.image.tags.shown.iter();
-        tags.filter(|it| Some(*it) != self.tag()).collect()
+        tags.filter(|it| Some(*it) != self.reference.tag())
+            .collect()
     }
 
-    /// The most common one.
+    /// The pull command of the most common client.
     fn commands(&self) -> Vec<PullCommand> {
         let mut all = pull_commands(self.frame, &self.name, &self.reference, self.kind());
         all.truncate(1);
         all
     }
 
-    /// Those of other clients, and that for exactly this image.
+    /// The pull commands of other clients, and the command that pulls by digest.
     fn other_commands(&self) -> Vec<PullCommand> {
         let commands =
             |reference| pull_commands(self.frame, &self.name, reference, self.kind()).into_iter();
         let digest = Reference::Digest(self.image.digest.clone());
-        let exact = commands(&digest).take(usize::from(self.tag().is_some()));
+        let exact = commands(&digest).take(usize::from(self.reference.tag().is_some()));
         let exact = exact.map(|it| PullCommand {
             client: "by digest",
             ..it
@@ -236,11 +212,11 @@ impl ImageView<'_> {
 
     fn built(&self) -> Option<SystemTime> {
         let of_config = self.image.config.as_ref().and_then(|it| it.created);
-        of_config.or_else(|| self.image.manifest.as_ref()?.created())
+        of_config.or_else(|| self.manifest()?.created())
     }
 
     fn size(&self) -> Option<u64> {
-        let manifest = self.image.manifest.as_ref();
+        let manifest = self.manifest();
         manifest
             .filter(|it| it.kind != ArtifactKind::Index)
             .map(PageManifest::size)
@@ -294,12 +270,8 @@ impl ImageView<'_> {
 
     /// The layers of other content than images, with their titles or types.
     fn files(&self) -> Vec<(String, AttachedFile)> {
-        let manifest = self
-            .image
-            .manifest
-            .iter()
-            .filter(|it| it.kind != ArtifactKind::Image);
-        let layers = manifest.flat_map(|it| &it.layers).take(ROWS);
+        let manifest = self.manifest().filter(|it| it.kind != ArtifactKind::Image);
+        let layers = manifest.into_iter().flat_map(|it| &it.layers).take(ROWS);
         let files = layers.map(|layer| {
             let kind = match layer.media_type.as_str() {
                 "application/vnd.cncf.helm.chart.content.v1.tar+gzip" => "Chart archive",
@@ -308,14 +280,14 @@ impl ImageView<'_> {
                     .unwrap_or(other),
             };
             let title = shown(layer.title().unwrap_or(kind), NAME);
-            (title, AttachedFile::new(layer, self.repository()))
+            (title, AttachedFile::new(layer, last_part(&self.name)))
         });
         files.collect()
     }
 
     /// The steps of the build with their layers. Without a history that fits, the layers alone.
     fn layers(&self) -> Vec<LayerRow<'_>> {
-        let manifest = self.image.manifest.as_ref();
+        let manifest = self.manifest();
         let Some(manifest) = manifest.filter(|it| it.kind == ArtifactKind::Image) else {
             return Vec::new();
         };
@@ -341,33 +313,28 @@ impl ImageView<'_> {
 
     /// The lists of named values, with their titles.
     fn setting_lists(&self) -> [(String, &[ImageProperty]); 3] {
-        let (config, manifest) = (self.image.config.as_ref(), self.image.manifest.as_ref());
+        let (config, manifest) = (self.image.config.as_ref(), self.manifest());
         let labels =
             match config.filter(|it| self.own_config().is_none() && !it.platform.is_empty()) {
                 Some(of_platform) => format!("Labels of {}", of_platform.platform),
                 None => "Labels".to_owned(),
             };
-        [
-            (
-                "Configuration".to_owned(),
-                first(self.own_config().map_or(&[], |config| &config.settings)),
-            ),
-            (labels, first(config.map_or(&[], |config| &config.labels))),
-            (
-                "Annotations".to_owned(),
-                first(manifest.map_or(&[], |manifest| &manifest.annotations)),
-            ),
-        ]
-    }
-
-    fn tag(&self) -> Option<&Tag> {
-        match &self.reference {
-            Reference::Tag(tag) => Some(tag),
-            Reference::Digest(_) => None,
-        }
+        let lists = [
+            ("Configuration", self.own_config().map(|it| &it.settings)),
+            (labels.as_str(), config.map(|it| &it.labels)),
+            ("Annotations", manifest.map(|it| &it.annotations)),
+        ];
+        lists.map(|(title, list)| {
+            let list = list.map(Vec::as_slice).unwrap_or_default();
+            (title.to_owned(), &list[..list.len().min(ROWS)])
+        })
     }
 }
 
-fn first(settings: &[ImageProperty]) -> &[ImageProperty] {
-    &settings[..settings.len().min(ROWS)]
+/// A tag, or the beginning of a digest.
+fn short_reference(reference: &Reference) -> String {
+    match reference {
+        Reference::Tag(tag) => tag.to_string(),
+        Reference::Digest(digest) => format::short(digest),
+    }
 }

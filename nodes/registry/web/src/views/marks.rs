@@ -1,4 +1,4 @@
-//! The marks of an image, in its row and in its view.
+//! The marks (badges) of an image, such as "signed", in its row and in its view.
 
 use roadstead_content::BlockedContent;
 use roadstead_oci::Tag;
@@ -84,32 +84,20 @@ impl ImageTags {
             add("critical", format!("{} critical", attached.critical), title);
         }
         if attached.signature {
-            add(
-                "signed",
-                "signed".to_owned(),
-                "A signature is attached. Roadstead does not verify it.",
-            );
+            let title = "A signature is attached. Roadstead does not verify it.";
+            add("signed", "signed".to_owned(), title);
         }
         if attached.sbom {
-            add(
-                "sbom",
-                "SBOM".to_owned(),
-                "A list of the software in it is attached.",
-            );
+            let title = "A list of the software in it is attached.";
+            add("sbom", "SBOM".to_owned(), title);
         }
         if self.immutable.count > 0 {
-            add(
-                "immutable",
-                self.about(&self.immutable, "immutable"),
-                "No push can point the tag to another image.",
-            );
+            let title = "No push can point the tag to another image.";
+            add("immutable", self.about(&self.immutable, "immutable"), title);
         }
         if let Some(due) = &self.due {
-            add(
-                "due",
-                self.about(due, "due for removal"),
-                "The rules of retention no longer keep it.",
-            );
+            let title = "The rules of retention no longer keep it.";
+            add("due", self.about(due, "due for removal"), title);
         }
         marks
     }

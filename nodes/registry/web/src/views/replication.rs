@@ -14,26 +14,13 @@ use crate::frame::Frame;
 #[derive(Debug, Template)]
 #[template(path = "replication.html")]
 pub(crate) struct ReplicationView<'a> {
-    frame: &'a Frame,
+    pub frame: &'a Frame,
     /// `None` without replication, or if its status cannot be read.
-    report: Option<SiteReport>,
-    failure: Option<String>,
+    pub report: Option<SiteReport>,
+    pub failure: Option<String>,
 }
 
-impl<'a> ReplicationView<'a> {
-    /// `report` is `None` without replication.
-    pub(crate) fn new(frame: &'a Frame, report: Option<Result<SiteReport, String>>) -> Self {
-        let (report, failure) = match report.transpose() {
-            Ok(report) => (report, None),
-            Err(failure) => (None, Some(failure)),
-        };
-        Self {
-            frame,
-            report,
-            failure,
-        }
-    }
-
+impl ReplicationView<'_> {
     fn peers(&self) -> &[PeerReport] {
         self.report.as_ref().map_or(&[], |it| &it.peers)
     }
@@ -52,7 +39,7 @@ fn mark(peer: &PeerReport) -> &'static str {
     }
 }
 
-/// Each with its class. Commands stand in backticks.
+/// The problems and hints of a peer, each with its CSS class. Commands stand in backticks.
 fn sentences(peer: &PeerReport) -> Vec<(&'static str, &String)> {
     let problems = peer.problems.iter().map(|it| ("problem", it));
     let hints = peer.hints.iter().map(|it| ("note", it));

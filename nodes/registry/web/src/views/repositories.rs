@@ -1,12 +1,13 @@
 //! Repositories: all, those of a namespace, or the results of a search.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use askama::Template;
+use roadstead_content::{SpaceUsage, UsageReport};
 use roadstead_oci::{Name, Reference};
 
-use super::{Crumb, last_part, namespaces_above, query};
+use super::{last_part, query};
 use crate::format;
 use crate::frame::Frame;
 
@@ -35,18 +36,22 @@ pub(crate) struct RepositoryRow {
     pub changed: Option<SystemTime>,
 }
 
-/// Of all repositories in a namespace.
-#[derive(Debug)]
-pub(crate) struct NamespaceSum {
-    pub bytes: u64,
-    pub tags: usize,
-    pub pushed: Option<SystemTime>,
+/// A page of the entries below a namespace, or of the results of a search.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    pub folders: Vec<Folder>,
+    pub repositories: Vec<Name>,
+    /// The images that a search has found by a tag or a digest.
+    pub images: Vec<(Name, Reference)>,
+    /// Where the next page begins.
+    pub next: Option<String>,
+    /// The search ran out of time before it had seen all repositories, or filled the page.
+    pub is_partial: bool,
 }
 
 /// Repositories with the same namespace.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RepositoryGroup {
-    pub namespace: Option<Name>,
     pub repositories: Vec<RepositoryRow>,
     /// The visitor may list these, but not pull from them: the API would tell only their names.
     pub closed: Vec<Name>,
@@ -54,32 +59,22 @@ pub(crate) struct RepositoryGroup {
 
 #[derive(Debug, Template)]
 #[template(path = "repositories.html")]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "independent switches of the template"
-)]
 pub(crate) struct RepositoriesView<'a> {
     pub frame: &'a Frame,
     /// `None` for the whole registry.
     pub namespace: Option<Name>,
     /// Empty without a search.
     pub search: String,
-    pub folders: Vec<Folder>,
-    pub groups: Vec<RepositoryGroup>,
-    /// Those that a search has found by a tag or a digest.
-    pub images: Vec<(Name, Reference)>,
+    pub list: Listing,
+    /// The repositories of the list, by namespace.
+    pub groups: BTreeMap<Option<Name>, RepositoryGroup>,
     /// The search was for an image, and has found only repositories.
     pub lacks_image: bool,
     /// Whether the visitor could follow the advice for a first push.
     pub may_push: bool,
-    /// For folders and groups, as far as they are counted and the visitor may know them.
-    pub sums: HashMap<Name, NamespaceSum>,
-    /// Where the next page begins.
-    pub next: Option<String>,
+    pub usage: &'a UsageReport,
     /// Whether this is the first page.
     pub is_first: bool,
-    /// Whether the search ended before it had seen all repositories.
-    pub is_partial: bool,
 }
 
 impl Amount {
@@ -94,12 +89,6 @@ impl Amount {
 }
 
 impl RepositoriesView<'_> {
-    fn crumbs(&self) -> Vec<Crumb> {
-        self.namespace
-            .as_ref()
-            .map_or_else(Vec::new, namespaces_above)
-    }
-
     fn title(&self) -> String {
         match &self.namespace {
             _ if !self.search.is_empty() => {
@@ -116,28 +105,12 @@ impl RepositoriesView<'_> {
     }
 
     fn is_empty(&self) -> bool {
-        self.folders.is_empty() && self.groups.is_empty()
+        self.list.folders.is_empty() && self.groups.is_empty()
     }
 
-    /// As in a command, and in the path of the image's view.
-    fn image_names(&self) -> Vec<String> {
-        let names = self.images.iter().map(|(name, reference)| match reference {
-            Reference::Tag(tag) => format!("{name}:{tag}"),
-            Reference::Digest(digest) => format!("{name}@{digest}"),
-        });
-        names.collect()
-    }
-
-    fn sum(&self, namespace: &Name) -> Option<&NamespaceSum> {
-        self.sums.get(namespace)
-    }
-}
-
-impl RepositoryGroup {
-    /// The part of a name below the namespace.
-    fn label<'n>(&self, name: &'n Name) -> &'n str {
-        let above = self.namespace.as_ref();
-        let rest = above.and_then(|above| name.as_str().strip_prefix(above.as_str()));
-        rest.map_or(name.as_str(), |rest| rest.trim_start_matches('/'))
+    /// Only for administrators: a sum includes repositories that other visitors may not see.
+    fn sum(&self, namespace: &Name) -> Option<&SpaceUsage> {
+        let sum = self.usage.namespaces.get(namespace);
+        sum.filter(|_| self.frame.shows_status)
     }
 }

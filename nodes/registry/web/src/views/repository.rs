@@ -3,11 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
-use roadstead_oci::{Digest, Name, Reference};
+use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::Hold;
+use roadstead_util::Age;
 
-use super::marks::{Attached, ImageTags, Mark, hold};
-use super::{Crumb, last_part, namespaces_above, query};
+use super::marks::{Attached, ImageTags};
+use super::query;
 use crate::commands::{PullCommand, pull_commands};
 use crate::format;
 use crate::frame::Frame;
@@ -172,19 +173,6 @@ impl TagPage {
     }
 }
 
-/// Says that a repository caches another registry's.
-#[derive(Debug)]
-pub(crate) struct MirrorOrigin {
-    /// Only administrators learn its address.
-    pub registry: Option<String>,
-}
-
-impl MirrorOrigin {
-    pub(super) fn registry(&self) -> &str {
-        self.registry.as_deref().unwrap_or("another registry")
-    }
-}
-
 #[derive(Debug, Template)]
 #[template(path = "repository.html")]
 pub(crate) struct RepositoryView<'a> {
@@ -197,7 +185,8 @@ pub(crate) struct RepositoryView<'a> {
     pub rows: usize,
     /// Whether there are repositories whose names begin with this one's.
     pub has_children: bool,
-    pub mirror: Option<MirrorOrigin>,
+    /// The mirrored registry, if the repository is a cache.
+    pub mirror: Option<String>,
     pub may_delete: bool,
 }
 
@@ -210,14 +199,6 @@ struct Choice {
 }
 
 impl RepositoryView<'_> {
-    fn crumbs(&self) -> Vec<Crumb> {
-        namespaces_above(&self.name)
-    }
-
-    fn title(&self) -> &str {
-        last_part(&self.name)
-    }
-
     fn description(&self) -> Option<&str> {
         self.page.suggestion.as_ref()?.description.as_deref()
     }
@@ -251,11 +232,7 @@ impl RepositoryView<'_> {
     fn orders(&self) -> Vec<Choice> {
         let all = self.page.orders.iter().map(|order| Choice {
             label: order.names().1.to_owned(),
-            query: query(&[
-                ("show", self.set()),
-                ("tag", &self.filter),
-                ("order", order.names().0),
-            ]),
+            query: self.query_in(*order, "", ""),
             is_current: *order == self.page.order,
         });
         all.collect()
@@ -296,17 +273,15 @@ impl RepositoryView<'_> {
                 format::number(last)
             );
         }
-        match self
-            .page
-            .counts
-            .filter(|_| self.is_tagged() && self.filter.is_empty())
-        {
-            Some((_, tags)) => format!("{text}, {}", format::count(tags, "tag")),
-            None => text,
+        match self.page.counts {
+            Some((_, tags)) if self.is_tagged() && self.filter.is_empty() => {
+                format!("{text}, {}", format::count(tags, "tag"))
+            }
+            _ => text,
         }
     }
 
-    /// Stands in for an empty table.
+    /// The sentence that replaces an empty table.
     fn nothing(&self) -> String {
         match &self.page.position {
             PagePosition::Unknown => "The untagged images are not known yet.".to_owned(),
@@ -355,37 +330,34 @@ impl RepositoryView<'_> {
     }
 
     fn query(&self, key: &str, value: &str) -> String {
+        self.query_in(self.page.order, key, value)
+    }
+
+    fn query_in(&self, order: ImageOrder, key: &str, value: &str) -> String {
         query(&[
             ("show", self.set()),
             ("tag", &self.filter),
-            ("order", self.order()),
+            ("order", order.names().0),
             (key, value),
         ])
     }
 
     /// The note as a text, and the label of a link that loads the page again.
     fn note(&self) -> Option<(String, Option<&'static str>)> {
-        let (text, mut link) = match self.page.note {
+        const RELOAD: Option<&str> = Some("Reload");
+        let (mut text, mut link) = match self.page.note {
             None => (String::new(), None),
-            Some(OrderNote::Pending) => (
-                "The order by time is not known yet: the times of all tags are being read."
-                    .to_owned(),
-                Some("Show the newest first"),
-            ),
             Some(OrderNote::Kept { age, is_fresh }) => {
-                let now = self.frame.now;
-                let read = format::age(now, now.checked_sub(age).unwrap_or(now));
-                let again = if is_fresh {
-                    ""
-                } else {
-                    " It is being read again."
-                };
-                (
-                    format!(
-                        "The list of tags was read {read}; later pushes are missing from it.{again}"
-                    ),
-                    (!is_fresh).then_some("Reload"),
-                )
+                let read = Age(age).ago();
+                let mut text =
+                    format!("The list of tags was read {read}; later pushes are missing from it.");
+                text.extend((!is_fresh).then_some(" It is being read again."));
+                (text, RELOAD.filter(|_| !is_fresh))
+            }
+            Some(OrderNote::Pending) => {
+                let text =
+                    "The order by time is not known yet: the times of all tags are being read.";
+                (text.to_owned(), Some("Show the newest first"))
             }
             Some(OrderNote::TooMany) => {
                 let text =
@@ -394,21 +366,17 @@ impl RepositoryView<'_> {
             }
             Some(OrderNote::UntaggedPending) => (
                 "The manifests of the repository are being read.".to_owned(),
-                Some("Reload"),
+                RELOAD,
             ),
             Some(OrderNote::UntaggedOutdated) => (
                 "This list is from an earlier visit, and is being read again.".to_owned(),
-                Some("Reload"),
+                RELOAD,
             ),
         };
-        let mut marks = "";
         if self.page.lacks_marks {
-            (marks, link) = (
-                " Marks such as “signed” may be missing: they are still being read.",
-                link.or(Some("Reload")),
-            );
+            text.push_str(" Marks such as “signed” may be missing: they are still being read.");
+            link = link.or(RELOAD);
         }
-        let text = format!("{text}{marks}");
         (!text.is_empty()).then_some((text, link))
     }
 
@@ -423,12 +391,7 @@ impl RepositoryView<'_> {
     /// The name and the value of a row's checkbox. A page by name knows only the tags that it shows.
     fn selection(&self, row: &ImageRow) -> (&'static str, String) {
         if matches!(self.page.position, PagePosition::ByName { .. }) {
-            let tags: Vec<&str> = row
-                .tags
-                .shown
-                .iter()
-                .map(roadstead_oci::Tag::as_str)
-                .collect();
+            let tags: Vec<&str> = row.tags.shown.iter().map(Tag::as_str).collect();
             return ("tag", format!("{}@{}", tags.join(","), row.digest));
         }
         ("image", row.digest.to_string())
@@ -443,17 +406,10 @@ impl ImageRow {
             .map_or_else(|| format::short(&self.digest), ToString::to_string)
     }
 
-    fn marks(&self) -> Vec<Mark> {
-        self.tags.marks(self.attached)
-    }
-
-    fn hold(&self) -> Option<String> {
-        hold(self.untagged)
-    }
-
     /// `linux/amd64, linux/arm64, linux/arm/v7 +2`, or what it is instead of an image.
     fn content(&self) -> String {
         match self.platforms.len() {
+            0 if self.is_unread => "not read yet".to_owned(),
             0 => self.label.clone(),
             1..=PLATFORMS => self.platforms.join(", "),
             all => format!(

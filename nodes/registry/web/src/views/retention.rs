@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use askama::Template;
 use roadstead_config::RetentionRule;
-use roadstead_oci::Digest;
+use roadstead_repository::RemovedTag;
 use roadstead_retention::{Removals, ScheduledRun, TagCount};
 
 use super::query;
@@ -50,25 +50,17 @@ pub(crate) enum RetentionSchedule {
     Run(ScheduledRun),
 }
 
-#[derive(Debug)]
-pub(crate) struct RestorableRow {
-    /// `team/app:v1`
-    pub image: String,
-    pub digest: Digest,
-    pub until: SystemTime,
-}
-
 #[derive(Debug, Template)]
 #[template(path = "retention.html")]
 pub(crate) struct RetentionView<'a> {
     pub frame: &'a Frame,
     pub rules: &'a [RetentionRule],
-    /// The doubtful settings that have switched retention off.
+    /// Names the settings that seem mistyped, and have switched retention off.
     pub problem: Option<String>,
     pub may_run: bool,
     /// Identifies the settings of this node: another one may receive the form.
     pub settings: String,
-    /// Between the settings of nodes.
+    /// A sentence for each node whose settings differ from those of the oldest node.
     pub differences: Vec<String>,
     pub schedule: RetentionSchedule,
     pub undo: Duration,
@@ -78,15 +70,32 @@ pub(crate) struct RetentionView<'a> {
     pub later: Option<DecisionList>,
     /// Text that the names of the removed tags contain.
     pub filter: String,
-    pub restorable: Vec<RestorableRow>,
-    /// Also those beyond the rows.
+    pub restorable: &'a [RemovedTag],
+    /// The number of restorable tags, including those that the page has no room for.
     pub all_restorable: usize,
 }
 
+/// The box at the top of the page. `tone` is its CSS class.
 struct Answer {
     tone: &'static str,
     headline: String,
     details: Vec<String>,
+}
+
+impl Answer {
+    fn new(tone: &'static str, headline: &str, detail: &str) -> Self {
+        Self {
+            tone,
+            headline: headline.to_owned(),
+            details: vec![detail.to_owned()],
+        }
+    }
+}
+
+/// `team/app:v1`, and the time until which it can be restored.
+fn restorable_image(removed: &RemovedTag) -> (String, SystemTime) {
+    let image = format!("{}:{}", removed.repository, removed.tag);
+    (image, removed.until.into())
 }
 
 impl DecisionList {
@@ -147,32 +156,20 @@ fn amount(removals: Removals, all: Option<usize>) -> String {
 
 impl RetentionView<'_> {
     fn answer(&self) -> Answer {
-        let stay = "All tags stay.".to_owned();
-        let (tone, headline, detail) = match (&self.problem, &self.outlook) {
-            (Some(problem), _) => (" bad", stay, problem.clone()),
-            (None, Some(it)) if it.value.count.to_remove.total() == 0 => {
-                return self.all_stay(it.value.count.all);
+        const STAY: &str = "All tags stay.";
+        let count = self.outlook.as_ref().map(|it| &it.value.count);
+        match (&self.problem, count) {
+            (Some(problem), _) => Answer::new(" bad", STAY, problem),
+            (None, Some(count)) if count.to_remove.total() == 0 => self.all_stay(count.all),
+            (None, Some(count)) => self.forecast(count),
+            (None, None) if self.rules.is_empty() => {
+                Answer::new(" idle", STAY, "The configuration has no retention.rules.")
             }
-            (None, Some(outlook)) => return self.forecast(&outlook.value.count),
-            (None, None) if self.rules.is_empty() => (
+            (None, None) => Answer::new(
                 " idle",
-                stay,
-                "The configuration has no retention.rules.".to_owned(),
+                "The registry is reading the tags.",
+                "Reload this page in a moment. If reading fails, the log has the reason.",
             ),
-            (None, None) => {
-                let headline = "The registry is reading the tags.".to_owned();
-                (
-                    " idle",
-                    headline,
-                    "Reload this page in a moment. If reading fails, the log has the reason."
-                        .to_owned(),
-                )
-            }
-        };
-        Answer {
-            tone,
-            headline,
-            details: vec![detail],
         }
     }
 
@@ -189,11 +186,7 @@ impl RetentionView<'_> {
             1 => "The only tag stays.".to_owned(),
             all => format!("All {} stay.", format::count(all, "tag")),
         };
-        Answer {
-            tone: "",
-            headline,
-            details: vec![next],
-        }
+        Answer::new("", &headline, &next)
     }
 
     fn forecast(&self, count: &TagCount) -> Answer {
@@ -267,17 +260,10 @@ impl RetentionView<'_> {
     fn going(&self) -> Vec<(&'static str, &DecisionList)> {
         let mut lists = match (&self.later, &self.outlook) {
             (Some(later), _) => vec![(later.title(), later)],
-            (None, Some(outlook)) => {
-                let RetentionOutlook {
-                    going,
-                    going_untagged,
-                    ..
-                } = &outlook.value;
-                vec![
-                    (going.title(), going),
-                    ("Untagged images that go", going_untagged),
-                ]
-            }
+            (None, Some(outlook)) => vec![
+                (outlook.value.going.title(), &outlook.value.going),
+                ("Untagged images that go", &outlook.value.going_untagged),
+            ],
             (None, None) => Vec::new(),
         };
         lists.retain(|(_, list)| !list.rows.is_empty());

@@ -13,19 +13,6 @@ use serde_json::{Value, json};
 use crate::format;
 use crate::frame::Frame;
 
-/// The garbage collection.
-#[derive(Debug, Default)]
-pub(crate) struct CollectionStatus {
-    /// The time between two collections. `None` if none starts by itself.
-    pub interval: Option<Duration>,
-    /// Unreferenced objects that are about to be removed, and those that are being removed.
-    pub condemned: usize,
-    pub removing: usize,
-    /// Until the removal begins.
-    pub left: Option<Duration>,
-    pub is_running: bool,
-}
-
 /// A mirrored registry.
 #[derive(Debug)]
 pub(crate) struct MirrorStatus {
@@ -64,7 +51,10 @@ pub(crate) struct StatusView<'a> {
     pub refuses_pushes: bool,
     /// `None` while the metadata service does not answer.
     pub uploads: Option<usize>,
-    pub collection: Option<CollectionStatus>,
+    /// What the garbage collection is doing.
+    pub collection: Option<String>,
+    /// The time between two collections. `None` if none starts by itself.
+    pub interval: Option<Duration>,
     /// `None` without replication.
     pub replication: Option<Result<SiteReport, String>>,
     pub mirrors: Vec<MirrorStatus>,
@@ -104,7 +94,7 @@ impl StatusView<'_> {
             "accepts_pushes": !refuses && self.uploads.is_some(),
             "uploads": self.uploads,
             "free_space": self.disk.map(|it| it.to_string()),
-            "collection": self.collection.as_ref().map(CollectionStatus::text),
+            "collection": self.collection,
             "parts": parts,
         })
     }
@@ -179,29 +169,5 @@ impl MirrorStatus {
             "" => "fails".to_owned(),
             nodes => format!("fails at {nodes}"),
         }
-    }
-}
-
-impl CollectionStatus {
-    fn text(&self) -> String {
-        let objects = |count: usize| format::count(count, "object");
-        if self.removing > 0 {
-            return format!("removing {}", objects(self.removing));
-        }
-        if !self.is_running {
-            return "not running".to_owned();
-        }
-        let condemned = objects(self.condemned);
-        match self.left {
-            Some(left) => format!("removes {condemned} in {}", format::duration(left)),
-            None => format!("found {condemned} without references, and waits for open requests"),
-        }
-    }
-
-    fn schedule(&self) -> String {
-        self.interval.map_or_else(
-            || "only on request".to_owned(),
-            |interval| format!("every {}", format::duration(interval)),
-        )
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
+use roadstead_metadata_client::AccessTokenRecord;
 use roadstead_util::since_epoch;
 
 use crate::format;
@@ -16,14 +17,8 @@ const NEAR_END: Duration = Duration::from_hours(14 * 24);
 #[derive(Debug)]
 pub(crate) struct TokenRow {
     pub id: String,
-    pub name: String,
-    /// Absent for a robot.
-    pub owner: Option<String>,
-    pub creator: String,
-    pub repositories: Vec<String>,
-    pub actions: Vec<String>,
+    pub record: AccessTokenRecord,
     pub expires: Option<SystemTime>,
-    pub last_used: Option<SystemTime>,
     pub status: TokenStatus,
     /// It ends soon, and has no successor.
     pub needs_renewal: bool,
@@ -55,9 +50,9 @@ pub(crate) struct TokenForm {
 #[template(path = "tokens.html")]
 pub(crate) struct TokensView<'a> {
     pub frame: &'a Frame,
-    pub rows: Vec<TokenRow>,
-    /// The names of all tokens that need a renewal, also on other pages, with their ends.
-    pub ending: Vec<(String, SystemTime)>,
+    pub rows: Vec<&'a TokenRow>,
+    /// The rows of all pages, for the warning about tokens that expire soon.
+    pub all: &'a [TokenRow],
     /// The first rows of the neighbouring pages.
     pub previous: Option<usize>,
     pub next: Option<usize>,
@@ -75,7 +70,7 @@ pub(crate) struct TokensView<'a> {
 #[template(path = "token-question.html")]
 pub(crate) struct TokenQuestion<'a> {
     pub frame: &'a Frame,
-    pub row: TokenRow,
+    pub row: &'a TokenRow,
     /// The days of the new token, as they were typed. `None` for a revocation.
     pub renewal: Option<String>,
     pub max_days: Option<u32>,
@@ -114,9 +109,12 @@ fn place(pattern: &str) -> String {
 
 impl TokensView<'_> {
     fn ending(&self) -> Option<String> {
-        let (name, end) = self.ending.iter().min_by_key(|(_, end)| *end)?;
-        let left = format::left(self.frame.now, end);
-        Some(match self.ending.len() {
+        let is_ending = |row: &&TokenRow| row.needs_renewal && row.may_renew;
+        let ending = self.all.iter().filter(is_ending);
+        let first = ending.clone().min_by_key(|row| row.expires)?;
+        let name = &first.record.token.name;
+        let left = format::left(self.frame.now, first.expires?);
+        Some(match ending.count() {
             1 => format!("The token {name} expires in {left}."),
             count => format!(
                 "{} expire soon, first {name} in {left}.",
@@ -134,24 +132,22 @@ impl TokenRow {
     }
 
     fn holder(&self) -> String {
-        let robot = || format!("robot, created by {}", self.creator);
-        self.owner.clone().unwrap_or_else(robot)
+        let robot = || format!("robot, created by {}", self.record.token.creator);
+        self.record.token.owner.clone().unwrap_or_else(robot)
     }
 
     fn scope(&self) -> String {
-        let actions = self.actions.iter().map(|action| match action.as_str() {
-            "*" if self.owner.is_some() => "act as its owner",
+        let token = &self.record.token;
+        let actions = token.actions.iter().map(|action| match action.as_str() {
+            "*" if token.owner.is_some() => "act as its owner",
             "*" => "do everything",
             "catalog" => "list names",
             other => other,
         });
-        let places: Vec<String> = self.repositories.iter().map(|it| place(it)).collect();
+        let places: Vec<String> = token.repositories.iter().map(|it| place(it)).collect();
         let places: Vec<&str> = places.iter().map(String::as_str).collect();
-        format!(
-            "{} in {}",
-            listed(&actions.collect::<Vec<_>>()),
-            listed(&places)
-        )
+        let actions: Vec<&str> = actions.collect();
+        format!("{} in {}", listed(&actions), listed(&places))
     }
 
     fn state(&self, frame: &Frame) -> String {
@@ -196,7 +192,7 @@ impl TokenRow {
     /// Uses are recorded by the day, in UTC.
     fn last_use(&self, frame: &Frame) -> String {
         let day = |time| since_epoch(time).as_secs() / DAY;
-        match self.last_used {
+        match self.record.last_used.map(SystemTime::from) {
             None => "never".to_owned(),
             Some(used) if day(used) >= day(frame.now) => "today".to_owned(),
             Some(used) => format::age(frame.now, used),

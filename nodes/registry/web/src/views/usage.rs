@@ -35,20 +35,10 @@ const LEGEND: [(&str, &str); 6] = [
 #[derive(Debug)]
 pub(crate) struct SpaceSummary {
     total: HeldBytes,
-    storage: Space,
+    storage: HeldBytes,
     failure: Option<String>,
     repositories: usize,
-    largest: Vec<(Name, Space)>,
-}
-
-#[derive(Debug)]
-struct Space(HeldBytes);
-
-struct SpacePart {
-    class: &'static str,
-    label: &'static str,
-    advice: &'static str,
-    bytes: u64,
+    largest: Vec<(Name, HeldBytes)>,
 }
 
 struct Bar {
@@ -96,11 +86,11 @@ impl SpaceSummary {
         let largest = largest.filter(|(name, _)| is_shown(name)).take(rows);
         let largest = largest.map(|(name, _)| {
             let held = untagged.repositories.get(name).copied().unwrap_or_default();
-            (name.clone(), Space(held))
+            (name.clone(), held)
         });
         Self {
             total: untagged.total,
-            storage: Space(untagged.storage),
+            storage: untagged.storage,
             failure: untagged.failure.clone(),
             repositories: usage.repositories.len(),
             largest: largest.collect(),
@@ -124,46 +114,25 @@ impl SpaceSummary {
     }
 
     fn scale(&self) -> u64 {
-        self.largest.first().map_or(0, |(_, space)| space.bytes())
+        self.largest.first().map_or(0, |(_, space)| space.sum())
     }
 }
 
-impl Space {
-    fn without_tag(&self) -> u64 {
-        self.bytes() - self.0.tagged
-    }
-
-    fn bytes(&self) -> u64 {
-        self.0.sum()
-    }
-
-    fn parts(&self) -> Vec<SpacePart> {
-        let parts = self.0.parts().into_iter().zip(LEGEND);
-        let parts = parts.map(|((label, bytes), (class, advice))| SpacePart {
+/// The segments of a bar whose whole width stands for `scale` bytes.
+fn segments(space: &HeldBytes, scale: u64) -> Vec<Bar> {
+    let (parts, mut before) = (space.parts().into_iter().zip(LEGEND), 0);
+    let parts = parts.filter(|((_, bytes), _)| *bytes > 0);
+    let bars = parts.map(|((_, bytes), (class, _))| {
+        let start = share(before, scale, BAR);
+        before += bytes;
+        let width = (share(before, scale, BAR) - start).max(1);
+        Bar {
             class,
-            label,
-            advice,
-            bytes,
-        });
-        parts.collect()
-    }
-
-    /// A whole bar stands for `scale` bytes.
-    fn bars(&self, scale: u64) -> Vec<Bar> {
-        let mut before = 0;
-        let parts = self.parts().into_iter().filter(|part| part.bytes > 0);
-        let bars = parts.map(|part| {
-            let start = share(before, scale, BAR);
-            before += part.bytes;
-            let width = (share(before, scale, BAR) - start).max(1);
-            Bar {
-                class: part.class,
-                start,
-                width,
-            }
-        });
-        bars.collect()
-    }
+            start,
+            width,
+        }
+    });
+    bars.collect()
 }
 
 fn percent(quota: &QuotaStatus) -> u64 {

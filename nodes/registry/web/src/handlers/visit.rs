@@ -1,0 +1,92 @@
+//! A request for a page, and what its visitor may see and change.
+
+use std::sync::Arc;
+
+use roadstead_api::{Api, ApiRequest, Viewer};
+use roadstead_auth::Granted;
+use roadstead_config::Config;
+use roadstead_content::{Backend, Content};
+use roadstead_mirror::RepositoryRoute;
+use roadstead_oci::Name;
+
+use super::PageError;
+use crate::frame::Frame;
+
+/// A request whose credentials have been checked. The visitor may be anonymous.
+pub(super) struct Visit {
+    pub(super) api: Arc<Api>,
+    pub(super) request: ApiRequest,
+    pub(super) frame: Frame,
+}
+
+impl Visit {
+    pub(super) fn new(api: &Arc<Api>, request: ApiRequest, frame: Frame) -> Self {
+        Self {
+            api: Arc::clone(api),
+            request,
+            frame,
+        }
+    }
+
+    pub(super) fn config(&self) -> &Config {
+        self.api.registry.config()
+    }
+
+    pub(super) fn content(&self) -> &Content {
+        &self.api.registry.content
+    }
+
+    pub(super) fn backend(&self) -> &Backend {
+        &self.content().backend
+    }
+
+    pub(super) fn viewer(&self) -> Viewer {
+        Viewer::of(&self.api, &self.request)
+    }
+
+    /// A value of the query; empty if it is absent.
+    pub(super) fn parameter(&self, name: &str) -> &str {
+        self.request.query.get(name).unwrap_or_default()
+    }
+
+    fn is_granted(&self, right: impl FnOnce(&Granted) -> bool) -> bool {
+        self.request.granted.as_ref().is_some_and(right)
+    }
+
+    /// As for pulls: without access, a repository looks as if it did not exist. A mirror shows what it has stored, without
+    /// asking the other registry, so anonymous visitors see nothing of one that needs a login.
+    pub(super) fn check_pull(&self, name: &Name) -> Result<(), PageError> {
+        if self.viewer().may_read(Some(name)) {
+            return Ok(());
+        }
+        if self.request.user().is_none() && self.frame.has_login {
+            return Err(PageError::LoginNeeded);
+        }
+        Err(PageError::not_found())
+    }
+
+    /// Whether the history names the users who made its changes. Visitors who may only pull do not see them.
+    pub(super) fn shows_actors(&self, name: &Name) -> bool {
+        self.is_granted(|it| it.may_push(name) || it.administers())
+    }
+
+    pub(super) fn may_push(&self, name: &Name) -> bool {
+        self.is_granted(|it| it.may_push(name)) && !self.backend().is_read_only()
+    }
+
+    /// Restoring an image needs the right to push it.
+    pub(super) fn may_restore(&self, name: &Name) -> bool {
+        self.may_push(name) && !self.backend().mirrored.contains(name)
+    }
+
+    /// Whether the registry lets any visitor remove content. Without a login, only this setting protects the tags.
+    pub(super) fn is_removal_on(&self) -> bool {
+        self.config().storage.delete_enabled && !self.backend().is_read_only()
+    }
+
+    pub(super) fn may_delete(&self, name: &Name) -> bool {
+        let route = self.api.registry.mirrors.route(name, None);
+        let is_proxy = matches!(route, RepositoryRoute::Mirrored(it) if it.is_proxy());
+        self.is_granted(|it| it.may_delete(name)) && !is_proxy && self.is_removal_on()
+    }
+}
