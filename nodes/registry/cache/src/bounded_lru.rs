@@ -10,10 +10,10 @@ const OVERHEAD: usize = 192;
 #[derive(Debug)]
 pub(crate) struct BoundedLru<K: Hash + Eq, V> {
     entries: LruCache<K, (V, usize)>,
-    weight: usize,
+    pub(crate) bytes: usize,
     limit: usize,
     count: usize,
-    evicted: u64,
+    pub(crate) evicted: u64,
 }
 
 impl<K: Hash + Eq, V> BoundedLru<K, V> {
@@ -21,7 +21,7 @@ impl<K: Hash + Eq, V> BoundedLru<K, V> {
     pub(crate) fn new(limit: usize, count: Option<usize>) -> Self {
         Self {
             entries: LruCache::unbounded(),
-            weight: 0,
+            bytes: 0,
             limit,
             count: count.unwrap_or(usize::MAX),
             evicted: 0,
@@ -41,33 +41,25 @@ impl<K: Hash + Eq, V> BoundedLru<K, V> {
             return;
         }
         self.entries.put(key, (value, weight));
-        self.weight += weight;
-        while self.weight > self.limit || self.entries.len() > self.count {
+        self.bytes += weight;
+        while self.bytes > self.limit || self.entries.len() > self.count {
             let Some((_, (_, weight))) = self.entries.pop_lru() else {
                 return;
             };
-            self.weight -= weight;
+            self.bytes -= weight;
             self.evicted += 1;
         }
     }
 
     pub(crate) fn remove(&mut self, key: &K) {
         if let Some((_, weight)) = self.entries.pop(key) {
-            self.weight -= weight;
+            self.bytes -= weight;
         }
     }
 
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
-        self.weight = 0;
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.weight
-    }
-
-    pub(crate) fn evicted(&self) -> u64 {
-        self.evicted
+        self.bytes = 0;
     }
 }
 
@@ -87,7 +79,7 @@ mod tests {
         map.insert(4, "v", 10);
         assert_eq!(map.get(&1), None, "the least recently used entry");
         assert_eq!(map.get(&0), Some(&"v"));
-        assert_eq!(map.evicted(), 1);
+        assert_eq!(map.evicted, 1);
     }
 
     #[test]
@@ -96,7 +88,7 @@ mod tests {
         map.insert(1, "light", 10);
         map.insert(1, "heavy", 11);
         assert_eq!(map.get(&1), None);
-        assert_eq!(map.bytes(), 0);
+        assert_eq!(map.bytes, 0);
     }
 
     #[test]
@@ -122,8 +114,8 @@ mod tests {
                     map.remove(&key);
                 }
                 let held: usize = map.entries.iter().map(|(_, (_, weight))| *weight).sum();
-                prop_assert_eq!(held, map.bytes());
-                prop_assert!(map.bytes() <= 8 * OVERHEAD);
+                prop_assert_eq!(held, map.bytes);
+                prop_assert!(map.bytes <= 8 * OVERHEAD);
             }
         }
     }

@@ -5,12 +5,12 @@ mod leases;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use roadstead_oci::{Digest, Name};
 use roadstead_telemetry::metrics::{CacheBackend, CacheEvent, Metrics};
 use tokio::time::Instant;
 
-use crate::change::{Dropped, Listeners};
-use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
+use crate::content::{CacheKey, CachedDescriptor, ContentKind, Dropped, TypedManifest};
 use crate::memory::{MemoryTier, ReadGeneration, Stats};
 use crate::options::{CacheOptions, TrustedWhile};
 use crate::redis::RedisTier;
@@ -20,7 +20,9 @@ use leases::Leases;
 #[derive(Clone, Debug)]
 pub struct Cache(Arc<CacheTiers>);
 
-#[derive(Debug)]
+type Listener = Box<dyn Fn(Dropped<'_>) + Send + Sync>;
+
+#[derive(derive_more::Debug)]
 struct CacheTiers {
     memory: Arc<MemoryTier>,
     redis: Option<Arc<RedisTier>>,
@@ -30,7 +32,8 @@ struct CacheTiers {
     has_descriptors: bool,
     metrics: Option<Metrics>,
     leases: Option<Leases>,
-    listeners: Listeners,
+    #[debug(skip)]
+    listeners: RwLock<Vec<Listener>>,
 }
 
 impl Cache {
@@ -58,7 +61,7 @@ impl Cache {
     /// Tells a listener of each tag and link that is dropped, whether it was cached or not, and before the change is
     /// acknowledged. It must return at once.
     pub fn listen(&self, listener: impl Fn(Dropped<'_>) + Send + Sync + 'static) {
-        self.0.listeners.add(listener);
+        self.0.listeners.write().push(Box::new(listener));
     }
 
     /// Take a read generation before the store is read or written, and before any other condition is checked: `insert` ignores
@@ -132,7 +135,7 @@ impl Cache {
     /// removes the content.
     pub async fn begin_removal(&self, key: &CacheKey) -> CacheRemoval {
         self.0.memory.begin_removal(key);
-        self.0.listeners.notify(Dropped::Link(key));
+        self.0.notify(Dropped::Link(key));
         let removal = CacheRemoval {
             cache: self.clone(),
             key: key.clone(),
@@ -155,7 +158,7 @@ impl Cache {
     /// Removes all descriptors.
     pub fn clear(&self) {
         self.0.memory.clear();
-        self.0.listeners.notify(Dropped::AnyLink);
+        self.0.notify(Dropped::AnyLink);
     }
 
     /// Removes the bytes of all manifests, so that damage to their files shows.
@@ -194,7 +197,13 @@ impl CacheTiers {
             trusted_while_also: OnceLock::new(),
             metrics,
             leases: options.leases.map(Leases::new),
-            listeners: Listeners::default(),
+            listeners: RwLock::default(),
+        }
+    }
+
+    fn notify(&self, dropped: Dropped<'_>) {
+        for listener in self.listeners.read().iter() {
+            listener(dropped);
         }
     }
 
@@ -230,7 +239,7 @@ impl CacheRemoval {
 /// Also if the request was dropped.
 impl Drop for CacheRemoval {
     fn drop(&mut self) {
-        self.cache.0.listeners.notify(Dropped::Link(&self.key));
+        self.cache.0.notify(Dropped::Link(&self.key));
         self.cache.0.memory.end_removal(&self.key);
     }
 }

@@ -1,9 +1,9 @@
-//! Keys and values of the cache.
+//! Keys and values of the cache, and their changes, for other caches that remember answers of the store.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
 
 /// A repository links its blobs and its manifests separately: the same digest may be either, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -66,4 +66,26 @@ impl CachedDescriptor {
 pub struct TypedManifest {
     pub bytes: Bytes,
     pub media_type: Cow<'static, str>,
+}
+
+/// What a request may have done to a tag. It may also have failed, or written what was there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TagChange {
+    /// Created or moved.
+    Written,
+    Removed,
+}
+
+/// Tells a listener which cached answers are no longer valid. Changes may be reported more than once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dropped<'a> {
+    /// Reported after the store has answered. Of other nodes only in a bucket, and not for new tags.
+    Tag(&'a Name, &'a Tag, TagChange),
+    /// A link is being removed, here or at another node: reported before and after the store removes it. A node also
+    /// reports a manifest when a tag of it is removed, and content that the garbage collection may remove.
+    Link(&'a CacheKey),
+    /// Changes of tags at other nodes may have been missed.
+    AnyTag,
+    /// Removals of links may have been missed, or content was found damaged.
+    AnyLink,
 }

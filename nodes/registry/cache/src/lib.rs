@@ -5,7 +5,6 @@
 
 mod bounded_lru;
 mod cache;
-mod change;
 mod content;
 mod memory;
 mod options;
@@ -13,8 +12,7 @@ mod redis;
 
 pub use self::redis::RedisTrial;
 pub use cache::{Cache, CacheRemoval};
-pub use change::{Dropped, TagChange};
-pub use content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
+pub use content::{CacheKey, CachedDescriptor, ContentKind, Dropped, TagChange, TypedManifest};
 pub use memory::{ReadGeneration, Stats};
 pub use options::{
     CacheOptions, Descriptors, LeaseOptions, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,

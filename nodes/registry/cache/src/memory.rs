@@ -43,9 +43,9 @@ pub(crate) struct MemoryTier {
 /// The descriptors of content, by repository.
 #[derive(Debug)]
 struct DescriptorCache {
-    /// `None` if descriptors are not cached.
-    entries: Option<BoundedLru<CacheKey, CachedDescriptor>>,
-    /// Counts removals.
+    /// Has no room if descriptors are not cached.
+    entries: BoundedLru<CacheKey, CachedDescriptor>,
+    /// A logical clock, which advances with each removal. The times below are its values.
     clock: u64,
     /// The time when all entries were removed.
     cleared: u64,
@@ -63,10 +63,10 @@ struct DescriptorCache {
 
 impl MemoryTier {
     pub(crate) fn new(descriptors: Option<Descriptors>, manifests: usize) -> Self {
-        let entries = descriptors.map(|limits| BoundedLru::new(limits.bytes, limits.count));
+        let (bytes, count) = descriptors.map_or((0, None), |it| (it.bytes, it.count));
         Self {
             descriptors: Mutex::new(DescriptorCache {
-                entries,
+                entries: BoundedLru::new(bytes, count),
                 clock: 1,
                 cleared: 0,
                 tags_dropped: 0,
@@ -87,7 +87,7 @@ impl MemoryTier {
     }
 
     pub(crate) fn get(&self, key: &CacheKey) -> Option<CachedDescriptor> {
-        self.descriptors.lock().entries.as_mut()?.get(key).cloned()
+        self.descriptors.lock().entries.get(key).cloned()
     }
 
     /// Whether content that the store returned after the read generation still exists.
@@ -135,10 +135,9 @@ impl MemoryTier {
         if !descriptors.is_current(generation, key) {
             return false;
         }
-        if let Some(entries) = &mut descriptors.entries {
-            let weight = key.weight() + descriptor.media_type.len();
-            entries.insert(key.clone(), descriptor.clone(), weight);
-        }
+        let weight = key.weight() + descriptor.media_type.len();
+        let entries = &mut descriptors.entries;
+        entries.insert(key.clone(), descriptor.clone(), weight);
         true
     }
 
@@ -163,7 +162,10 @@ impl MemoryTier {
     }
 
     pub(crate) fn clear(&self) {
-        self.descriptors.lock().clear();
+        let descriptors = &mut *self.descriptors.lock();
+        descriptors.cleared = descriptors.clock;
+        descriptors.clock += 1;
+        descriptors.entries.clear();
     }
 
     pub(crate) fn clear_manifests(&self) {
@@ -188,10 +190,9 @@ impl MemoryTier {
 
     pub(crate) fn stats(&self) -> Stats {
         let (descriptors, manifests) = (self.descriptors.lock(), self.manifests.lock());
-        let descriptors = descriptors.entries.as_ref();
         Stats {
-            bytes: manifests.bytes() + descriptors.map_or(0, BoundedLru::bytes),
-            evictions: manifests.evicted() + descriptors.map_or(0, BoundedLru::evicted),
+            bytes: manifests.bytes + descriptors.entries.bytes,
+            evictions: manifests.evicted + descriptors.entries.evicted,
         }
     }
 }
@@ -211,17 +212,7 @@ impl DescriptorCache {
     fn remove(&mut self, key: &CacheKey) {
         self.removed[group(key)] = self.clock;
         self.clock += 1;
-        if let Some(entries) = &mut self.entries {
-            entries.remove(key);
-        }
-    }
-
-    fn clear(&mut self) {
-        self.cleared = self.clock;
-        self.clock += 1;
-        if let Some(entries) = &mut self.entries {
-            entries.clear();
-        }
+        self.entries.remove(key);
     }
 }
 

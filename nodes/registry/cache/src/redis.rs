@@ -5,7 +5,6 @@
 
 mod connect;
 mod keys;
-mod kind;
 mod link;
 mod reconnect;
 mod trial;

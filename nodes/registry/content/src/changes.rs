@@ -150,10 +150,7 @@ impl LinkChange {
     }
 
     pub fn tag(&self) -> Option<Tag> {
-        match &self.reference {
-            Reference::Tag(tag) => Some(tag.clone()),
-            Reference::Digest(_) => None,
-        }
+        self.reference.tag().cloned()
     }
 
     /// The digest that the tag pointed to before, if that has changed.

@@ -9,7 +9,7 @@ use roadstead_metadata_client::{GcObject, Timestamp};
 use roadstead_oci::Name;
 use tokio::sync::Notify;
 
-/// A megabyte, and ten minutes of a hundred layers a second.
+/// Layers of recent pushes that a node remembers. They take a megabyte, and cover ten minutes at a hundred layers a second.
 const REMEMBERED_LAYERS: usize = 1 << 16;
 
 #[derive(Debug, Clone, Default)]

@@ -25,7 +25,7 @@ pub struct SigningKeys {
 /// A second configured secret, which is valid while `http.secret` is being changed.
 struct SecondKey {
     tokens: SessionTokens,
-    /// It is `http.previoussecret`, not `http.secret`.
+    /// The secret is `http.previoussecret`, not `http.secret`.
     is_previous: bool,
     signs: AtomicBool,
 }

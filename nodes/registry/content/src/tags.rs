@@ -5,7 +5,6 @@ pub(crate) mod immutable;
 pub(crate) mod moves;
 mod repair;
 mod restorable;
-mod undeletable;
 pub(crate) mod writer;
 
 use roadstead_cache::TagChange;

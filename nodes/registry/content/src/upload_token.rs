@@ -32,16 +32,14 @@ pub struct UploadState {
 }
 
 #[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct StateDocument {
-    #[serde(rename = "Name")]
     name: String,
     #[serde(rename = "UUID")]
     uuid: String,
-    #[serde(rename = "Offset")]
     offset: u64,
-    #[serde(rename = "StartedAt")]
     started_at: String,
-    #[serde(rename = "Algorithm", default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     algorithm: Option<String>,
 }
 
@@ -49,24 +47,14 @@ impl SessionTokens {
     pub(crate) fn new(secret: &[u8]) -> Self {
         let states = keyed(secret);
         // A separate key, so that no state passes for an id.
-        let ids = keyed(
-            &states
-                .clone()
-                .chain_update(b"upload session id")
-                .finalize()
-                .into_bytes(),
-        );
+        let ids = keyed(&mac(&states, &[b"upload session id"]));
         Self { ids, states }
     }
 
     /// Derives a key for the purpose that the label names. It and the keys of sessions cannot be derived from each
     /// other.
     pub(crate) fn key_for(&self, label: &str) -> [u8; HMAC_LEN] {
-        let mac = self.states.clone().chain_update(b"key for ");
-        mac.chain_update(label.as_bytes())
-            .finalize()
-            .into_bytes()
-            .into()
+        mac(&self.states, &[b"key for ", label.as_bytes()])
     }
 
     /// Starts a session.
@@ -94,14 +82,8 @@ impl SessionTokens {
     }
 
     fn id_mac(&self, id: &[u8; 16], repository: &Name) -> [u8; 6] {
-        let mac = self
-            .ids
-            .clone()
-            .chain_update(&id[..MAC_AT])
-            .chain_update(repository.as_str().as_bytes());
-        let mut cut = [0; 6];
-        cut.copy_from_slice(&mac.finalize().into_bytes()[..6]);
-        cut
+        let whole = mac(&self.ids, &[&id[..MAC_AT], repository.as_str().as_bytes()]);
+        std::array::from_fn(|at| whole[at])
     }
 
     pub(crate) fn sign(&self, origin: &SessionOrigin, state: &UploadState) -> String {
@@ -114,15 +96,7 @@ impl SessionTokens {
                 .then(|| state.algorithm.to_string()),
         };
         let json = serde_json::to_vec(&document).unwrap_or_default();
-        let mut signed = self
-            .states
-            .clone()
-            .chain_update(&json)
-            .finalize()
-            .into_bytes()
-            .to_vec();
-        signed.extend_from_slice(&json);
-        URL_SAFE.encode(signed)
+        URL_SAFE.encode([&mac(&self.states, &[&json])[..], &json].concat())
     }
 
     /// The state, if it was signed for this session.
@@ -171,6 +145,11 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("an HMAC takes a key of any length")
+}
+
+fn mac(key: &Hmac<Sha256>, parts: &[&[u8]]) -> [u8; HMAC_LEN] {
+    let fed = parts.iter().fold(key.clone(), Hmac::chain_update);
+    fed.finalize().into_bytes().into()
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ pub(crate) struct RemovalPlan {
     pub(crate) revisions: Vec<Candidate>,
     pub(crate) layers: Vec<Candidate>,
     pub(crate) blobs: Vec<Candidate>,
-    /// Without its objects.
+    /// The result of the mark, with an empty `unneeded`: the plan has the objects as candidates.
     pub(crate) result: MarkResult,
 }
 

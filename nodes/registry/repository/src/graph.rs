@@ -9,9 +9,9 @@ use crate::view::RepositoryView;
 /// A vertex of the graph. Edges between repositories pass through a shared vertex, which keeps their number linear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Node {
-    /// With the position of its repository among the views.
+    /// A manifest, with the position of its repository among the views.
     Manifest(u32, DigestId),
-    /// From this manifest in any repository to its referrers in all.
+    /// A manifest as a subject: it leads to its referrers in all repositories.
     Subject(DigestId),
     /// From an index whose repository lacks this manifest to all repositories that have it.
     Missing(DigestId),

@@ -29,7 +29,7 @@ pub struct MarkRules {
 }
 
 impl MarkRules {
-    /// Those of a collection without options, while no registry serves the store.
+    /// The rules of a collection without options, while no registry serves the store.
     pub const PLAIN: Self = Self {
         depth: Depth::WholeTrees,
         untagged: false,

@@ -143,7 +143,7 @@ struct LinkReader<'a> {
     store: &'a dyn Driver,
     known: &'a KnownLinks,
     listing: LinkListing,
-    /// Of the links that hold the digest in their path.
+    /// A hash for each link that was found to hold the digest in its path.
     fingerprints: Vec<u64>,
 }
 

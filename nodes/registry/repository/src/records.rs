@@ -67,7 +67,7 @@ impl HoldRecords {
         removed.any(|tag| tag.until <= self.now)
     }
 
-    /// Without those that were pushed again: their link is newer.
+    /// The manifests whose undo `history forget` has ended, except those with a newer link: they were pushed again.
     fn forgotten_in(&self, view: &RepositoryView, digests: &DigestIds) -> HashSet<Digest> {
         let Some(listed) = view.name.as_ref().and_then(|it| self.forgotten.get(it)) else {
             return HashSet::new();

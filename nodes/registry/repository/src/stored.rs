@@ -10,7 +10,7 @@ use crate::walk::{REVISIONS, TAGS, below, repository_name};
 /// The links of a repository.
 #[derive(Debug)]
 pub struct StoredRepository {
-    /// It need not be valid.
+    /// The name by its directory, which need not be a valid repository name.
     pub name: String,
     pub tags: Vec<TagEntry>,
     pub manifests: LinkListing,

@@ -80,7 +80,7 @@ pub struct Roots {
 /// The manifests that a tag, an index or an undo list names, although the repository has no link to them.
 #[derive(Debug, Clone, Default)]
 pub struct ImpliedManifests {
-    /// Those that tags name.
+    /// The manifests without a link that tags name.
     pub tagged: HashSet<DigestId>,
     /// Also those that indexes and undo lists name, at any depth.
     pub all: HashSet<DigestId>,

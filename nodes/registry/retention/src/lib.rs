@@ -13,8 +13,6 @@ mod in_use;
 mod leftovers;
 mod node_settings;
 mod planner;
-mod pushed_again;
-mod release;
 mod removal;
 mod restore;
 mod restored;

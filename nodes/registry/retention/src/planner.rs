@@ -105,7 +105,8 @@ impl RepositoryDecisions {
 pub struct RepositoryWalk {
     planner: RetentionPlanner,
     names: RepositoryNames,
-    /// Not for removals: no fence notices that a tag which was to stay has gone since the decision.
+    /// Decides about several repositories at once. A run that removes must not: its decisions would be old, and
+    /// a tag that they count on keeping could be gone by then.
     pub(super) reads_ahead: bool,
     /// Also lists the untagged images that stay, which needs more reads.
     pub lists_kept: bool,
@@ -343,7 +344,7 @@ impl RepositoryWalk {
         })
     }
 
-    /// With the untagged images.
+    /// Decides about the tags and the untagged images. A failure becomes a part of the result.
     async fn decide_all(&self, name: Name) -> RepositoryDecisions {
         let decided = Box::pin(async {
             let mut decided = self.decide(name.clone()).await?;

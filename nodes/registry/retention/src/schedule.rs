@@ -86,7 +86,7 @@ impl Job for RetentionJob {
 /// The next run on the schedule.
 #[derive(Debug, Clone, Copy)]
 pub struct ScheduledRun {
-    /// Not before the present.
+    /// When the run begins; the present time if it is overdue.
     pub at: SystemTime,
     /// Set if the rules are new: that run removes nothing, and this is the time of the one after it.
     pub after_dry_run: Option<SystemTime>,

@@ -5,13 +5,21 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use futures::{StreamExt as _, stream};
 use roadstead_admin::{Job, NextRun, Schedule, Turn};
 use roadstead_content::{RegistryError, hold_periods};
 use roadstead_metadata_client::Timestamp;
-use roadstead_repository::{ListKind, RemovedTag, RemovedTagList, removed_tags, store_time};
+use roadstead_oci::Digest;
+use roadstead_repository::{
+    ListKind, RemovedTag, RemovedTagList, StoreCopy, removed_tags, store_time,
+};
 use roadstead_storage_driver::{StorePath, layout};
+use tokio::time::timeout;
 
 use crate::{AT_ONCE, Retention};
+
+/// A store that hangs must not delay the start of the process.
+const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Each overwrite and deletion adds a file, which collections and reports read until it is merged.
 const MERGE_INTERVAL: Duration = Duration::from_mins(10);
@@ -142,5 +150,65 @@ impl Retention {
     async fn is_tagged(&self, tag: &RemovedTag) -> bool {
         let link = layout::tag_current(&tag.repository, &tag.tag);
         matches!(self.content.backend.read_link(&link).await, Ok(Some(it)) if it == tag.digest)
+    }
+}
+
+/// Distinguishes images that were pushed again after the removal of their tag from those whose files were copied.
+///
+/// Both have a link that is younger than the removal. So a copy is noticed before clients can push, and a push is written
+/// into the lists, where the next copy cannot lose it.
+impl Retention {
+    /// Updates the records after a copy of the store or a change of a period. Call it before serving requests.
+    pub async fn record_copy(&self) {
+        let check = async {
+            StoreCopy::record(self.store()).await?;
+            Box::pin(self.content.pulls.apply_period()).await?;
+            Box::pin(self.end_unset_undo()).await
+        };
+        let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_elapsed) => "the storage does not answer".to_owned(),
+        };
+        tracing::warn!(%error, "retention: could not check whether the storage was copied, or a period was changed");
+    }
+
+    /// Updates the undo lists, so that the garbage collection keeps manifests that were pushed again.
+    pub(crate) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
+        let store = self.store();
+        let lists = self.undo_lists().await?;
+        if lists.is_empty() {
+            return Ok(());
+        }
+        let copy = StoreCopy::find(store).await?;
+        for mut list in lists {
+            let checks = list.tags.iter().map(|tag| self.still_released(tag, copy));
+            let checks: Vec<_> = checks.collect();
+            let checks = stream::iter(checks).buffered(AT_ONCE);
+            let released: Vec<Vec<Digest>> = checks.collect().await;
+            let mut has_changed = false;
+            for (tag, released) in list.tags.iter_mut().zip(released) {
+                has_changed |= tag.released != released;
+                tag.released = released;
+            }
+            if has_changed {
+                list.save(store).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn still_released(&self, tag: &RemovedTag, copy: StoreCopy) -> Vec<Digest> {
+        let mut released = Vec::new();
+        for digest in &tag.released {
+            let link = layout::revision_link(&tag.repository, digest);
+            // An unreadable link changes nothing: the collection compares its time, too.
+            let written = self.store().modified(&link).await;
+            let written = written.ok().flatten().map(Timestamp::from);
+            if written.is_none_or(|it| it <= tag.removed || copy.contains(it)) {
+                released.push(digest.clone());
+            }
+        }
+        released
     }
 }

@@ -123,7 +123,7 @@ impl Finding {
         }
     }
 
-    /// The same for each look at the same damage.
+    /// Identifies the damage, so that two checks of a repository can be compared.
     pub(crate) fn key(&self) -> (DamageKind, Option<&Digest>, Option<&String>) {
         let tag = self.images.first().filter(|_| self.digest.is_none());
         (self.kind, self.digest.as_ref(), tag)

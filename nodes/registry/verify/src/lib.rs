@@ -11,7 +11,6 @@ mod files;
 mod finding;
 mod records;
 mod sizes;
-mod stated_sizes;
 mod tags;
 mod verifier;
 

@@ -17,7 +17,7 @@ use roadstead_util::unix_seconds;
 
 use crate::content;
 use crate::files::{self, HashedFile};
-use crate::stated_sizes::StatedSizes;
+use crate::sizes::StatedSizes;
 
 /// Interval at which a registry calls [`DamageRecords::refresh`]: one small read, for which a bucket charges.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(2);

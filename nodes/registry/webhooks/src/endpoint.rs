@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust, drain};
 
 use crate::delivery::DeliveryTarget;
-use crate::envelope_type::EnvelopeType;
+use crate::options::EnvelopeType;
 use crate::stats::EndpointCounters;
 
 /// Bytes of a response that are read, interim responses included: only its status matters.

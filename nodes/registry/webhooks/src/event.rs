@@ -3,14 +3,16 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use roadstead_oci::{Descriptor, Digest, Name, Platform, Reference, Tag};
+use roadstead_oci::{Descriptor, Digest, Name, Reference, Tag};
 use roadstead_util::parse_time;
-use serde::ser::Error as _;
+use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 use serde_json::ser::PrettyFormatter;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
+
+pub use roadstead_config::EventAction as EventKind;
 
 /// The CNCF registry's indentation.
 const INDENT: &[u8] = b"   ";
@@ -35,6 +37,7 @@ pub struct Event {
     #[serde(serialize_with = "rfc3339")]
     pub timestamp: OffsetDateTime,
     /// The kind of event.
+    #[serde(serialize_with = "action")]
     pub action: EventKind,
     /// The affected content.
     pub target: EventTarget,
@@ -44,33 +47,6 @@ pub struct Event {
     pub actor: EventActor,
     /// The node that handled the request.
     pub source: EventSource,
-}
-
-/// The kind of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, derive_more::Display)]
-#[display("{}", self.as_str())]
-#[serde(rename_all = "lowercase")]
-pub enum EventKind {
-    /// A manifest or a blob was pushed.
-    Push,
-    /// A manifest or a blob was requested with `GET` or `HEAD`.
-    Pull,
-    /// A blob was mounted from another repository.
-    Mount,
-    /// A manifest, a tag, a blob or a repository was deleted.
-    Delete,
-}
-
-impl EventKind {
-    /// The name in envelopes and in the configuration.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Push => "push",
-            Self::Pull => "pull",
-            Self::Mount => "mount",
-            Self::Delete => "delete",
-        }
-    }
 }
 
 /// The affected content. Empty, zero and absent fields are left out of the envelope.
@@ -191,85 +167,62 @@ fn escape(json: &str) -> String {
     ESCAPED.into_iter().fold(json.to_owned(), replace)
 }
 
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+fn action<S: Serializer>(action: &EventKind, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(action.as_str())
+}
+
 fn rfc3339<S: Serializer>(time: &OffsetDateTime, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&time.format(&Rfc3339).map_err(S::Error::custom)?)
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-pub(crate) fn is_zero(size: &u64) -> bool {
-    *size == 0
+/// Writes a field unless it has the default value, as the CNCF registry does by Go's `omitempty`.
+fn omit_empty<M: SerializeMap, T>(map: &mut M, key: &str, value: &T) -> Result<(), M::Error>
+where
+    T: Serialize + Default + PartialEq,
+{
+    if *value == T::default() {
+        return Ok(());
+    }
+    map.serialize_entry(key, value)
 }
 
 /// A target with the CNCF registry's field names, in its order.
 impl Serialize for EventTarget {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        #[serde(rename_all = "camelCase")]
-        struct TargetJson<'a> {
-            #[serde(skip_serializing_if = "str::is_empty")]
-            media_type: &'a str,
-            #[serde(skip_serializing_if = "is_zero")]
-            size: u64,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            digest: Option<&'a Digest>,
-            #[serde(skip_serializing_if = "is_zero")]
-            length: u64,
-            repository: &'a Name,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            from_repository: Option<&'a Name>,
-            #[serde(skip_serializing_if = "str::is_empty")]
-            url: &'a str,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            tag: Option<String>,
-            #[serde(skip_serializing_if = "<[_]>::is_empty", serialize_with = "references")]
-            references: &'a [Descriptor],
-            #[serde(skip_serializing_if = "Option::is_none")]
-            previous_digest: Option<&'a Digest>,
-        }
-        TargetJson {
-            media_type: &self.media_type,
-            size: self.size,
-            digest: self.digest.as_ref(),
-            length: self.size,
-            repository: &self.repository,
-            from_repository: self.from_repository.as_ref(),
-            url: &self.url,
-            tag: self.tag.as_ref().map(Tag::to_string),
-            references: &self.references,
-            previous_digest: self.previous_digest.as_ref(),
-        }
-        .serialize(serializer)
+        let references: Vec<_> = self.references.iter().map(Referenced).collect();
+        let mut map = serializer.serialize_map(None)?;
+        omit_empty(&mut map, "mediaType", &self.media_type)?;
+        omit_empty(&mut map, "size", &self.size)?;
+        omit_empty(&mut map, "digest", &self.digest)?;
+        omit_empty(&mut map, "length", &self.size)?;
+        map.serialize_entry("repository", &self.repository)?;
+        omit_empty(&mut map, "fromRepository", &self.from_repository)?;
+        omit_empty(&mut map, "url", &self.url)?;
+        omit_empty(&mut map, "tag", &self.tag.as_ref().map(Tag::as_str))?;
+        omit_empty(&mut map, "references", &references)?;
+        omit_empty(&mut map, "previousDigest", &self.previous_digest)?;
+        map.end()
     }
 }
 
-/// The CNCF registry's order, which differs from the distribution specification's. Empty fields are left out.
-fn references<S: Serializer>(listed: &[Descriptor], serializer: S) -> Result<S::Ok, S::Error> {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct DescriptorJson<'a> {
-        #[serde(skip_serializing_if = "str::is_empty")]
-        media_type: &'a str,
-        #[serde(skip_serializing_if = "is_zero")]
-        size: u64,
-        digest: &'a Digest,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        urls: Option<&'a [String]>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        annotations: Option<&'a std::collections::BTreeMap<String, String>>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        platform: Option<&'a Platform>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        artifact_type: Option<&'a str>,
+/// A descriptor in the CNCF registry's order, which differs from the distribution specification's.
+#[derive(PartialEq)]
+struct Referenced<'a>(&'a Descriptor);
+
+impl Serialize for Referenced<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (it, mut map) = (self.0, serializer.serialize_map(None)?);
+        let annotations = it.annotations.as_ref().filter(|all| !all.is_empty());
+        omit_empty(&mut map, "mediaType", &it.media_type)?;
+        omit_empty(&mut map, "size", &it.size)?;
+        map.serialize_entry("digest", &it.digest)?;
+        omit_empty(&mut map, "urls", &it.urls.as_deref().unwrap_or_default())?;
+        omit_empty(&mut map, "annotations", &annotations)?;
+        omit_empty(&mut map, "platform", &it.platform)?;
+        omit_empty(&mut map, "artifactType", &it.artifact_type)?;
+        map.end()
     }
-    serializer.collect_seq(listed.iter().map(|it| DescriptorJson {
-        media_type: &it.media_type,
-        size: it.size,
-        digest: &it.digest,
-        urls: it.urls.as_deref().filter(|urls| !urls.is_empty()),
-        annotations: it.annotations.as_ref().filter(|map| !map.is_empty()),
-        platform: it.platform.as_ref(),
-        artifact_type: it.artifact_type.as_deref(),
-    }))
 }
 
 #[cfg(test)]

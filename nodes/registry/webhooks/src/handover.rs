@@ -136,7 +136,7 @@ impl Handover {
             let copied = timeout(LAST_COPY_WITHIN, last).await;
             if let Err(error) = copied.unwrap_or(Err(HandoverError::Timeout)) {
                 tracing::error!(
-                    endpoint = backup.endpoint(), %error,
+                    endpoint = backup.endpoint, %error,
                     "notifications: could not hand over undelivered events; the newest ones may be on this node's disk only"
                 );
             }
@@ -152,7 +152,7 @@ impl Handover {
             let is_draining = self.nodes.lock().draining.contains(&self.options.node);
             let mut backup = backup.lock().await;
             let updated = self.update(&mut backup, Scope::Waiting, is_draining).await;
-            let endpoint = backup.endpoint();
+            let endpoint = &backup.endpoint;
             pause = retries.after(&updated, TICK);
             match updated {
                 Ok(()) if failures.end() => tracing::info!(

@@ -5,10 +5,8 @@
 //! Undelivered events wait in the endpoint's queue, also over restarts, up to a limit. With [`HandoverOptions`] they also
 //! outlive the node's disk.
 
-mod build_error;
 mod delivery;
 mod endpoint;
-mod envelope_type;
 mod event;
 mod handover;
 mod header;
@@ -18,12 +16,10 @@ mod outbox;
 mod service;
 mod stats;
 
-pub use build_error::NotificationBuildError;
-pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
 pub use handover::{HandoverOptions, LiveNodes, Roster};
 pub use notifier::{Actor, Notifier};
-pub use options::{EventQueueLimits, NotificationOptions, QueueLocation};
+pub use options::{EnvelopeType, EventQueueLimits, NotificationOptions, QueueLocation};
 pub use outbox::QueueOpenError;
-pub use service::{Events, NotificationService, RecordError};
-pub use stats::{DeliveryCounts, EndpointStats, Ignore};
+pub use service::{Events, NotificationBuildError, NotificationService, RecordError};
+pub use stats::{DeliveryCounts, EndpointStats};

@@ -68,7 +68,7 @@ impl Notifier {
             let records = targets.iter().map(|target| async move {
                 let event = self.event(actor, action, target.clone());
                 if let Err(error) = self.events.record(&event).await {
-                    tracing::error!(%error, %action, "an event was not recorded");
+                    tracing::error!(%error, action = %action.as_str(), "an event was not recorded");
                 }
             });
             join_all(records).await;

@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use roadstead_config::{Endpoint, NotificationSettings};
 use roadstead_http_client::ServerUrl;
 
-use crate::envelope_type::EnvelopeType;
 use crate::event::EventKind;
 use crate::header;
 
@@ -34,7 +33,7 @@ const IN_MEMORY: u64 = 32 << 20;
 pub enum QueueLocation {
     /// A file on a local disk, created when there is an endpoint.
     File(PathBuf),
-    /// For a storage in memory, too. Each queue then holds 32 MiB at most, whatever the limits.
+    /// For a registry without a local disk to write to. Each queue then holds 32 MiB at most, whatever the limits.
     Memory,
 }
 
@@ -70,11 +69,8 @@ impl Default for EventQueueLimits {
 }
 
 pub(crate) fn wants(endpoint: &Endpoint, action: EventKind, media_type: &str) -> bool {
-    let (media_types, actions) = (&endpoint.ignored_media_types, &endpoint.ignored_actions);
-    !media_types.iter().any(|ignored| ignored == media_type)
-        && !actions
-            .iter()
-            .any(|ignored| ignored.as_str() == action.as_str())
+    let mut media_types = endpoint.ignored_media_types.iter();
+    !media_types.any(|it| it == media_type) && !endpoint.ignored_actions.contains(&action)
 }
 
 /// The URL without credentials, path and query, which may be secret.
@@ -96,6 +92,42 @@ pub(crate) fn destination(
     let headers = header::compile(&endpoint.headers)
         .map_err(|(name, reason)| wrong(&format!("headers.{name}"), reason))?;
     Ok((url, headers))
+}
+
+/// The two releases of the CNCF registry send the same JSON with different media types. Endpoints made for one may refuse the
+/// other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum EnvelopeType {
+    /// Of `registry:2`.
+    V1,
+    /// Of `registry:3`.
+    #[default]
+    V2,
+}
+
+impl EnvelopeType {
+    /// The value of `Content-Type`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::V1 => "application/vnd.docker.distribution.events.v1+json",
+            Self::V2 => "application/vnd.docker.distribution.events.v2+json",
+        }
+    }
+
+    /// The type to retry with after this status: the endpoint may know only the other one.
+    pub(crate) fn instead(self, answer: StatusCode) -> Option<Self> {
+        let may_be_the_type = matches!(
+            answer,
+            StatusCode::BAD_REQUEST
+                | StatusCode::NOT_ACCEPTABLE
+                | StatusCode::UNSUPPORTED_MEDIA_TYPE
+                | StatusCode::UNPROCESSABLE_ENTITY
+        );
+        may_be_the_type.then_some(match self {
+            Self::V1 => Self::V2,
+            Self::V2 => Self::V1,
+        })
+    }
 }
 
 #[cfg(test)]

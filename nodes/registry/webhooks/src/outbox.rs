@@ -10,12 +10,12 @@ use bytes::Bytes;
 use roadstead_config::Endpoint;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-pub(crate) use store::QueueKey;
-use store::{QueueStore, QueueStoreError, SeriesRow};
-use writer::QueueWriter;
-
 use crate::options::{EventQueueLimits, QueueLocation};
 use crate::stats::EndpointCounters;
+use store::{QueueChange, QueueStore, SeriesRow};
+use writer::QueueWriter;
+
+pub(crate) use store::{QueueKey, QueueStoreError};
 
 /// Queued messages to the thread at most.
 const WAITING_MESSAGES: usize = 4096;
@@ -51,14 +51,7 @@ pub(crate) fn shown_name(queue: &str) -> String {
 #[error("the queue of notifications ({home}): {source}")]
 pub struct QueueOpenError {
     home: String,
-    source: QueueStoreError,
-}
-
-impl QueueOpenError {
-    /// Whether another process has the file open.
-    pub fn is_in_use(&self) -> bool {
-        matches!(self.source, QueueStoreError::InUse)
-    }
+    pub(crate) source: QueueStoreError,
 }
 
 /// The event is not stored, or that is unknown.
@@ -110,25 +103,27 @@ pub(crate) struct QueuedEvent {
     pub(crate) envelope: Bytes,
 }
 
+fn queued_events(opening: u64, stored: Vec<(u64, Bytes)>) -> Vec<QueuedEvent> {
+    let queued = |(sequence, envelope)| QueuedEvent {
+        position: Position { opening, sequence },
+        envelope,
+    };
+    stored.into_iter().map(queued).collect()
+}
+
 /// A message to the thread.
 enum Message {
     Add {
-        queues: Vec<usize>,
-        envelope: Bytes,
+        event: QueueChange,
         /// Notified when the event is on the disk. Without it, the event is synced with the next tick.
         durable: Option<oneshot::Sender<Result<(), NotStored>>>,
         /// Its share of the memory for waiting messages, until the event is stored.
         room: OwnedSemaphorePermit,
     },
-    Delivered {
-        queue: usize,
-        position: Position,
-    },
-    Next {
-        queue: usize,
-        from: Position,
-        answer: oneshot::Sender<Vec<QueuedEvent>>,
-    },
+    /// Removes the events of a queue up to this position.
+    Delivered(usize, Position),
+    /// Asks for the events of a queue from this position on, as soon as there are any.
+    Next(usize, Position, oneshot::Sender<Vec<QueuedEvent>>),
     /// Runs after the changes of earlier messages. Dropped while the file is closed.
     Visit(Visit),
     /// Syncs unsynced events, and reopens the file after a failure.
@@ -206,19 +201,31 @@ impl Outbox {
 
     /// Stores an event, and returns when it is on the disk. Waits while the disk is slow.
     pub(crate) async fn add(&self, queues: Vec<usize>, envelope: Bytes) -> Result<(), NotStored> {
-        let done = self.submit(queues, envelope).await?;
-        done.await.map_err(|_closed| NotStored)?
+        self.add_all(queues, vec![envelope]).await
     }
 
     /// The same for several events, in their order and with shared syncs.
     pub(crate) async fn add_all(
         &self,
-        queue: usize,
+        queues: Vec<usize>,
         envelopes: Vec<Bytes>,
     ) -> Result<(), NotStored> {
         let mut submitted = Vec::new();
         for envelope in envelopes {
-            submitted.push(self.submit(vec![queue], envelope).await?);
+            let size = u32::try_from(envelope.len()).map_err(|_too_large| NotStored)?;
+            let room = Arc::clone(&self.room).acquire_many_owned(size).await;
+            let (durable, done) = oneshot::channel();
+            let queues = queues.clone();
+            let message = Message::Add {
+                event: QueueChange::Add { queues, envelope },
+                durable: Some(durable),
+                room: room.map_err(|_never_closed| NotStored)?,
+            };
+            self.messages
+                .send(message)
+                .await
+                .map_err(|_closed| NotStored)?;
+            submitted.push(done);
         }
         for done in submitted {
             done.await.map_err(|_closed| NotStored)??;
@@ -226,34 +233,12 @@ impl Outbox {
         Ok(())
     }
 
-    async fn submit(
-        &self,
-        queues: Vec<usize>,
-        envelope: Bytes,
-    ) -> Result<oneshot::Receiver<Result<(), NotStored>>, NotStored> {
-        let size = u32::try_from(envelope.len()).map_err(|_too_large| NotStored)?;
-        let room = Arc::clone(&self.room).acquire_many_owned(size).await;
-        let (durable, done) = oneshot::channel();
-        let message = Message::Add {
-            queues,
-            envelope,
-            durable: Some(durable),
-            room: room.map_err(|_never_closed| NotStored)?,
-        };
-        self.messages
-            .send(message)
-            .await
-            .map_err(|_closed| NotStored)?;
-        Ok(done)
-    }
-
     /// Passes an event to the thread without waiting, if there is room.
     pub(crate) fn try_add(&self, queues: Vec<usize>, envelope: Bytes) -> Result<(), NotStored> {
         let size = u32::try_from(envelope.len()).map_err(|_too_large| NotStored)?;
         let room = Arc::clone(&self.room).try_acquire_many_owned(size);
         let message = Message::Add {
-            queues,
-            envelope,
+            event: QueueChange::Add { queues, envelope },
             durable: None,
             room: room.map_err(|_full| NotStored)?,
         };
@@ -265,11 +250,7 @@ impl Outbox {
     /// The next events of a queue, as soon as there are any; `None` when the outbox is closed.
     pub(crate) async fn next(&self, queue: usize, from: Position) -> Option<Vec<QueuedEvent>> {
         let (answer, events) = oneshot::channel();
-        let message = Message::Next {
-            queue,
-            from,
-            answer,
-        };
+        let message = Message::Next(queue, from, answer);
         self.messages.send(message).await.ok()?;
         events.await.ok()
     }
@@ -294,11 +275,7 @@ impl Outbox {
     ) -> Option<Vec<QueuedEvent>> {
         let read = self.visit(move |store, opening| {
             let found = store.read(queue, from.sequence, usize::MAX, bytes)?;
-            let queued = |(sequence, envelope)| QueuedEvent {
-                position: Position { opening, sequence },
-                envelope,
-            };
-            Ok((opening == from.opening).then(|| found.into_iter().map(queued).collect()))
+            Ok((opening == from.opening).then(|| queued_events(opening, found)))
         });
         read.await?
     }
@@ -328,7 +305,7 @@ impl Outbox {
 
     /// Removes a delivered event, and all before it.
     pub(crate) async fn delivered(&self, queue: usize, position: Position) {
-        let message = Message::Delivered { queue, position };
+        let message = Message::Delivered(queue, position);
         // If the outbox is closed, the event stays and is delivered again.
         let _closed = self.messages.send(message).await;
     }

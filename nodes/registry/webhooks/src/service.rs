@@ -9,19 +9,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderMap;
 use roadstead_config::Endpoint;
-use roadstead_http_client::{ServerUrl, TlsTrust};
+use roadstead_http_client::{NoSystemCertificates, ServerUrl, TlsTrust};
 use roadstead_util::system_clock;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::build_error::NotificationBuildError;
 use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
 use crate::event::{Event, EventKind};
 use crate::handover::{Handover, HandoverOptions};
 use crate::options::{NotificationOptions, QueueLocation, destination, wants};
-use crate::outbox::{MAX_ENVELOPE, Outbox, QueueKey, Thread, set_aside_name, shown_name};
+use crate::outbox::{
+    MAX_ENVELOPE, Outbox, QueueKey, QueueOpenError, QueueStoreError, Thread, set_aside_name,
+    shown_name,
+};
 use crate::stats::{EndpointCounters, EndpointStats};
 
 /// Events without a waiting request are synced within this time.
@@ -52,7 +54,7 @@ struct EndpointQueues {
     /// events that were set aside.
     endpoints: Vec<Endpoint>,
     tallies: Vec<Arc<EndpointCounters>>,
-    /// `None` without endpoints and without a file: a thread and a database less at the start.
+    /// `None` without endpoints and without a file, so that such a registry starts no thread and opens no database.
     outbox: Option<Outbox>,
     orphaned: Arc<AtomicU64>,
 }
@@ -141,9 +143,9 @@ impl Events {
 #[debug("NotificationService")]
 pub struct NotificationService {
     deliverers: Vec<Deliverer>,
-    queues: Option<(Outbox, Thread)>,
+    events: Events,
+    thread: Option<Thread>,
     keys: Vec<QueueKey>,
-    orphaned: Arc<AtomicU64>,
     handover: Option<Handover>,
 }
 
@@ -162,12 +164,9 @@ impl NotificationOptions {
             keys: keys.clone(),
             ..NotificationService::default()
         };
-        let queues = EndpointQueues {
-            orphaned: Arc::clone(&service.orphaned),
-            ..EndpointQueues::default()
-        };
         if endpoints.is_empty() && !has_file(&home) {
-            return Ok((service, Events(Arc::new(queues))));
+            let events = service.events.clone();
+            return Ok((service, events));
         }
         let tally = |key: &QueueKey| Arc::new(EndpointCounters::new(shown_name(&key.0)));
         let tallies: Vec<Arc<EndpointCounters>> = keys.iter().map(tally).collect();
@@ -197,10 +196,10 @@ impl NotificationOptions {
         let events = Events(Arc::new(EndpointQueues {
             endpoints,
             tallies,
-            outbox: Some(outbox.clone()),
-            ..queues
+            outbox: Some(outbox),
+            orphaned: Arc::default(),
         }));
-        service.queues = Some((outbox, thread));
+        (service.events, service.thread) = (events.clone(), Some(thread));
         Ok((service, events))
     }
 }
@@ -245,15 +244,15 @@ impl NotificationService {
     /// Copies waiting events to the storage, and delivers those that other nodes have left there. To be called before events
     /// are recorded.
     pub async fn hand_over_through(&mut self, options: HandoverOptions) {
-        let outbox = self.queues.as_ref().map(|(outbox, _)| outbox);
-        let orphaned = Arc::clone(&self.orphaned);
+        let outbox = self.events.0.outbox.as_ref();
+        let orphaned = Arc::clone(&self.events.0.orphaned);
         self.handover = Handover::new(options, outbox, &self.keys, orphaned).await;
     }
 
     /// Delivers until the drain. Then no delivery begins, running ones have five seconds, and the rest is handed over or stays
     /// on the disk. Events are accepted and stored until `run` returns: begin the drain after the last request.
     pub async fn run(self, drain: CancellationToken) {
-        let outbox = self.queues.as_ref().map(|(outbox, _)| outbox);
+        let outbox = self.events.0.outbox.as_ref();
         let delivering = deliver(self.deliverers, outbox, &drain);
         if let Some(handover) = &self.handover {
             tokio::select! {
@@ -264,7 +263,7 @@ impl NotificationService {
         } else {
             delivering.await;
         }
-        let Some((outbox, thread)) = self.queues else {
+        let Some((outbox, thread)) = outbox.zip(self.thread) else {
             return;
         };
         outbox.close().await;
@@ -294,5 +293,26 @@ async fn deliver(deliverers: Vec<Deliverer>, outbox: Option<&Outbox>, drain: &Ca
         if let Err(error) = ended {
             tracing::error!(%error, "notifications: a delivery task panicked");
         }
+    }
+}
+
+/// The reason why notifications cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum NotificationBuildError {
+    /// Mistakes in settings, each with its key.
+    #[error("{}", .0.join("; "))]
+    Mistakes(Vec<String>),
+    /// The file cannot be opened.
+    #[error(transparent)]
+    Open(#[from] QueueOpenError),
+    /// The certificate of an `https` endpoint cannot be verified.
+    #[error("notifications: cannot verify https endpoints: {0}")]
+    Trust(#[from] NoSystemCertificates),
+}
+
+impl NotificationBuildError {
+    /// Whether another process has the file open.
+    pub fn is_in_use(&self) -> bool {
+        matches!(self, Self::Open(error) if matches!(error.source, QueueStoreError::InUse))
     }
 }

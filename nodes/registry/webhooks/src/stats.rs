@@ -1,13 +1,14 @@
 //! Metrics of the endpoints: those of the CNCF registry, for `/debug/vars` and Prometheus, and lost events.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use http::StatusCode;
 use parking_lot::Mutex;
 use roadstead_config::Endpoint;
 use serde::Serialize;
+use serde_json::{Value, json};
 
-use crate::event::is_zero;
 use crate::options::safe_url;
 
 /// An endpoint and its metrics, with the CNCF registry's names at `/debug/vars`.
@@ -17,33 +18,11 @@ pub struct EndpointStats {
     /// As configured; a URL without its path.
     #[serde(rename = "name")]
     pub name: String,
-    /// Without password, path and query.
-    #[serde(rename = "url")]
-    pub url: String,
-    /// The names of the configured headers. The values are redacted.
-    pub headers: BTreeMap<String, Vec<&'static str>>,
-    /// Nanoseconds.
-    pub timeout: u64,
-    /// Failures in a row before the backoff.
-    pub threshold: u32,
-    /// Nanoseconds.
-    pub backoff: u64,
-    /// Always empty: the CNCF registry's older setting, which `Ignore` includes here.
-    pub ignored_media_types: Vec<String>,
-    /// Events that the endpoint does not receive.
-    pub ignore: Ignore,
+    /// Without secrets: the URL has no password, path or query, and headers have no values.
+    #[serde(flatten)]
+    pub settings: Value,
     /// Since the process started.
     pub metrics: DeliveryCounts,
-}
-
-/// Filters of an endpoint.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Ignore {
-    /// Media types of the content.
-    pub media_types: Vec<String>,
-    /// `push`, `pull`, `mount`, `delete`.
-    pub actions: Vec<String>,
 }
 
 /// Counters since the start of the process, and the length of the queue.
@@ -113,27 +92,9 @@ impl EndpointCounters {
             metrics.set_aside = aside.pending;
             metrics.dropped += aside.dropped;
         });
-        let nanoseconds =
-            |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        let headers = endpoint.headers.iter();
         EndpointStats {
             name: self.name.clone(),
-            url: safe_url(endpoint),
-            headers: headers
-                .map(|(name, values)| (name.clone(), vec!["[redacted]"; values.len()]))
-                .collect(),
-            timeout: nanoseconds(endpoint.timeout),
-            threshold: endpoint.threshold,
-            backoff: nanoseconds(endpoint.backoff),
-            ignored_media_types: Vec::new(),
-            ignore: Ignore {
-                media_types: endpoint.ignored_media_types.clone(),
-                actions: endpoint
-                    .ignored_actions
-                    .iter()
-                    .map(|action| action.as_str().to_owned())
-                    .collect(),
-            },
+            settings: settings(endpoint),
             metrics,
         }
     }
@@ -149,4 +110,26 @@ fn label(status: StatusCode) -> String {
         _ => status.canonical_reason().unwrap_or_default(),
     };
     format!("{} {text}", status.as_u16())
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+fn is_zero(size: &u64) -> bool {
+    *size == 0
+}
+
+fn settings(endpoint: &Endpoint) -> Value {
+    let nanoseconds = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    let headers = endpoint.headers.iter();
+    let headers = headers.map(|(name, values)| (name, vec!["[redacted]"; values.len()]));
+    let actions = endpoint.ignored_actions.iter().map(|it| it.as_str());
+    json!({
+        "url": safe_url(endpoint),
+        "Headers": headers.collect::<BTreeMap<_, _>>(),
+        "Timeout": nanoseconds(endpoint.timeout),
+        "Threshold": endpoint.threshold,
+        "Backoff": nanoseconds(endpoint.backoff),
+        // The CNCF registry's older setting, which `Ignore` includes here.
+        "IgnoredMediaTypes": [],
+        "Ignore": {"MediaTypes": endpoint.ignored_media_types, "Actions": actions.collect::<Value>()},
+    })
 }

@@ -11,8 +11,7 @@ use roadstead_oci::{Digest, Name, Tag};
 
 use super::Cache;
 use crate::bounded_lru::BoundedLru;
-use crate::change::{Dropped, TagChange};
-use crate::content::CacheKey;
+use crate::content::{CacheKey, Dropped, TagChange};
 use crate::memory::ReadGeneration;
 use crate::options::LeaseOptions;
 
@@ -164,13 +163,13 @@ impl Cache {
         if self.has_leases() {
             self.0.memory.drop_tag(name, tag);
         }
-        self.0.listeners.notify(Dropped::Tag(name, tag, change));
+        self.0.notify(Dropped::Tag(name, tag, change));
     }
 
     /// Call it if changes of tags at other nodes may have been missed.
     pub fn drop_all_tags(&self) {
         self.0.memory.drop_all_tags();
-        self.0.listeners.notify(Dropped::AnyTag);
+        self.0.notify(Dropped::AnyTag);
     }
 
     /// Sets the time until which other nodes wait for this one when they change a tag. After a gap, tags that were read

@@ -8,7 +8,7 @@ use redis::cluster_async::ClusterConnection;
 use redis::cluster_read_routing::RandomReplicaStrategy;
 use redis::sentinel::{SentinelClientBuilder, SentinelServerType};
 use redis::{
-    AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind,
+    AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, ConnectionAddr, ErrorKind,
     IntoConnectionInfo as _, ProtocolVersion, RedisConnectionInfo, RedisResult, TlsCertificates,
     TlsMode, Value, cmd, pipe,
 };
@@ -93,15 +93,15 @@ pub(super) async fn single(
     options: &RedisOptions,
     addr: &HostPort,
 ) -> RedisResult<MultiplexedConnection> {
-    let info = info(options, addr)?.set_redis_settings(settings(options));
+    let info = address(options, addr).into_connection_info()?;
+    let info = info.set_redis_settings(settings(options));
     let client = match &options.tls {
         Some(tls) => Client::build_with_tls(info, certificates(tls))?,
         None => Client::open(info)?,
     };
-    let connection = client
-        .get_multiplexed_async_connection_with_config(&config(options))
-        .await?;
-    set_name(connection, options).await
+    let config = config(options);
+    let connecting = client.get_multiplexed_async_connection_with_config(&config);
+    Ok(set_name(connecting.await?, options).await)
 }
 
 async fn sentinel(
@@ -138,16 +138,11 @@ async fn sentinel(
     let connection = client
         .get_async_connection_with_config(&config(options))
         .await?;
-    set_name(connection, options)
-        .await
-        .map(RedisConnection::One)
+    Ok(RedisConnection::One(set_name(connection, options).await))
 }
 
 async fn cluster(options: &RedisOptions, addrs: &[HostPort]) -> RedisResult<RedisConnection> {
-    let nodes = addrs
-        .iter()
-        .map(|addr| info(options, addr))
-        .collect::<RedisResult<Vec<_>>>()?;
+    let nodes = addrs.iter().map(|addr| address(options, addr));
     let timeouts = options.timeouts;
     let mut builder: ClusterClientBuilder = ClusterClient::builder(nodes)
         .connection_timeout(timeouts.dial)
@@ -174,22 +169,13 @@ async fn cluster(options: &RedisOptions, addrs: &[HostPort]) -> RedisResult<Redi
 async fn set_name(
     mut connection: MultiplexedConnection,
     options: &RedisOptions,
-) -> RedisResult<MultiplexedConnection> {
-    if let Some(name) = &options.settings.client_name {
-        let named: RedisResult<()> = cmd("CLIENT")
-            .arg("SETNAME")
-            .arg(name)
-            .query_async(&mut connection)
-            .await;
-        if let Err(error) = named {
-            tracing::debug!(%error, "redis refused redis.clientname");
-        }
+) -> MultiplexedConnection {
+    if let Some(name) = &options.settings.client_name
+        && let Err(error) = Cmd::client_setname(name).exec_async(&mut connection).await
+    {
+        tracing::debug!(%error, "redis refused redis.clientname");
     }
-    Ok(connection)
-}
-
-fn info(options: &RedisOptions, addr: &HostPort) -> RedisResult<ConnectionInfo> {
-    address(options, addr).into_connection_info()
+    connection
 }
 
 fn address(options: &RedisOptions, addr: &HostPort) -> ConnectionAddr {

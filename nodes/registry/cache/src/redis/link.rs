@@ -29,7 +29,7 @@ pub(crate) enum RedisFault {
     Failed,
 }
 
-#[derive(derive_more::Debug)]
+#[derive(Default, derive_more::Debug)]
 #[debug("RedisLink({:?})", self.is_up())]
 pub(crate) struct RedisLink {
     live: Mutex<Option<LiveConnection>>,
@@ -50,10 +50,8 @@ struct LiveConnection {
 impl RedisLink {
     pub(crate) fn new(metrics: Option<Metrics>) -> Self {
         Self {
-            live: Mutex::new(None),
-            timeouts_in_a_row: AtomicU32::new(0),
-            lost: Notify::new(),
             metrics,
+            ..Self::default()
         }
     }
 
@@ -84,33 +82,24 @@ impl RedisLink {
         match timeout(within, live.connection.run(commands)).await {
             Ok(Ok(values)) => {
                 self.timeouts_in_a_row.store(0, Ordering::Relaxed);
-                Ok(values)
+                return Ok(values);
             }
-            Ok(Err(error)) if is_refusal(&error) => {
-                self.log_refusal(live.number, &error);
-                Err(RedisFault::Failed)
-            }
-            Ok(Err(error)) => {
-                self.disconnect(live.number, &error);
-                Err(RedisFault::Failed)
-            }
+            Ok(Err(error)) if is_refusal(&error) => self.log_refusal(live.number, &error),
+            Ok(Err(error)) => self.disconnect(live.number, &error),
             Err(_late) => {
                 if self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed) + 1 >= TIMEOUTS {
                     self.disconnect(live.number, &format_args!("no response within {within:?}"));
                 }
-                Err(RedisFault::Failed)
             }
         }
+        Err(RedisFault::Failed)
     }
 
     /// Drops the connection, unless a newer one has replaced it.
     fn disconnect(&self, number: u64, reason: &dyn fmt::Display) {
-        let mut live = self.live.lock();
-        if live.as_ref().is_none_or(|live| live.number != number) {
+        if self.live.lock().take_if(|it| it.number == number).is_none() {
             return;
         }
-        *live = None;
-        drop(live);
         tracing::warn!(%reason, "redis failed: continuing without it");
         if let Some(metrics) = &self.metrics {
             metrics.cache_redis_up(false);

@@ -46,9 +46,9 @@ impl TagUpdate<'_> {
         let (repository, reference, cause) = (self.name, &change.reference, self.origin.cause);
         let previous_digest = change.previous().map(Digest::as_str);
         let digest = change.new.as_ref().map(display);
-        let (tag, deleted, separator) = match reference {
-            Reference::Tag(tag) => (Some(tag.as_str()), None, ':'),
-            Reference::Digest(digest) => (None, Some(digest.as_str()), '@'),
+        let (tag, deleted) = match reference {
+            Reference::Tag(tag) => (Some(tag.as_str()), None),
+            Reference::Digest(digest) => (None, Some(digest.as_str())),
         };
         match Some(cause).filter(|_| !self.origin.is_quiet && !self.origin.has_own_audit) {
             Some(Cause::Push) => {
@@ -67,7 +67,7 @@ impl TagUpdate<'_> {
                 tracing::info!(audit = "restore", %repository, tag, digest, previous_digest, "image restored");
             }
             Some(Cause::PeerDeletion) => {
-                let image = format!("{repository}{separator}{reference}");
+                let image = reference.in_repository(repository);
                 tracing::info!(audit = "replication", peer = self.origin.actor.peer.as_deref(), %image, previous_digest, "replication: followed a peer's deletion; `roadstead retention restore` undoes it");
             }
             Some(Cause::Repair) => {

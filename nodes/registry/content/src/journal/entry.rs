@@ -63,10 +63,7 @@ impl JournalEntry {
     }
 
     pub fn tag(&self) -> Option<&Tag> {
-        match &self.reference {
-            Reference::Tag(tag) => Some(tag),
-            Reference::Digest(_) => None,
-        }
+        self.reference.tag()
     }
 
     /// Whether the tag had this image already. Such a push only renews the push time.

@@ -31,10 +31,7 @@ pub struct HistoryQuery<'a> {
 
 impl HistoryQuery<'_> {
     fn tag(&self) -> Option<&Tag> {
-        match &self.only {
-            Some(Reference::Tag(tag)) => Some(tag),
-            _ => None,
-        }
+        self.only.as_ref()?.tag()
     }
 
     fn has(&self, change: &JournalEntry) -> bool {

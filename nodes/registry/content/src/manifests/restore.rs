@@ -33,7 +33,7 @@ pub struct ImageRestorer<'a> {
     manifests: &'a Manifests,
     pub name: &'a Name,
     pub origin: Origin,
-    /// Without them, only a manifest that the repository still has gets its tag.
+    /// The manifests that the repository provably had. With `None`, only a manifest that it still has gets its tag.
     pub former: Option<&'a FormerManifests>,
     /// Whether a tag with another image moves.
     pub overwrites: bool,

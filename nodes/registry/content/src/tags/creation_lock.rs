@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::backend::Backend;
 use crate::error::RegistryError;
 
-/// Then the client has to try again.
+/// The longest wait for the lock. After it, the client has to try again.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts at most. It is random, so that one node comes first.

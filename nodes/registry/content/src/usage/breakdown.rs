@@ -49,10 +49,10 @@ impl HeldBytes {
 
 #[derive(Debug, Default)]
 pub struct SpaceReport {
-    /// Of the images in all repositories.
+    /// The bytes of the images in all repositories.
     pub total: HeldBytes,
     pub repositories: BTreeMap<Name, HeldBytes>,
-    /// With deleted images, other blobs and uploads.
+    /// The bytes of the whole storage: also deleted images, other blobs and uploads.
     pub storage: HeldBytes,
     pub blobs: usize,
     /// Why `storage` lacks some of these.

@@ -64,7 +64,7 @@ struct Quota {
 #[derive(Debug)]
 struct Count {
     report: Arc<UsageReport>,
-    /// From before the count.
+    /// The cache's read generation from before the count. It shows which repositories have lost a manifest since.
     generation: ReadGeneration,
 }
 

@@ -42,7 +42,7 @@ pub(super) const CONDEMNED: usize = 30_000;
 /// Objects removed together. A push of one of them waits for all.
 pub(super) const REMOVED_TOGETHER: usize = 256;
 
-/// A push that a mark has met is complete within the pause. The limit is for an interrupted push.
+/// A mark that finds a half-written push is repeated after a pause. The attempts are limited, since that push may never end.
 const MARK_ATTEMPTS: usize = 4;
 const PUSH_PAUSE: Duration = Duration::from_millis(200);
 

@@ -24,7 +24,7 @@ struct InterruptedRun {
     end: Timestamp,
     /// No more is left, also if the log's time is set back meanwhile.
     wait: Duration,
-    /// As the record of requests had them.
+    /// The keys of its objects, which return to the record of requests when the run resumes.
     keys: Option<BTreeSet<u64>>,
 }
 

@@ -11,7 +11,7 @@ use super::requests::RequestRecord;
 /// The first collection is due within this time, so that a process that is often restarted collects, too.
 const FIRST_DELAY: Duration = Duration::from_hours(1);
 
-/// A failed mark costs as much as a successful one.
+/// The pause after a failure. A failed mark reads as much as a successful one, so it must not be repeated at once.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 impl Job for Coordinator {
@@ -64,7 +64,7 @@ impl Job for Coordinator {
         self.report.log_damaged(&[]);
         self.collector.backend.problems.set("damaged pins", 0, "");
         self.forget_cancellation();
-        // Or at the next check. The leader answers the commands that wait here.
+        // If the record is locked, the next call clears it. The leader answers the commands that wait here.
         if let Ok(mut record) = self.collector.record.try_lock() {
             *record = RequestRecord::default();
         }

@@ -1,5 +1,5 @@
-//! Tells an event that the endpoint refuses from an endpoint that refuses everything. No status does: only a later event
-//! that is accepted.
+//! Tells an event that the endpoint refuses from an endpoint that refuses everything. The HTTP status cannot, so the
+//! deliverer sends a later event as a *probe*: if that is accepted, the first event is at fault.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The envelopes in `tests/golden`, and arbitrary events.
 
 use proptest::prelude::*;
-use roadstead_oci::Algorithm;
+use roadstead_oci::{Algorithm, Platform};
 use serde::Deserialize;
 use time::format_description::well_known::Rfc3339;
 use time::macros::datetime;

@@ -30,13 +30,13 @@ struct StoredBatch {
     bytes: usize,
 }
 
-/// Each method may be cancelled at any point: that leaves files too many, never too few.
+/// Each method may be cancelled at any point: that may leave needless files, but loses no event.
 pub(super) struct Backup {
     store: Arc<dyn Driver>,
     copies: bool,
     pub(super) outbox: Outbox,
     pub(super) queue: usize,
-    endpoint: String,
+    pub(super) endpoint: String,
     /// Of the queue in the storage.
     name: String,
     pub(super) series: Series,
@@ -85,10 +85,6 @@ impl Backup {
         backup
     }
 
-    pub(super) fn endpoint(&self) -> &str {
-        &self.endpoint
-    }
-
     /// Copies events, and then removes the files that are no longer needed.
     pub(super) async fn update(&mut self, scope: Scope) -> Result<(), HandoverError> {
         self.copy(scope, scope == Scope::Waiting).await
@@ -106,7 +102,7 @@ impl Backup {
         self.begin_series(self.opening).await?;
         self.outbox.delivered(self.queue, last).await;
         tracing::info!(
-            endpoint = self.endpoint(),
+            endpoint = self.endpoint,
             events,
             "notifications: handed over undelivered events to the other nodes"
         );

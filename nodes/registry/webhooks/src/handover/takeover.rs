@@ -172,7 +172,7 @@ impl<'a> Takeover<'a> {
     ) -> Result<bool, HandoverError> {
         let (current, previous, endpoint) = {
             let backup = backup.lock().await;
-            let endpoint = backup.endpoint().to_owned();
+            let endpoint = backup.endpoint.clone();
             (backup.series, backup.previous.clone(), endpoint)
         };
         // This disk's last process has ended, even if its lease has not.
@@ -211,7 +211,8 @@ impl<'a> Takeover<'a> {
         Ok(true)
     }
 
-    /// Keeps the batches together, and so in order. Nothing else rests on it: two holders only deliver twice.
+    /// Claims the batches, so that one node delivers them in order.
+    /// It is no lock: if two nodes claim them, events only arrive twice.
     async fn claim(&self, backlog: &Backlog, nodes: &LiveNodes) -> Result<bool, StoreError> {
         let (me, path) = (
             self.handover.options.node,
@@ -259,7 +260,7 @@ impl<'a> Takeover<'a> {
         }
         let mut backup = backup.lock().await;
         let added = envelopes.len();
-        let stored = backup.outbox.add_all(backup.queue, envelopes).await;
+        let stored = backup.outbox.add_all(vec![backup.queue], envelopes).await;
         stored.map_err(|_not_stored| HandoverError::Disk)?;
         match taken.last_mut() {
             Some(last) if (last.start..=last.end).contains(&batch.positions.start) => {

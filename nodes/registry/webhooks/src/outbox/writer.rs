@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use super::store::{QueueChange, QueueStore, QueueStoreError};
-use super::{Message, NotStored, Position, PublishedState, QueuedEvent, Visit};
+use super::{Message, NotStored, Position, PublishedState, QueuedEvent, Visit, queued_events};
 use crate::stats::EndpointCounters;
 
 /// Messages in a batch at most, so that none waits long for a large commit.
@@ -22,11 +21,8 @@ pub(super) type Reopen = Box<dyn FnMut() -> Result<QueueStore, QueueStoreError> 
 
 type Durable = oneshot::Sender<Result<(), NotStored>>;
 
-/// A deliverer that waits for events.
-struct WaitingDeliverer {
-    from: Position,
-    answer: oneshot::Sender<Vec<QueuedEvent>>,
-}
+/// A deliverer that waits for the events from a position on.
+type WaitingDeliverer = (Position, oneshot::Sender<Vec<QueuedEvent>>);
 
 pub(super) struct QueueWriter {
     /// `None` after an error: the next turn reopens it.
@@ -95,28 +91,21 @@ impl QueueWriter {
         for message in batch {
             match message {
                 Message::Add {
-                    queues,
-                    envelope,
+                    event,
                     durable,
                     room,
                 } => {
-                    changes.push(QueueChange::Add { queues, envelope });
+                    changes.push(event);
                     waiting.extend(durable);
                     rooms.push(room);
                 }
-                Message::Delivered { queue, position } if position.opening == self.opening => {
+                Message::Delivered(queue, position) if position.opening == self.opening => {
                     let sequence = position.sequence;
                     changes.push(QueueChange::Delivered { queue, sequence });
                 }
                 // A position from before a failure: the event is delivered again.
-                Message::Delivered { .. } => {}
-                Message::Next {
-                    queue,
-                    from,
-                    answer,
-                } => {
-                    self.deliverers[queue] = Some(WaitingDeliverer { from, answer });
-                }
+                Message::Delivered(..) => {}
+                Message::Next(queue, from, answer) => self.deliverers[queue] = Some((from, answer)),
                 Message::Visit(visit) => visits.push(visit),
                 Message::Tick => ticked = true,
                 Message::Close => self.queue.close(),
@@ -184,12 +173,8 @@ impl QueueWriter {
     }
 
     fn account(&mut self, changes: &[QueueChange], dropped: &[u64]) {
-        for change in changes {
-            if let QueueChange::Add { queues, .. } = change {
-                for &queue in queues {
-                    self.tallies[queue].update(|metrics| metrics.events += 1);
-                }
-            }
+        for &queue in additions(changes).flatten() {
+            self.tallies[queue].update(|metrics| metrics.events += 1);
         }
         for (queue, &count) in dropped.iter().enumerate() {
             self.unlogged[queue] += count;
@@ -211,15 +196,10 @@ impl QueueWriter {
     /// Closes the file. Its state is unknown until it is reopened.
     fn failed(&mut self, changes: &[QueueChange], error: &QueueStoreError) {
         self.store = None;
-        let mut lost = 0_u64;
-        for change in changes {
-            if let QueueChange::Add { queues, .. } = change {
-                lost += 1;
-                for &queue in queues {
-                    self.tallies[queue].update(|metrics| metrics.lost += 1);
-                }
-            }
+        for &queue in additions(changes).flatten() {
+            self.tallies[queue].update(|metrics| metrics.lost += 1);
         }
+        let lost = additions(changes).count();
         if lost > 0 || !self.failing {
             tracing::error!(%error, lost, "notifications: events cannot be stored");
         }
@@ -243,7 +223,7 @@ impl QueueWriter {
     fn hand_out(&mut self) {
         let Some(store) = &self.store else { return };
         for (queue, deliverers) in self.deliverers.iter_mut().enumerate() {
-            let Some(WaitingDeliverer { from, .. }) = deliverers else {
+            let Some((from, _)) = deliverers else {
                 continue;
             };
             let from = if from.opening == self.opening {
@@ -260,19 +240,17 @@ impl QueueWriter {
                     return;
                 }
             };
-            if found.is_empty() {
-                continue;
-            }
-            if let Some(deliverers) = deliverers.take() {
-                let opening = self.opening;
-                let waiting = |(sequence, envelope): (u64, Bytes)| QueuedEvent {
-                    position: Position { opening, sequence },
-                    envelope,
-                };
-                let _drained = deliverers
-                    .answer
-                    .send(found.into_iter().map(waiting).collect());
+            if let Some((_, answer)) = deliverers.take_if(|_| !found.is_empty()) {
+                let _drained = answer.send(queued_events(self.opening, found));
             }
         }
     }
+}
+
+/// The queues of each added event.
+fn additions(changes: &[QueueChange]) -> impl Iterator<Item = &Vec<usize>> {
+    changes.iter().filter_map(|change| match change {
+        QueueChange::Add { queues, .. } => Some(queues),
+        QueueChange::Delivered { .. } => None,
+    })
 }
