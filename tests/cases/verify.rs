@@ -1,5 +1,6 @@
 //! Damage in the storage: `roadstead verify` finds it, no registry serves it as good, and pushes heal it.
 
+mod as_root;
 mod command;
 mod healing;
 mod ownership;

@@ -48,7 +48,9 @@ impl CommonArguments {
             layout.display()
         );
         let files: Vec<PathBuf> = named.into_iter().chain(file.cloned()).collect();
-        let config = configuration::load_for_command(options::one_file(&files)?)?;
+        // Root stays root: the layout is its own file, not one of the storage.
+        let file = options::one_file(&files)?;
+        let config = configuration::load_expecting(file, Some(configuration::STORAGE))?;
         Ok((config, layout, selection))
     }
 }

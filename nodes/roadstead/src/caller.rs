@@ -1,7 +1,7 @@
 //! The client of the remote command that this thread of a server runs.
 //!
-//! A command has four ways to its process: `configuration`, `process`, `output` and `admin`. With a caller, they lead to
-//! the server's settings, its runtime, the response and the leading node, so the command itself is the local one.
+//! Commands reach their process only through the modules `configuration`, `process`, `output` and `admin`. With a caller, these
+//! use the server's settings, its runtime, the response and the leading node, so local and remote commands share their code.
 
 use std::cell::RefCell;
 use std::sync::Arc;

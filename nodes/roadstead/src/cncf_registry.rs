@@ -4,7 +4,6 @@
 //! As there, mistakes in the configuration are printed on standard error together with the usage, with exit code 1.
 
 use std::io::Write as _;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -71,25 +70,20 @@ pub(crate) fn run() -> Result<ExitCode> {
         writeln!(out, "registry roadstead v{}", crate::VERSION)?;
         return Ok(ExitCode::SUCCESS);
     }
-    match arguments.command {
-        None => {
-            write!(out, "{}", parser().render_help())?;
-            Ok(ExitCode::SUCCESS)
-        }
-        Some(RegistryCommand::Serve) => {
-            if let Some(failure) = misconfigured("serve", config.as_ref())? {
-                return Ok(failure);
-            }
-            servers::registry(config, ServerRole::Alone)
-        }
-        Some(RegistryCommand::GarbageCollect {
+    let (Some(command), Some(name)) = (arguments.command, matches.subcommand_name()) else {
+        write!(out, "{}", parser().render_help())?;
+        return Ok(ExitCode::SUCCESS);
+    };
+    if let Err(error) = configuration::load(config.clone()) {
+        return misconfigured(name, &error);
+    }
+    match command {
+        RegistryCommand::Serve => servers::registry(config, ServerRole::Alone),
+        RegistryCommand::GarbageCollect {
             dry_run,
             delete_untagged,
             quiet,
-        }) => {
-            if let Some(failure) = misconfigured("garbage-collect", config.as_ref())? {
-                return Ok(failure);
-            }
+        } => {
             let arguments = CollectArguments {
                 dry_run,
                 delete_untagged,
@@ -101,17 +95,14 @@ pub(crate) fn run() -> Result<ExitCode> {
     }
 }
 
-/// Reads the configuration in advance. Prints its mistakes and the usage, if there are any.
-fn misconfigured(subcommand: &str, config: Option<&PathBuf>) -> Result<Option<ExitCode>> {
-    let Err(error) = configuration::load(config.cloned()) else {
-        return Ok(None);
-    };
+/// Prints the mistakes of the configuration, and the usage.
+fn misconfigured(subcommand: &str, error: &anyhow::Error) -> Result<ExitCode> {
     let mut err = std::io::stderr();
-    writeln!(err, "configuration error: {}", log::causes(&error))?;
+    writeln!(err, "configuration error: {}", log::causes(error))?;
     let mut command = parser();
     command.build();
     if let Some(subcommand) = command.find_subcommand_mut(subcommand) {
         write!(err, "{}", subcommand.render_help())?;
     }
-    Ok(Some(ExitCode::FAILURE))
+    Ok(ExitCode::FAILURE)
 }

@@ -11,10 +11,10 @@ use roadstead_config::{
 use roadstead_server::configuration::read_text;
 use roadstead_server::{DEFAULT_ROOT, program_name, serve};
 
-use crate::{caller, log, output};
+use crate::{caller, log, output, owner};
 
 /// The beginning of the variables that name a storage.
-const STORAGE: &str = "REGISTRY_STORAGE";
+pub(crate) const STORAGE: &str = "REGISTRY_STORAGE";
 /// The beginning of all variables that are settings.
 const ANY_SETTING: &str = "REGISTRY_";
 
@@ -25,9 +25,11 @@ pub(crate) fn load(argument: Option<PathBuf>) -> Result<LoadedConfig> {
 }
 
 /// As [`load`], for a command that works on the storage. It finds an installed file, and warns if nothing is configured:
-/// the operator may mean another storage.
+/// the operator may mean another storage. Root then writes as the owner of the storage.
 pub(crate) fn load_for_command(argument: Option<PathBuf>) -> Result<Config> {
-    load_expecting(argument, Some(STORAGE))
+    let config = load_expecting(argument, Some(STORAGE))?;
+    owner::act_as_owner(&config)?;
+    Ok(config)
 }
 
 /// As [`load_for_command`], for a command that may need no storage: any variable counts as a configuration.
@@ -49,19 +51,12 @@ pub(crate) fn load_expecting(argument: Option<PathBuf>, prefix: Option<&str>) ->
 
 /// The file of a command: the named one, else that of the package, the chart or the image. A server never looks for one.
 fn or_installed(argument: Option<PathBuf>, prefix: &str) -> Result<Option<PathBuf>> {
-    let environment = registry_variables()?;
-    let named = config_path(
-        argument,
-        environment.clone(),
-        program_name(),
-        compare_shipped,
-    )?;
+    let named = named_file(argument)?;
     // A registry that was started here without a file.
     if named.is_some() || roadstead_storage_driver::home(Path::new(DEFAULT_ROOT)).is_dir() {
         return Ok(named);
     }
-    let has_variables = environment.iter().any(|(name, _)| name.starts_with(prefix));
-    let found = installed::find(Path::new("/"), has_variables)?;
+    let found = installed::find(Path::new("/"), has_variables(prefix)?)?;
     if let Some(path) = &found {
         output::note(format!("using the configuration {}", path.display()));
     }
@@ -70,11 +65,7 @@ fn or_installed(argument: Option<PathBuf>, prefix: &str) -> Result<Option<PathBu
 
 /// Warns if there is neither a file nor a variable whose name begins with `prefix`.
 fn warn_of_defaults(config: &Config, path: Option<&Path>, prefix: &str) -> Result<()> {
-    if path.is_none()
-        && !registry_variables()?
-            .iter()
-            .any(|(name, _)| name.starts_with(prefix))
-    {
+    if path.is_none() && !has_variables(prefix)? {
         let location = serve::storage_location(&config.storage);
         log::warn(&format!(
             "no configuration file was given: using {location}, as a registry with the default settings; name one with --config"
@@ -110,14 +101,7 @@ fn read_with(
     read: impl FnOnce(&str, Vec<(String, String)>) -> Result<LoadedConfig, Mistakes>,
 ) -> Result<(LoadedConfig, Option<PathBuf>)> {
     let environment = registry_variables()?;
-    let program = program_name();
-    let path = config_path(
-        argument,
-        environment.iter().cloned(),
-        program,
-        compare_shipped,
-    )?;
-    let path = match (path, program) {
+    let path = match (named_file(argument)?, program_name()) {
         (Some(path), _) => path,
         (None, ProgramName::Roadstead | ProgramName::Htpasswd) => {
             let loaded = Config::load_without_file(DEFAULT_ROOT.into(), environment)?;
@@ -142,4 +126,15 @@ fn compare_shipped(path: &Path, shipped: &Path) -> ShippedConfig {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => ShippedConfig::Missing,
         Ok(_) | Err(_) => ShippedConfig::Edited,
     }
+}
+
+/// The file that the command line or the environment names, or under the name `registry` that of the image.
+fn named_file(argument: Option<PathBuf>) -> Result<Option<PathBuf>> {
+    let (variables, program) = (registry_variables()?, program_name());
+    Ok(config_path(argument, variables, program, compare_shipped)?)
+}
+
+fn has_variables(prefix: &str) -> Result<bool> {
+    let all = registry_variables()?;
+    Ok(all.iter().any(|(name, _)| name.starts_with(prefix)))
 }

@@ -12,7 +12,7 @@ use roadstead_util::counted;
 use serde_json::{Value, json};
 
 use crate::output::{Output, rfc3339};
-use crate::table::columns;
+use crate::table::{Table, or};
 use crate::{admin, caller, configuration, process, restore};
 
 #[derive(Debug, Args)]
@@ -112,9 +112,19 @@ fn table(rows: &[HistoryRow], more: bool) -> String {
     if rows.is_empty() {
         return "No changes are recorded.".to_owned();
     }
-    let mut all = vec![["TIME", "TAG", "CHANGE", "FROM", "TO", "BY"].map(str::to_owned)];
-    all.extend(rows.iter().map(cells));
-    let table = columns(&all, [false; 6]);
+    let former = |row: &HistoryRow| {
+        let mark = if row.is_collected { "*" } else { "" };
+        or(row.change.former().map(|it| short_digest(it) + mark), "-")
+    };
+    let time = |row: &HistoryRow| row.change.time().map(|it| or(rfc3339(it), "-"));
+    let table = Table::of(rows)
+        .left("TIME", |it| or(time(it), "unknown"))
+        .left("TAG", |it| or(it.tag_label(), "-"))
+        .left("CHANGE", |it| it.change.cause.label())
+        .left("FROM", former)
+        .left("TO", |it| or(it.change.new.as_ref().map(short_digest), "-"))
+        .left("BY", |it| or(it.change.actor(), "-"))
+        .text();
     let indent = " ".repeat(table.find("TAG").unwrap_or(0));
     let mut lines: Vec<_> = table.lines().take(1).map(str::to_owned).collect();
     for (line, row) in table.lines().skip(1).zip(rows) {
@@ -130,21 +140,6 @@ fn table(rows: &[HistoryRow], more: bool) -> String {
         lines.push("\nThere are older changes; --limit 0 shows all.".to_owned());
     }
     lines.join("\n")
-}
-
-fn cells(row: &HistoryRow) -> [String; 6] {
-    let (change, mark) = (&row.change, if row.is_collected { "*" } else { "" });
-    let cells = [
-        change
-            .time()
-            .map_or_else(|| Some("unknown".to_owned()), rfc3339),
-        row.tag_label(),
-        Some(change.cause.label().to_owned()),
-        change.former().map(|it| short_digest(it) + mark),
-        change.new.as_ref().map(short_digest),
-        change.actor(),
-    ];
-    cells.map(|it| it.unwrap_or_else(|| "-".to_owned()))
 }
 
 fn object(row: &HistoryRow) -> Value {

@@ -4,15 +4,16 @@
 //! Options, exit codes and messages are Apache's, since scripts depend on them.
 
 mod arguments;
-mod terminal;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use roadstead_auth::{EditError, HtpasswdFile, PASSWORD_BYTES};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use arguments::{HtpasswdArguments, Mode, PasswordSource, USAGE};
 
@@ -112,10 +113,7 @@ fn set(
 
 fn verify(file: &HtpasswdFile, arguments: &HtpasswdArguments) -> Result<(), HtpasswdError> {
     let user = arguments.user.as_str();
-    let password = match &arguments.source {
-        PasswordSource::Terminal => ask("Enter password: ")?,
-        source => without_prompt(source)?,
-    };
+    let password = read_password(&arguments.source, "Enter password: ")?;
     match file.verify(user, &password) {
         Some(true) => print(&format!("Password for user {user} correct.")),
         Some(false) => {
@@ -131,19 +129,14 @@ fn verify(file: &HtpasswdFile, arguments: &HtpasswdArguments) -> Result<(), Htpa
 
 /// The password from the source that the options name. A terminal asks twice.
 fn new_password(arguments: &HtpasswdArguments) -> Result<String, HtpasswdError> {
-    let password = match &arguments.source {
-        PasswordSource::Terminal => {
-            let first = ask("New password: ")?;
-            if ask("Re-type new password: ")? != first {
-                return Err(HtpasswdError::new(
-                    code::PASSWORD,
-                    "password verification error",
-                ));
-            }
-            first
-        }
-        source => without_prompt(source)?,
-    };
+    let source = &arguments.source;
+    let password = read_password(source, "New password: ")?;
+    if *source == PasswordSource::Terminal
+        && read_password(source, "Re-type new password: ")? != password
+    {
+        let message = "password verification error";
+        return Err(HtpasswdError::new(code::PASSWORD, message));
+    }
     if password.len() > PASSWORD_BYTES {
         print(&format!(
             "Warning: bcrypt sees the first {PASSWORD_BYTES} bytes of a password; the rest makes no difference."
@@ -152,43 +145,28 @@ fn new_password(arguments: &HtpasswdArguments) -> Result<String, HtpasswdError> 
     Ok(password)
 }
 
-fn ask(prompt: &str) -> Result<String, HtpasswdError> {
-    let password = terminal::ask(prompt).map_err(|error| input_error(&error))?;
-    if password.contains('\u{3}') {
-        return Err(HtpasswdError::new(code::INTERRUPTED, "interrupted"));
-    }
-    check_length(password)
-}
-
-fn without_prompt(source: &PasswordSource) -> Result<String, HtpasswdError> {
-    let password = match source {
-        PasswordSource::Argument(password) => password.clone(),
-        PasswordSource::Terminal | PasswordSource::Stdin => {
-            let mut line = String::new();
-            let limit = u64::try_from(LONGEST + 3).unwrap_or(u64::MAX);
-            let mut input = io::stdin().lock().take(limit);
-            input
-                .read_line(&mut line)
-                .map_err(|error| input_error(&error))?;
-            line.trim_end_matches(['\r', '\n']).to_owned()
+/// The prompt is for a terminal.
+fn read_password(source: &PasswordSource, prompt: &str) -> Result<String, HtpasswdError> {
+    let without_end = |line: String| line.trim_end_matches(['\r', '\n']).to_owned();
+    let read = match source {
+        PasswordSource::Argument(password) => Ok(password.clone()),
+        PasswordSource::Terminal => ask(prompt).map(without_end),
+        PasswordSource::Stdin => {
+            let (mut input, mut line) =
+                (io::stdin().lock().take(LONGEST as u64 + 3), String::new());
+            input.read_line(&mut line).map(|_| without_end(line))
         }
     };
-    check_length(password)
-}
-
-fn check_length(password: String) -> Result<String, HtpasswdError> {
+    let unread = |error| format!("the password cannot be read: {error}");
+    let password = read.map_err(|error| HtpasswdError::new(code::PASSWORD, unread(error)))?;
+    if *source == PasswordSource::Terminal && password.contains('\u{3}') {
+        return Err(HtpasswdError::new(code::INTERRUPTED, "interrupted"));
+    }
     if password.len() > LONGEST {
         let message = format!("password too long (> {LONGEST})");
         return Err(HtpasswdError::new(code::TOO_LONG, message));
     }
     Ok(password)
-}
-
-fn input_error(error: &io::Error) -> HtpasswdError {
-    HtpasswdError::new(
-        code::PASSWORD,
-        format!("the password cannot be read: {error}"),
-    )
 }
 
 /// Apache's exit code for an error of the file.
@@ -217,4 +195,25 @@ impl From<io::Error> for HtpasswdError {
 /// Prints a message on standard error, as Apache's tool does.
 fn print(sentence: &str) -> Result<(), HtpasswdError> {
     Ok(writeln!(io::stderr(), "{sentence}")?)
+}
+
+/// Reads a line without echo from the process's terminal; without one, from standard input, with the prompt on standard error.
+/// Ctrl-C sends no signal meanwhile, which would leave the terminal without echo: it is U+0003 in the line.
+fn ask(prompt: &str) -> io::Result<String> {
+    let mut line = String::new();
+    let Ok(mut terminal) = File::options().read(true).write(true).open("/dev/tty") else {
+        write!(io::stderr(), "{prompt}")?;
+        io::stdin().lock().read_line(&mut line)?;
+        writeln!(io::stderr())?;
+        return Ok(line);
+    };
+    let before = tcgetattr(&terminal)?;
+    let mut silent = before.clone();
+    silent.local_modes -= LocalModes::ECHO | LocalModes::ISIG;
+    tcsetattr(&terminal, OptionalActions::Flush, &silent)?;
+    let asked = terminal.write_all(prompt.as_bytes());
+    let read = asked.and_then(|()| BufReader::new(&terminal).read_line(&mut line));
+    let _or_gone = tcsetattr(&terminal, OptionalActions::Flush, &before);
+    read.and_then(|_| terminal.write_all(b"\n"))?;
+    Ok(line)
 }

@@ -14,6 +14,7 @@ mod htpasswd;
 mod log;
 mod mirror;
 mod output;
+mod owner;
 mod probe;
 mod process;
 mod progress;

@@ -30,11 +30,7 @@ pub(crate) enum MirrorSubcommand {
         image: Option<ImageName>,
     },
     /// Compare tags with the mirrored registry now, without waiting for `freshness` or `delay` to pass.
-    Refresh {
-        /// The images, as in docker.io/library/nginx:1.27.
-        #[arg(required = true, value_name = "IMAGE")]
-        images: Vec<ImageName>,
-    },
+    Refresh(Images),
     /// Download images with their layers, before clients ask for them.
     ///
     /// The tag is compared with the mirrored registry first. Without a tag, `latest` is fetched.
@@ -48,23 +44,11 @@ pub(crate) enum MirrorSubcommand {
         images: Vec<ImageName>,
     },
     /// Keep images in the cache: they are never evicted.
-    Pin {
-        /// The images, as in docker.io/library/nginx:1.27.
-        #[arg(required = true, value_name = "IMAGE")]
-        images: Vec<ImageName>,
-    },
+    Pin(Images),
     /// Allow the eviction of pinned images again.
-    Unpin {
-        /// The images, as in docker.io/library/nginx:1.27.
-        #[arg(required = true, value_name = "IMAGE")]
-        images: Vec<ImageName>,
-    },
+    Unpin(Images),
     /// Remove images from the cache. The next pull fetches them again.
-    Evict {
-        /// The images, as in docker.io/library/nginx:1.27.
-        #[arg(required = true, value_name = "IMAGE")]
-        images: Vec<ImageName>,
-    },
+    Evict(Images),
     /// Turn unmanaged images below a mirror into cached ones.
     ///
     /// An image is unmanaged if no mirror is known to have fetched it; `status` lists the repositories of such images.
@@ -80,18 +64,25 @@ pub(crate) enum MirrorSubcommand {
     },
 }
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct Images {
+    /// The images, as in docker.io/library/nginx:1.27.
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<ImageName>,
+}
+
 impl From<MirrorSubcommand> for MirrorCommand {
     fn from(command: MirrorSubcommand) -> Self {
         match command {
             MirrorSubcommand::Status => Self::Status,
             MirrorSubcommand::List { image } => Self::List { image },
-            MirrorSubcommand::Refresh { images } => Self::Refresh { images },
+            MirrorSubcommand::Refresh(Images { images }) => Self::Refresh { images },
             MirrorSubcommand::Prefetch { platforms, images } => {
                 Self::Prefetch { images, platforms }
             }
-            MirrorSubcommand::Pin { images } => Self::Pin { images },
-            MirrorSubcommand::Unpin { images } => Self::Unpin { images },
-            MirrorSubcommand::Evict { images } => Self::Evict { images },
+            MirrorSubcommand::Pin(Images { images }) => Self::Pin { images },
+            MirrorSubcommand::Unpin(Images { images }) => Self::Unpin { images },
+            MirrorSubcommand::Evict(Images { images }) => Self::Evict { images },
             MirrorSubcommand::Adopt { all: true, .. } => Self::AdoptAll,
             MirrorSubcommand::Adopt { images, .. } => Self::Adopt { images },
         }
@@ -105,7 +96,7 @@ pub(crate) fn run(
 ) -> Result<ExitCode> {
     let config = configuration::load_for_command(path)?;
     check(&config)?;
-    if let MirrorSubcommand::Evict { images } = &command
+    if let MirrorSubcommand::Evict(Images { images }) = &command
         && let Some(refusal) = images
             .iter()
             .find_map(|it| config.suspects.eviction(&it.repository))

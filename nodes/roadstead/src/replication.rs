@@ -173,6 +173,7 @@ pub(crate) fn run(
 fn execute(arguments: ReplicationArguments, path: Option<PathBuf>) -> Result<Outcome> {
     let peer = arguments.action.peer();
     let config = configuration::load_expecting(path, None)?;
+    crate::owner::act_as_owner(&config)?;
     let settings = config.replication.as_ref().context(
         "the configuration has no section `replication`; name this site's file with --config, or its address with --server",
     )?;

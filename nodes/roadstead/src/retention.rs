@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use roadstead_admin::{ImageReference, RetentionCommand, TagSelection};
 use roadstead_config::Config;
+use roadstead_content::short_digest;
 use roadstead_retention::{
     Removals, RepositoryDecisions, Retention, RetentionPlanner, TagCount, retention_fingerprint,
 };
@@ -24,11 +25,8 @@ use serde_json::{Value, json};
 
 use crate::log::warn;
 use crate::output::{self, Output};
-use crate::table::columns;
+use crate::table::Table;
 use crate::{admin, configuration, process, progress, untagged};
-
-/// Hex digits of a digest in the table.
-const SHORT: usize = 12;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -151,32 +149,27 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
     failure.map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// `keep` or `remove`, and the reason.
-fn explained(decision: &Decision) -> (&'static str, String) {
-    let word = if decision.removes() { "remove" } else { "keep" };
-    (word, decision.reason())
+fn verdict(decision: &Decision) -> &'static str {
+    if decision.removes() { "remove" } else { "keep" }
 }
 
 fn table(decided: &RepositoryDecisions) -> String {
-    let names = ["TAG", "IMAGE", "DECISION", "REASON"];
-    let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(decided.images.iter().map(|(image, decision)| {
-        let (decision, reason) = explained(decision);
-        let digest = image.digest.hex().chars().take(SHORT).collect();
-        [image.tag.to_string(), digest, decision.to_owned(), reason]
-    }));
-    format!("{}\n{}\n", decided.name, columns(&rows, [false; 4]))
+    let table = Table::of(&decided.images)
+        .left("TAG", |(image, _)| &image.tag)
+        .left("IMAGE", |(image, _)| short_digest(&image.digest))
+        .left("DECISION", |(_, decision)| verdict(decision))
+        .left("REASON", |(_, decision)| decision.reason());
+    format!("{}\n{}\n", decided.name, table.text())
 }
 
 fn objects(decided: &RepositoryDecisions) -> String {
     let objects = decided.images.iter().map(|(image, decision)| {
-        let (decision, reason) = explained(decision);
         let object = json!({
             "repository": decided.name.as_str(),
             "tag": image.tag.as_str(),
             "digest": image.digest.to_string(),
-            "decision": decision,
-            "reason": reason,
+            "decision": verdict(decision),
+            "reason": decision.reason(),
         });
         object.to_string()
     });

@@ -2,7 +2,6 @@
 
 mod list;
 pub(crate) mod log;
-mod socket;
 pub(crate) mod store;
 
 use std::path::PathBuf;
@@ -22,7 +21,7 @@ use serde_json::json;
 
 use crate::log::warn;
 use crate::output::{self, Output};
-use crate::{caller, configuration, process};
+use crate::{caller, configuration, owner, process};
 use log::TokenLog;
 
 const NEEDS_STORAGE: &str =
@@ -57,11 +56,8 @@ pub(crate) enum TokenCommand {
     ///
     /// The old token works until it expires or is revoked, so that its clients can be changed one by one.
     Renew {
-        /// The name of the token, its id, or its secret.
-        token: String,
-        /// The owner of the token, if several tokens have this name.
-        #[arg(long, value_name = "USER")]
-        owner: Option<String>,
+        #[command(flatten)]
+        token: NamedToken,
         /// The lifetime of the new token, such as `12h`, `90d` or `2w`, or `never`.
         #[arg(long, value_name = "LIFETIME")]
         expires: Lifetime,
@@ -73,13 +69,7 @@ pub(crate) enum TokenCommand {
         owner: Option<String>,
     },
     /// Revoke a token. All nodes refuse it within a second.
-    Revoke {
-        /// The name of the token, its id, or its secret.
-        token: String,
-        /// The owner of the token, if several tokens have this name.
-        #[arg(long, value_name = "USER")]
-        owner: Option<String>,
-    },
+    Revoke(NamedToken),
     /// Confirm that you have reviewed the tokens of a restored backup.
     ///
     /// A restored copy of the storage may have tokens that were revoked after the copy was made. `token list` names them.
@@ -90,6 +80,26 @@ pub(crate) enum TokenCommand {
         /// A user of the htpasswd file, or `oidc:NAME`.
         user: String,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct NamedToken {
+    /// The name of the token, its id, or its secret.
+    token: String,
+    /// The owner of the token, if several tokens have this name.
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
+}
+
+impl NamedToken {
+    /// The name or the id, and the owner. A secret is replaced by the id of its token, so that nothing repeats it.
+    fn resolve<'a>(&'a self, config: &'a Config) -> (String, Option<TokenOwner<'a>>) {
+        let token = match AccessTokenSecret::parse(self.token.trim()) {
+            Some(secret) => AccessTokenId(access_token_id(&secret.hash())).to_string(),
+            None => self.token.clone(),
+        };
+        (token, token_owner(config, self.owner.as_deref()))
+    }
 }
 
 impl TokenCommand {
@@ -131,6 +141,7 @@ pub(crate) fn run(
 ) -> Result<ExitCode> {
     limit_to_own_tokens(&mut command)?;
     let config = configuration::load_for_cluster_command(path)?;
+    owner::act_as_owner(&config)?;
     process::block_on(execute(&config, command, output))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -141,10 +152,12 @@ fn limit_to_own_tokens(command: &mut TokenCommand) -> Result<()> {
     let Some(caller) = caller::get().filter(|_| !caller::has(Right::Administer)) else {
         return Ok(());
     };
-    if let Create { owner, .. } | Renew { owner, .. } | List { owner } | Revoke { owner, .. } =
-        command
-        && owner.get_or_insert_with(|| caller.user().to_owned()) == caller.user()
-    {
+    let owner = match command {
+        Create { owner, .. } | List { owner } => Some(owner),
+        Renew { token, .. } | Revoke(token) => Some(&mut token.owner),
+        _ => None,
+    };
+    if owner.is_some_and(|it| it.get_or_insert_with(|| caller.user().to_owned()) == caller.user()) {
         return Ok(());
     }
     caller::permit(caller.check(Right::Administer))
@@ -179,13 +192,9 @@ async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Res
             };
             create(config, tokens.await?, new, false, output).await?;
         }
-        TokenCommand::Renew {
-            token,
-            owner,
-            expires,
-        } => {
-            let (owner, expires) = (owner.as_deref(), expiry(expires, now)?);
-            renew(config, tokens.await?, &token, owner, expires, output).await?;
+        TokenCommand::Renew { token, expires } => {
+            let expires = expiry(expires, now)?;
+            renew(config, tokens.await?, &token, expires, output).await?;
         }
         TokenCommand::List { owner } => {
             list(config, &tokens.await?, owner, output.is_json, now).await?;
@@ -193,10 +202,7 @@ async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Res
                 warn(&format!("{NOT_LISTED}: {error:#}"));
             }
         }
-        TokenCommand::Revoke { token, owner } => {
-            let owner = owner.as_deref();
-            revoke(config, &tokens.await?, &token, owner, now, output).await?;
-        }
+        TokenCommand::Revoke(token) => revoke(config, &tokens.await?, &token, now, output).await?,
         TokenCommand::Reviewed => {
             store.context(NEEDS_STORAGE)?;
             tokens.await?.admin.end_review().await?;
@@ -239,14 +245,6 @@ async fn log_out(
     }
 }
 
-/// Replaces a secret by the id of its token, so that nothing repeats it.
-fn name_or_id(token: &str) -> String {
-    match AccessTokenSecret::parse(token.trim()) {
-        Some(secret) => AccessTokenId(access_token_id(&secret.hash())).to_string(),
-        None => token.to_owned(),
-    }
-}
-
 fn token_owner<'a>(config: &'a Config, name: Option<&'a str>) -> Option<TokenOwner<'a>> {
     let oidc = config.ui.oidc.as_ref();
     name.map(|name| TokenOwner { name, oidc })
@@ -255,16 +253,15 @@ fn token_owner<'a>(config: &'a Config, name: Option<&'a str>) -> Option<TokenOwn
 async fn revoke(
     config: &Config,
     tokens: &TokenLog,
-    token: &str,
-    owner: Option<&str>,
+    token: &NamedToken,
     now: SystemTime,
     output: &Output,
 ) -> Result<()> {
-    let (token, owner) = (&name_or_id(token), token_owner(config, owner));
-    let revoked = tokens.admin.revoke(token, owner, &operator(), now).await?;
+    let (token, owner) = token.resolve(config);
+    let revoked = tokens.admin.revoke(&token, owner, &operator(), now).await?;
     let id = revoked.id.to_string();
     let fields = json!({"revoked": id, "stored": revoked.is_stored});
-    let name = if *token == id { &revoked.name } else { token };
+    let name = if token == id { revoked.name } else { token };
     output.report(format!("token {name} ({id}) is revoked"), &fields)?;
     if tokens.detached.is_some() {
         warn(
@@ -312,14 +309,13 @@ fn operator() -> String {
 async fn renew(
     config: &Config,
     tokens: TokenLog,
-    token: &str,
-    owner: Option<&str>,
+    token: &NamedToken,
     expires: Option<SystemTime>,
     output: &Output,
 ) -> Result<()> {
     let all = checked_list(config, &tokens).await?;
-    let (token, owner) = (&name_or_id(token), token_owner(config, owner));
-    let new = match all.renewable(token, owner).as_slice() {
+    let (token, owner) = token.resolve(config);
+    let new = match all.renewable(&token, owner).as_slice() {
         [old] => NewAccessToken::like(&old.token, expires, operator()),
         [] => bail!("there is no token {token:?} to renew; after a revocation, create a new one"),
         _ => bail!("several owners have a token {token:?}; add --owner, or name it by its id"),

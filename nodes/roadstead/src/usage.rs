@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
-use roadstead_config::{Config, QuotaSettings};
+use roadstead_config::Config;
 use roadstead_content::{HeldBytes, SpaceReport, SpaceUsage, UsageCounter, UsageReport};
 use roadstead_server::storage;
 use roadstead_storage_driver::DiskSpace;
 use serde_json::{Value, json};
 
 use crate::output::{self, Output};
-use crate::table::{columns, size};
+use crate::table::{Table, columns, or, size};
 use crate::{admin, configuration, process, progress, untagged};
 
 #[derive(Debug, Args)]
@@ -27,14 +27,13 @@ pub(crate) struct UsageArguments {
     wide: bool,
 }
 
-/// A quota with its used bytes.
-type UsedQuota<'a> = (&'a QuotaSettings, u64);
-
 struct CountedSpace {
     all: UsageReport,
     /// `None` if the records of retention cannot be read.
     untagged: Option<SpaceReport>,
     disk: Option<DiskSpace>,
+    /// The label of each quota, its used bytes, and its limit.
+    quotas: Vec<(String, u64, u64)>,
 }
 
 impl CountedSpace {
@@ -63,12 +62,12 @@ pub(crate) fn run(
     admin::check_storage(&config)?;
     let _progress = progress::start("counting");
     if !arguments.untagged {
-        let (report, quotas) = process::block_on(count(&config))?;
-        let mut text = tables(&report, &quotas, arguments.wide);
+        let report = process::block_on(count(&config))?;
+        let mut text = tables(&report, arguments.wide);
         if arguments.wide {
             text = format!("{text}\n{}", storage_table(&report));
         }
-        output.report(text, &object(&report, &quotas))?;
+        output.report(text, &object(&report))?;
         // Scripts read the last line of the plain output.
         if !arguments.wide && !output.is_json {
             output::note(storage_table(&report));
@@ -82,13 +81,14 @@ pub(crate) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
+async fn count(config: &Config) -> Result<CountedSpace> {
     let store = progress::metered(storage::open_unclaimed(config).await?);
     let mut quotas = Vec::new();
     for quota in &config.quotas {
         progress::step(&format!("counting the quota {}", quota.label()));
         let counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);
-        quotas.push((quota, counter.count().await?.total.bytes));
+        let used = counter.count().await?.total.bytes;
+        quotas.push((quota.label(), used, quota.limit));
     }
     let disk = store.disk_space().await;
     let counter = UsageCounter::new(store);
@@ -96,74 +96,46 @@ async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
     let all = counter.count().await?;
     progress::step("counting the images without a tag");
     let untagged = counter.count_untagged(config).await;
-    if let Err(error) = &untagged {
-        output::note(format!("could not count untagged images: {error}"));
+    match &untagged {
+        Ok(report) => report.failure.iter().for_each(output::note),
+        Err(error) => output::note(format!("could not count untagged images: {error}")),
     }
-    let untagged = untagged.ok();
-    untagged
-        .iter()
-        .flat_map(|it| &it.failure)
-        .for_each(output::note);
-    Ok((
-        CountedSpace {
-            all,
-            untagged,
-            disk,
-        },
+    Ok(CountedSpace {
+        all,
+        untagged: untagged.ok(),
+        disk,
         quotas,
-    ))
+    })
 }
 
-fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>], is_wide: bool) -> String {
-    let row = |(name, it, untagged): (&str, &SpaceUsage, Option<HeldBytes>)| {
-        let part = |part: fn(HeldBytes) -> u64| {
-            untagged.map_or_else(|| "?".to_owned(), |it| size(part(it)))
-        };
-        [
-            name.to_owned(),
-            it.tags.to_string(),
-            it.manifests.to_string(),
-            size(it.bytes),
-            part(|it| it.untagged + it.garbage),
-            part(|it| it.restorable),
-            part(|it| it.in_use),
-        ]
-    };
-    let mut rows = vec![
-        [
-            "REPOSITORY",
-            "TAGS",
-            "MANIFESTS",
-            "SIZE",
-            "UNTAGGED",
-            "RESTORABLE",
-            "IN USE",
-        ]
-        .map(str::to_owned),
-    ];
+fn tables(counted: &CountedSpace, is_wide: bool) -> String {
     let mut largest: Vec<_> = counted.repositories().collect();
     largest.sort_by_key(|(_, usage, _)| Reverse(usage.bytes));
     largest.push(("(all)", &counted.all.total, counted.untagged_in_all()));
-    rows.extend(largest.into_iter().map(row));
-    let repositories = if is_wide {
-        columns(&rows, [false, true, true, true, true, true, true])
-    } else {
-        // Scripts read SIZE as the fourth column, or as the last.
-        let rows = rows.iter().filter_map(|row| row.first_chunk().cloned());
-        columns(&rows.collect::<Vec<_>>(), [false, true, true, true])
-    };
-    if quotas.is_empty() {
-        return repositories;
+    let mut table = Table::of(&largest)
+        .left("REPOSITORY", |(name, ..)| name)
+        .right("TAGS", |(_, usage, _)| usage.tags)
+        .right("MANIFESTS", |(_, usage, _)| usage.manifests)
+        .right("SIZE", |(_, usage, _)| size(usage.bytes));
+    // Scripts read SIZE as the fourth column, or as the last.
+    if is_wide {
+        let part = |bytes: Option<u64>| or(bytes.map(size), "?");
+        table = table
+            .right("UNTAGGED", |row| {
+                part(row.2.map(|it| it.untagged + it.garbage))
+            })
+            .right("RESTORABLE", |row| part(row.2.map(|it| it.restorable)))
+            .right("IN USE", |row| part(row.2.map(|it| it.in_use)));
     }
-    let mut rows = vec![["QUOTA", "USED", "ALLOWED", "FREE"].map(str::to_owned)];
-    rows.extend(quotas.iter().map(|(quota, used)| {
-        let free = quota.limit.saturating_sub(*used);
-        [quota.label(), size(*used), size(quota.limit), size(free)]
-    }));
-    format!(
-        "{repositories}\n\n{}",
-        columns(&rows, [false, true, true, true])
-    )
+    if counted.quotas.is_empty() {
+        return table.text();
+    }
+    let quotas = Table::of(&counted.quotas)
+        .left("QUOTA", |(label, ..)| label)
+        .right("USED", |(_, used, _)| size(used))
+        .right("ALLOWED", |(.., limit)| size(limit))
+        .right("FREE", |(_, used, limit)| size(limit.saturating_sub(*used)));
+    format!("{}\n\n{}", table.text(), quotas.text())
 }
 
 fn storage_table(counted: &CountedSpace) -> String {
@@ -175,7 +147,7 @@ fn storage_table(counted: &CountedSpace) -> String {
     format!("\n{table}{}", free.unwrap_or_default())
 }
 
-fn object(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> Value {
+fn object(counted: &CountedSpace) -> Value {
     let report = &counted.all;
     let sums = |name: &str, it: &SpaceUsage| json!({"name": name, "bytes": it.bytes, "tags": it.tags, "manifests": it.manifests});
     let with_untagged = |mut object: Value, bytes: Option<HeldBytes>| {
@@ -190,9 +162,9 @@ fn object(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> Value {
         .namespaces
         .iter()
         .map(|(name, it)| sums(name.as_str(), it));
-    let quotas = quotas
-        .iter()
-        .map(|(it, used)| json!({"prefix": it.label(), "used": used, "limit": it.limit}));
+    let quotas = counted.quotas.iter();
+    let quotas =
+        quotas.map(|(it, used, limit)| json!({"prefix": it, "used": used, "limit": limit}));
     let all = json!({
         "bytes": report.total.bytes,
         "storage": counted.untagged.as_ref().map(|it| it.storage),

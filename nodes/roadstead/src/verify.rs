@@ -1,7 +1,6 @@
 //! `roadstead verify`: checks the storage in this process, whether a registry serves it or not.
 
 mod output;
-mod repair;
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -10,20 +9,27 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::mirror_scope;
+use roadstead_jobs::Repairer;
+use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_oci::Name;
 use roadstead_replication::offer_repairs;
 use roadstead_server::storage;
+use roadstead_server::storage::OpenStorage;
 use roadstead_storage_driver::Driver;
+use roadstead_telemetry::metrics::Metrics;
+use roadstead_util::system_clock;
 use roadstead_verify::{
-    ContentCheck, Finding, KNOWN_WITHIN, StoreVerifier, VerifyError, VerifyReport,
+    ContentCheck, Finding, KNOWN_WITHIN, Repair, StoreVerifier, VerifyError, VerifyReport,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::output::Output;
-use crate::{admin, configuration, log, process, progress};
+use crate::admin::{self, Executor};
+use crate::output::{Output, note};
+use crate::{configuration, log, process, progress};
 use output::HashProgressPrinter;
 
 const DAMAGED: u8 = 1;
@@ -50,7 +56,13 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     form: &Output,
 ) -> Result<ExitCode> {
-    let (report, repaired) = verify(options, path).context("could not check the storage")?;
+    let checked = configuration::load_for_command(path).and_then(|config| {
+        let _progress = progress::start("opening the storage");
+        process::run_command(&config, async |instance| {
+            verify_and_repair(options, &config, instance).await
+        })
+    });
+    let (report, repaired) = checked.context("could not check the storage")?;
     output::print(&report, &repaired, form.is_json)?;
     Ok(if !report.findings.is_empty() {
         ExitCode::from(DAMAGED)
@@ -62,17 +74,6 @@ pub(crate) fn run(
 }
 
 /// Also returns the findings that have been repaired.
-fn verify(
-    options: &VerifyArguments,
-    path: Option<PathBuf>,
-) -> Result<(VerifyReport, Vec<Finding>)> {
-    let config = configuration::load_for_command(path)?;
-    let _progress = progress::start("opening the storage");
-    process::run_command(&config, async |instance| {
-        verify_and_repair(options, &config, instance).await
-    })
-}
-
 async fn verify_and_repair(
     options: &VerifyArguments,
     config: &Config,
@@ -115,7 +116,7 @@ async fn verify_and_repair(
     let repairs = report.findings.iter().filter_map(|it| it.repair.clone());
     let repairs: Vec<_> = repairs.collect();
     if options.repair && !repairs.is_empty() {
-        let repairing = Box::pin(repair::carry_out(config, instance, repairs));
+        let repairing = Box::pin(repair(config, instance, repairs));
         let ended = interrupted.run_until_cancelled(repairing).await;
         if let Err(error) = ended.context("interrupted")? {
             log::fatal(&error.context("could not repair"));
@@ -123,7 +124,7 @@ async fn verify_and_repair(
         let after: VerifyReport = check(None).await?;
         repaired = update(&mut report, after);
     }
-    // An operator pushes the image again as soon as this command has ended.
+    // An operator may push the image again at once, which replaces it only if the registry knows of the damage by then.
     if report.is_announced
         && !report.findings.is_empty()
         && !matches!(admin::server(config).await, Ok(None))
@@ -178,4 +179,40 @@ pub(crate) fn interruption() -> Result<CancellationToken> {
         signalled.cancel();
     });
     Ok(interrupted)
+}
+
+/// `roadstead verify --repair`: the registry or cluster that serves the storage carries out the repairs; without one, this
+/// process does.
+async fn repair(config: &Config, instance: &str, repairs: Vec<Repair>) -> Result<()> {
+    progress::step("repairing");
+    match admin::executor(config, instance).await? {
+        Executor::Server(server) => {
+            let mut on_reply = |reply| {
+                if let AdminReply::Warning(line) = reply {
+                    note(line);
+                }
+                Ok(())
+            };
+            let command = AdminCommand::Repair(repairs);
+            Ok(server.send(command, &mut on_reply).await?)
+        }
+        Executor::ThisProcess(storage) => {
+            let repairing = repair_here(config, &storage, &repairs);
+            storage.while_claimed(Box::pin(repairing)).await
+        }
+    }
+}
+
+async fn repair_here(config: &Config, storage: &OpenStorage, repairs: &[Repair]) -> Result<()> {
+    let metrics = Metrics::new(crate::VERSION, system_clock()());
+    let upstreams = Upstreams::of(config, &metrics).context("proxy or mirrors")?;
+    let content = storage.content(config).await?;
+    let mirrors = Mirrors::open(&content, &upstreams, system_clock()).await;
+    let repairer = Repairer { content, mirrors };
+    repairer
+        .carry_out(repairs, &|line: String| note(line))
+        .await;
+    repairer.mirrors.stop();
+    repairer.content.backend.quiesce().await;
+    Ok(())
 }

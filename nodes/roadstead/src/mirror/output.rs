@@ -10,12 +10,13 @@ use serde_json::json;
 
 use crate::output::{self, Output};
 use crate::progress;
-use crate::table::{columns, period, size};
+use crate::table::{Table, columns, or, period, size};
 
 /// What becomes of images that no mirror is known to have fetched.
 pub(crate) const UNMANAGED: &str = "they are never evicted, and pushed tags do not follow the upstream; `roadstead mirror adopt` hands them over to the mirror";
 
 /// Collects what becomes a table or a JSON object. Results of commands are printed as they come.
+#[derive(Default)]
 pub(super) struct MirrorOutput {
     is_json: bool,
     has_failed: bool,
@@ -30,11 +31,8 @@ impl MirrorOutput {
     pub(super) fn new(is_json: bool, is_list: bool) -> Self {
         Self {
             is_json,
-            has_failed: false,
-            mirrors: Vec::new(),
             images: is_list.then(Vec::new),
-            results: Vec::new(),
-            fetching: None,
+            ..Self::default()
         }
     }
 
@@ -86,10 +84,8 @@ impl MirrorOutput {
 }
 
 fn result_line(result: &ImageResult) -> String {
-    let ImageResult {
-        image, text, bytes, ..
-    } = result;
-    match bytes {
+    let (image, text) = (&result.image, &result.text);
+    match &result.bytes {
         Some(bytes) => format!("{image}: {text} ({})", size(*bytes)),
         None => format!("{image}: {text}"),
     }
@@ -118,87 +114,54 @@ fn mirror_name(mirror: &MirrorSpaceStatus) -> &str {
 }
 
 fn traffic_table(mirrors: &[MirrorSpaceStatus]) -> String {
-    let names = [
-        "MIRROR",
-        "HITS",
-        "MISSES",
-        "SERVED",
-        "FETCHED",
-        "ERRORS",
-        "PULLS LEFT",
-    ];
-    let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(mirrors.iter().map(|mirror| {
-        let traffic = mirror.traffic;
-        let remaining = traffic.pulls_remaining;
-        [
-            mirror_name(mirror).to_owned(),
-            traffic.hits.to_string(),
-            traffic.misses.to_string(),
-            size(traffic.served_bytes),
-            size(traffic.fetched_bytes),
-            traffic.upstream_errors.to_string(),
-            remaining.map_or_else(|| "-".to_owned(), |pulls| pulls.to_string()),
-        ]
-    }));
-    columns(&rows, [false, true, true, true, true, true, true])
+    Table::of(mirrors)
+        .left("MIRROR", mirror_name)
+        .right("HITS", |it| it.traffic.hits)
+        .right("MISSES", |it| it.traffic.misses)
+        .right("SERVED", |it| size(it.traffic.served_bytes))
+        .right("FETCHED", |it| size(it.traffic.fetched_bytes))
+        .right("ERRORS", |it| it.traffic.upstream_errors)
+        .right("PULLS LEFT", |it| or(it.traffic.pulls_remaining, "-"))
+        .text()
 }
 
 fn space_table(mirrors: &[MirrorSpaceStatus]) -> String {
-    let names = ["MIRROR", "UPSTREAM", "IMAGES", "SIZE", "LIMIT"];
-    let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(mirrors.iter().map(|mirror| {
-        [
-            mirror_name(mirror).to_owned(),
-            mirror.upstream.clone(),
-            mirror.images.to_string(),
-            size(mirror.bytes),
-            mirror.limit.map_or_else(|| "none".to_owned(), size),
-        ]
-    }));
-    columns(&rows, [false, false, true, true, true])
+    Table::of(mirrors)
+        .left("MIRROR", mirror_name)
+        .left("UPSTREAM", |it| &it.upstream)
+        .right("IMAGES", |it| it.images)
+        .right("SIZE", |it| size(it.bytes))
+        .right("LIMIT", |it| or(it.limit.map(size), "none"))
+        .text()
 }
 
 fn image_table(images: &[CachedImage]) -> String {
     if images.is_empty() {
         return "no image is cached".to_owned();
     }
-    let names = ["IMAGE", "SIZE", "LAST USED", "PINNED"];
-    let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(images.iter().map(|image| {
-        let used = image
-            .unused_seconds
-            .map(|seconds| format!("{} ago", period(seconds)));
-        [
-            image.image.to_string(),
-            if image.digest.is_some() {
-                size(image.bytes)
-            } else {
-                "-".to_owned()
-            },
-            used.unwrap_or_else(|| "not cached".to_owned()),
-            if image.pinned { "yes" } else { "" }.to_owned(),
-        ]
-    }));
-    rows[1..].sort();
-    let mut table = columns(&rows, [false, true, true, false]);
-    let mut waiting = vec![["WAITING", "NEXT IMAGE", "LEFT"].map(str::to_owned)];
-    waiting.extend(images.iter().filter_map(|image| {
-        let next = image.waiting.as_ref()?;
-        Some([
-            image.image.to_string(),
-            next.digest.to_string(),
-            period(next.seconds_left),
-        ])
-    }));
-    if waiting.len() > 1 {
-        waiting[1..].sort();
-        table = format!(
-            "{table}\n\n{}\n\n`roadstead mirror refresh IMAGE` ends the wait of a tag.",
-            columns(&waiting, [false, false, true])
-        );
+    let mut images = Vec::from_iter(images);
+    images.sort_by_cached_key(|it| it.image.to_string());
+    let used = |it: &CachedImage| Some(format!("{} ago", period(it.unused_seconds?)));
+    let bytes = |it: &CachedImage| it.digest.as_ref().map(|_| size(it.bytes));
+    let table = Table::of(&images)
+        .left("IMAGE", |it| &it.image)
+        .right("SIZE", |it| or(bytes(it), "-"))
+        .right("LAST USED", |it| or(used(it), "not cached"))
+        .left("PINNED", |it| if it.pinned { "yes" } else { "" })
+        .text();
+    let waiting = images
+        .iter()
+        .filter_map(|it| it.waiting.as_ref().zip(Some(it)));
+    let waiting: Vec<_> = waiting.collect();
+    if waiting.is_empty() {
+        return table;
     }
-    table
+    let waiting = Table::of(&waiting)
+        .left("WAITING", |(_, it)| &it.image)
+        .left("NEXT IMAGE", |(next, _)| &next.digest)
+        .right("LEFT", |(next, _)| period(next.seconds_left))
+        .text();
+    format!("{table}\n\n{waiting}\n\n`roadstead mirror refresh IMAGE` ends the wait of a tag.")
 }
 
 #[cfg(test)]

@@ -2,23 +2,12 @@
 
 use std::time::SystemTime;
 
-use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Timestamp};
 use roadstead_tokens::{TokenList, TokenOwner};
 use roadstead_util::TimeFormat::{Day, Second};
 use serde_json::{Value, json};
 
-use crate::table::columns;
-
-const HEAD: [&str; 8] = [
-    "ID",
-    "NAME",
-    "OWNER",
-    "STATE",
-    "EXPIRES",
-    "LAST USED",
-    "ACTIONS",
-    "REPOSITORIES",
-];
+use crate::table::{Table, or};
 
 pub(super) struct ListedToken<'a> {
     id: AccessTokenId,
@@ -64,26 +53,17 @@ pub(super) fn review_notice(rows: &[ListedToken<'_>]) -> Option<String> {
 }
 
 pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
-    let rows = rows.iter().map(|row| {
-        let (id, record) = (row.id, row.record);
-        let token = &record.token;
-        [
-            id.to_string(),
-            token.name.clone(),
-            token.owner.clone().unwrap_or_else(dash),
-            row.state.to_owned(),
-            token
-                .expires
-                .map_or_else(|| "never".to_owned(), |at| Day.of(at)),
-            record.last_used.map_or_else(dash, |at| Day.of(at)),
-            token.actions.join(","),
-            token.repositories.join(" "),
-        ]
-    });
-    let rows: Vec<[String; 8]> = std::iter::once(HEAD.map(str::to_owned))
-        .chain(rows)
-        .collect();
-    columns(&rows, [false; 8])
+    let day = |at: Option<Timestamp>, absent| or(at.map(|at| Day.of(at)), absent);
+    Table::of(rows)
+        .left("ID", |it| it.id)
+        .left("NAME", |it| &it.record.token.name)
+        .left("OWNER", |it| or(it.record.token.owner.as_ref(), "-"))
+        .left("STATE", |it| it.state)
+        .left("EXPIRES", |it| day(it.record.token.expires, "never"))
+        .left("LAST USED", |it| day(it.record.last_used, "-"))
+        .left("ACTIONS", |it| it.record.token.actions.join(","))
+        .left("REPOSITORIES", |it| it.record.token.repositories.join(" "))
+        .text()
 }
 
 pub(super) fn json(rows: &[ListedToken<'_>]) -> Value {
@@ -119,8 +99,4 @@ fn state(record: &AccessTokenRecord, is_orphaned: bool, now: SystemTime) -> &'st
     } else {
         "valid"
     }
-}
-
-fn dash() -> String {
-    "-".to_owned()
 }

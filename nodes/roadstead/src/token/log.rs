@@ -3,20 +3,27 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_admin::AdminClient;
+use async_trait::async_trait;
+use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
-use roadstead_metadata_client::{BUDGET, LogLocation, Metadata};
+use roadstead_metadata_client::{
+    AccessTokenCommand, AccessTokenOutcome, AccessTokens, BUDGET, LogLocation, Metadata,
+    Unavailable, decode_access_tokens,
+};
 use roadstead_server::storage;
 use roadstead_server::storage::log_copy::{self, UNREAD, at};
 use roadstead_server::wiring::metadata;
 use roadstead_tokens::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_util::{Clock, system_clock};
+use tokio::time::timeout;
 
-use super::socket::SocketLog;
 use crate::log::warn;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The tokens, as far as this process reaches them.
 pub(super) struct TokenLog {
@@ -68,6 +75,11 @@ impl TokenLog {
             detached: None,
         }
     }
+
+    fn detached(mut self, reason: String) -> Self {
+        self.detached = Some(reason);
+        self
+    }
 }
 
 async fn of_cluster(config: &Config, files: Option<TokenFiles>, revokes: bool) -> Result<TokenLog> {
@@ -78,10 +90,8 @@ async fn of_cluster(config: &Config, files: Option<TokenFiles>, revokes: bool) -
             warn(&format!(
                 "{error}; only the tokens in the storage are known"
             ));
-            return Ok(TokenLog {
-                detached: Some(error.to_string()),
-                ..TokenLog::new(at(LogLocation::Memory).await?, files, false)
-            });
+            let log = TokenLog::new(at(LogLocation::Memory).await?, files, false);
+            return Ok(log.detached(error.to_string()));
         }
         view => view?,
     };
@@ -132,20 +142,13 @@ async fn of_registry(
         && file.is_file()
         && let Ok(log) = of_file(file).await
     {
-        let detached = Some(detached);
-        return Ok(TokenLog {
-            detached,
-            ..TokenLog::new(log, files, false)
-        });
+        return Ok(TokenLog::new(log, files, false).detached(detached));
     }
     let (copy, failure) = log_copy::read(config).await?;
     if let Some(error) = failure {
         warn(&format!("{UNREAD} ({error})"));
     }
-    Ok(TokenLog {
-        detached: Some(detached),
-        ..TokenLog::new(copy, files, false)
-    })
+    Ok(TokenLog::new(copy, files, false).detached(detached))
 }
 
 async fn of_file(file: PathBuf) -> Result<Arc<dyn Metadata>> {
@@ -166,5 +169,51 @@ pub(super) fn check_owner(config: &Config, owner: &str) -> Result<()> {
             bail!("--owner: {} has no user {owner:?}", path.display())
         }
         Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// The access tokens of a running registry, through the socket beside its log.
+#[derive(Debug)]
+struct SocketLog(AdminClient);
+
+impl SocketLog {
+    async fn send(&self, command: AdminCommand) -> Result<Option<AdminReply>, Unavailable> {
+        let mut last = None;
+        let mut on_reply = |reply| {
+            last = Some(reply);
+            Ok(())
+        };
+        match timeout(TIMEOUT, self.0.send(command, &mut on_reply)).await {
+            Ok(Ok(())) => Ok(last),
+            Ok(Err(error)) => Err(unanswered(&error.to_string())),
+            Err(elapsed) => Err(unanswered(&elapsed.to_string())),
+        }
+    }
+}
+
+fn unanswered(reason: &str) -> Unavailable {
+    Unavailable::because(format!(
+        "the running registry did not answer ({reason}); see its log"
+    ))
+}
+
+#[async_trait]
+impl AccessTokenLog for SocketLog {
+    async fn propose(
+        &self,
+        command: AccessTokenCommand,
+    ) -> Result<AccessTokenOutcome, Unavailable> {
+        let command = AdminCommand::ChangeTokens(Box::new(command));
+        match self.send(command).await? {
+            Some(AdminReply::TokensChanged(outcome)) => Ok(outcome),
+            _ => Err(unanswered("unexpected reply")),
+        }
+    }
+
+    async fn read(&self) -> Result<AccessTokens, Unavailable> {
+        match self.send(AdminCommand::ReadTokens).await? {
+            Some(AdminReply::Tokens(it)) => decode_access_tokens(&it).map_err(Unavailable::because),
+            _ => Err(unanswered("unexpected reply")),
+        }
     }
 }

@@ -19,7 +19,8 @@ const IMAGES: usize = 50;
 const PROGRESS_INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(1));
 
 pub(super) struct HashProgressPrinter {
-    limit: Option<NonZeroU64>,
+    /// The words about the rate limit, if there is one.
+    limit: String,
     began: Instant,
     /// When the next line is due; `None` before the first.
     due: Mutex<Option<Instant>>,
@@ -27,8 +28,9 @@ pub(super) struct HashProgressPrinter {
 
 impl HashProgressPrinter {
     pub(super) fn new(limit: Option<NonZeroU64>) -> Self {
+        let limit = limit.map(|it| format!(", at most {} a second (verify.bytes)", size(it.get())));
         Self {
-            limit,
+            limit: limit.unwrap_or_default(),
             began: Instant::now(),
             due: Mutex::default(),
         }
@@ -36,31 +38,18 @@ impl HashProgressPrinter {
 
     pub(super) fn print(&self, progress: &HashProgress) {
         let mut due = self.due.lock();
-        let done = || {
-            format!(
-                "{} blobs, {}, about {}%",
-                progress.blobs,
-                size(progress.bytes),
-                progress.percent()
-            )
-        };
-        let limit = || {
-            self.limit.map_or_else(String::new, |limit| {
-                format!(", at most {} a second (verify.bytes)", size(limit.get()))
-            })
-        };
-        crate::progress::update(|| format!("hashed {}", done()));
+        let (blobs, bytes, limit) = (progress.blobs, size(progress.bytes), &self.limit);
+        let done = format!("{blobs} blobs, {bytes}, about {}%", progress.percent());
+        crate::progress::update(|| format!("hashed {done}"));
         let line = match *due {
             Some(due) if Instant::now() < due || crate::progress::is_shown() => return,
-            Some(_) => format!("hashed {}", done()),
+            Some(_) => format!("hashed {done}"),
             None if progress.after.is_some() => {
                 format!(
-                    "continuing an interrupted check after {}{}; --restart begins again",
-                    done(),
-                    limit()
+                    "continuing an interrupted check after {done}{limit}; --restart begins again"
                 )
             }
-            None => format!("hashing all blobs{}", limit()),
+            None => format!("hashing all blobs{limit}"),
         };
         let (shortest, longest) = PROGRESS_INTERVAL;
         *due = Some(Instant::now() + (self.began.elapsed() / 10).clamp(shortest, longest));
@@ -103,13 +92,6 @@ fn affected(finding: &Finding) -> String {
 }
 
 fn summary(report: &VerifyReport) -> String {
-    let VerifyReport {
-        repositories,
-        tags,
-        manifests,
-        blobs,
-        ..
-    } = report;
     let hashed = match &report.hashed {
         Some(hashed) => format!(
             "hashed {}, {}",
@@ -128,10 +110,10 @@ fn summary(report: &VerifyReport) -> String {
     };
     format!(
         "checked {}, {}, {} and {}; {hashed}\n{result}",
-        counted(repositories, "repository", "repositories"),
-        counted(tags, "tag", "tags"),
-        counted(manifests, "manifest", "manifests"),
-        counted(blobs, "blob", "blobs"),
+        counted(report.repositories, "repository", "repositories"),
+        counted(report.tags, "tag", "tags"),
+        counted(report.manifests, "manifest", "manifests"),
+        counted(report.blobs, "blob", "blobs"),
     )
 }
 
