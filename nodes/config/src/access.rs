@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::auth::{self, AuthSettings, Jwks};
 use crate::oidc::{IssuerConnection, OIDC_PREFIX};
-use crate::patterns;
-use crate::reader::SettingReader;
-use crate::reader::texts;
+use crate::reader::{SettingReader, texts};
 use crate::scalar::{self, InvalidValue};
-use crate::suggest;
-use crate::url;
+use crate::{patterns, suggest, url};
 
 /// Settings under `access`. Actions that no rule allows are denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -301,8 +298,8 @@ const NO_PATTERNS: &str = "has a star, but names are not patterns; list the user
     ['oidc:*'] for all. For a domain at Google, set ui.oidc.groupsclaim: hd and write groups: ['oidc:DOMAIN']. \
     A star that is part of a name is written [*]";
 
-/// Refuses a name of the provider with a star at its end or in an address. As a pattern it would admit more than it seems
-/// to: providers also verify the addresses of private accounts. Directories have groups such as `*Staff`.
+/// Refuses an `oidc:` name that looks like a pattern: a star at its end, or in an address. `*@example.com` would also admit
+/// private accounts with such an address. Other stars are literal, since directories have groups such as `*Staff`.
 fn without_pattern(name: &str) -> Result<String, InvalidValue> {
     let unmarked = name.replace("[*]", "_");
     if unmarked.ends_with('*') || unmarked.contains('*') && unmarked.contains('@') {

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use crate::address::ListenAddr;
-
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::{HttpSettings, url};
@@ -135,16 +134,14 @@ impl TokenSettings {
             let text = "an attacker on the network path to this URL can forge tokens; use https";
             token.warning("jwks", text);
         }
-        let signing_algorithms = algorithms(token);
-        let auto_redirect = auto_redirect(token);
         Some(Self {
+            root_cert_bundle,
+            jwks,
+            signing_algorithms: algorithms(token),
+            auto_redirect: auto_redirect(token),
             realm: realm?,
             service: service?,
             issuer: issuer?,
-            root_cert_bundle,
-            jwks,
-            signing_algorithms,
-            auto_redirect,
         })
     }
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::reader::SettingReader;
-use crate::reader::root_prefix;
+use crate::reader::{SettingReader, root_prefix};
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
 
@@ -65,16 +64,11 @@ impl AzureSettings {
         container: impl Into<String>,
         credentials: AzureCredentials,
     ) -> Self {
-        let account = account.into();
+        let read = |azure: &mut SettingReader<'_>| Self::read_for(account.into(), azure);
         Self {
-            service_url: service_url(&account, REALM),
-            account,
             container: container.into(),
             credentials,
-            root: String::new(),
-            skip_verify: false,
-            retries: RETRIES,
-            retry_delay: RETRY_DELAY,
+            ..SettingReader::defaults("storage.azure", read)
         }
     }
 
@@ -82,33 +76,35 @@ impl AzureSettings {
     pub(crate) fn read(azure: &mut SettingReader<'_>) -> Option<Self> {
         let account = azure.required("accountname", ACCOUNT, scalar::text);
         let container = azure.required("container", CONTAINER, scalar::text);
-        let realm = azure.text("realm");
+        let optional = Self::read_for(account.clone().unwrap_or_default(), azure);
+        Some(Self {
+            credentials: credentials(azure)?,
+            account: account?,
+            container: container?,
+            ..optional
+        })
+    }
+
+    /// Reads the optional settings. The caller sets the container and the credentials.
+    fn read_for(account: String, azure: &mut SettingReader<'_>) -> Self {
+        let realm = azure.text("realm").unwrap_or_else(|| REALM.to_owned());
         let url = azure.read("serviceurl", given_url);
-        let root = root_prefix(azure);
-        let skip_verify = azure.read("skipverify", scalar::driver_boolean);
-        let retries = azure.read("max_retries", |text| match scalar::integer(text)? {
+        let retries = |text: &str| match scalar::integer(text)? {
             0 => Ok(RETRIES),
             ..0 => Ok(0),
             _ => scalar::count(text),
-        });
-        let retry_delay = azure.read("retry_delay", scalar::duration);
-        let credentials = credentials(azure);
-        let default = Self::new(account?, container?, credentials?);
-        Some(Self {
-            service_url: url.unwrap_or_else(|| {
-                service_url(&default.account, realm.as_deref().unwrap_or(REALM))
-            }),
-            root,
-            skip_verify: skip_verify.unwrap_or_default(),
-            retries: retries.unwrap_or(default.retries),
-            retry_delay: retry_delay.unwrap_or(default.retry_delay),
-            ..default
-        })
+        };
+        Self {
+            service_url: url.unwrap_or_else(|| format!("https://{account}.blob.{realm}")),
+            account,
+            container: String::new(),
+            credentials: AzureCredentials::Default,
+            root: root_prefix(azure),
+            skip_verify: azure.driver_flag("skipverify", false),
+            retries: azure.read_or("max_retries", retries, RETRIES),
+            retry_delay: azure.read_or("retry_delay", scalar::duration, RETRY_DELAY),
+        }
     }
-}
-
-fn service_url(account: &str, realm: &str) -> String {
-    format!("https://{account}.blob.{realm}")
 }
 
 /// The URL without slashes at its end.

@@ -75,21 +75,11 @@ pub fn config_path(
     called: ProgramName,
     state_of: impl Fn(&Path, &Path) -> ShippedConfig,
 ) -> Result<Option<PathBuf>, AmbiguousConfig> {
-    let variable = || {
-        env.into_iter()
-            .find(|(name, value)| name == PATH_VARIABLE && !value.is_empty())
-            .map(|(_, value)| PathBuf::from(value))
-    };
-    match argument.or_else(variable) {
-        Some(named) => Ok(Some(named)),
-        None if called == ProgramName::Registry => of_image(state_of),
-        None => Ok(None),
+    let is_path = |(name, value): &(String, String)| name == PATH_VARIABLE && !value.is_empty();
+    let named = argument.or_else(|| Some(env.into_iter().find(is_path)?.1.into()));
+    if named.is_some() || called != ProgramName::Registry {
+        return Ok(named);
     }
-}
-
-fn of_image(
-    state_of: impl Fn(&Path, &Path) -> ShippedConfig,
-) -> Result<Option<PathBuf>, AmbiguousConfig> {
     let states = OF_IMAGES.map(|(path, shipped)| (path, state_of(path.as_ref(), shipped.as_ref())));
     let with_state = |wanted| states.iter().filter(move |(_, state)| *state == wanted);
     if with_state(ShippedConfig::Edited).count() > 1 {

@@ -204,20 +204,18 @@ pub fn proxy_variables() -> ProxyVariables {
 fn in_utf8(
     all: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<(String, String)>, Mistakes> {
-    const NOT_UTF8: &str = "the variable is not UTF-8";
     let (mut variables, mut mistakes, warnings) = (Vec::new(), Vec::new(), Vec::new());
     for (name, value) in all {
-        if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
-            let texts = name.into_string().ok().zip(value.into_string().ok());
-            variables.extend(texts.filter(|(name, _)| protections::is_for_registry(name)));
-            continue;
-        }
-        match (name.into_string(), value.into_string()) {
-            (Ok(name), Ok(value)) => variables.push((name, value)),
-            (Ok(name), Err(_)) => mistakes.push(Mistake::of_variable(&name, NOT_UTF8)),
-            (Err(name), _) => {
-                mistakes.push(Mistake::of_variable(&name.to_string_lossy(), NOT_UTF8));
+        let shown = name.to_string_lossy();
+        let has_prefix = shown.starts_with(PREFIX);
+        match (name.to_str(), value.into_string()) {
+            (Some(name), Ok(value)) if has_prefix || protections::is_for_registry(name) => {
+                variables.push((name.to_owned(), value));
             }
+            _ if has_prefix => {
+                mistakes.push(Mistake::of_variable(&shown, "the variable is not UTF-8"));
+            }
+            _ => {}
         }
     }
     if mistakes.is_empty() {
@@ -248,7 +246,7 @@ pub(crate) fn apply(
     }
 }
 
-/// Looks for a protection in a variable that sets nothing.
+/// Checks whether a variable that matches no key was meant to switch on a login, TLS or another protection.
 fn note_ignored(variable: &str, value: &str, findings: &mut Findings) {
     let words = protections::words(variable);
     if protections::is_for_registry(variable) && !words.iter().any(|it| is_service_link(it)) {
@@ -279,10 +277,8 @@ fn overlay(
     let fields = fields.to_lowercase();
     let key = schema::key_of_variable(&fields.split('_').collect::<Vec<_>>());
     let Some(key) = mirrors::join_name(root, key) else {
-        findings.warnings.push(Warning::UnknownVariable {
-            variable: variable.to_owned(),
-            suggestion: None,
-        });
+        let warning = Warning::UnknownVariable(variable.to_owned(), None);
+        findings.warnings.push(warning);
         return Ok(());
     };
     let key = schema::join_names(&key);
@@ -327,7 +323,7 @@ fn report_unknown(
 ) -> Result<(), Mistake> {
     let meant = corrected(key, unknown).map(|key| schema::environment_name(&key));
     match unknown.reason {
-        UnknownPathReason::UnknownKind(sort, _) if !is_service_link(&key[unknown.at]) => {
+        UnknownPathReason::UnknownKind(sort) if !is_service_link(&key[unknown.at]) => {
             let reason = format!("there is no {sort} named {}", key[unknown.at]);
             return Err(Mistake::of_variable(variable, reason).suggest(meant));
         }
@@ -336,13 +332,11 @@ fn report_unknown(
             let meant = header_with_dashes(key, unknown.at);
             return Err(Mistake::of_variable(variable, reason).suggest(meant));
         }
-        UnknownPathReason::Unknown(_) | UnknownPathReason::UnknownKind(..) => {
-            let guesses = (nearest(&unknown.reason), meant.as_deref());
+        UnknownPathReason::Unknown | UnknownPathReason::UnknownKind(_) => {
+            let guesses = (unknown.nearest, meant.as_deref());
             checks::unknown_variable(variable, (key, unknown.at), guesses, findings);
-            findings.warnings.push(Warning::UnknownVariable {
-                variable: variable.to_owned(),
-                suggestion: meant,
-            });
+            let warning = Warning::UnknownVariable(variable.to_owned(), meant);
+            findings.warnings.push(warning);
         }
     }
     Ok(())
@@ -368,28 +362,12 @@ fn is_service_link(segment: &str) -> bool {
 /// The key with its unknown names replaced by the nearest known ones, if that makes it a key.
 fn corrected(key: &[String], unknown: &UnknownPath) -> Option<Vec<String>> {
     let mut key = key.to_vec();
-    let mut at = unknown.at;
-    let mut reason = nearest(&unknown.reason);
-    loop {
-        reason?.clone_into(&mut key[at]);
-        match schema::follow(&key) {
-            Ok(_) => return Some(key),
-            // Each round corrects a later name, so the loop ends.
-            Err(next) if next.at > at => {
-                reason = nearest(&next.reason);
-                at = next.at;
-            }
-            Err(_) => return None,
-        }
-    }
-}
-
-fn nearest(reason: &UnknownPathReason) -> Option<&'static str> {
-    match reason {
-        UnknownPathReason::Unknown(nearest) | UnknownPathReason::UnknownKind(_, nearest) => {
-            *nearest
-        }
-        UnknownPathReason::NotAnIndex => None,
+    unknown.nearest?.clone_into(&mut key[unknown.at]);
+    match schema::follow(&key) {
+        Ok(_) => Some(key),
+        // Each call corrects a later name, so the recursion ends.
+        Err(next) if next.at > unknown.at => corrected(&key, &next),
+        Err(_) => None,
     }
 }
 

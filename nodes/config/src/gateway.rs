@@ -5,8 +5,7 @@ use std::time::Duration;
 use crate::address::HostPort;
 use crate::reader::SettingReader;
 use crate::scalar;
-use crate::tls::CertificateFiles;
-use crate::tls::TlsSettings;
+use crate::tls::{CertificateFiles, TlsSettings};
 
 mod upstream;
 

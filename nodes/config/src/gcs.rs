@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::reader::SettingReader;
-use crate::reader::root_prefix;
+use crate::reader::{SettingReader, root_prefix};
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
 

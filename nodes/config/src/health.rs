@@ -98,10 +98,7 @@ impl FileCheck {
         if file.is_none() {
             check.warning("", "has no file, so nothing is checked; write its path");
         }
-        Some(Self {
-            file: file?,
-            schedule,
-        })
+        file.map(|file| Self { file, schedule })
     }
 }
 
@@ -109,14 +106,11 @@ impl HttpCheck {
     fn read(check: &mut SettingReader<'_>) -> Option<Self> {
         let schedule = CheckSchedule::read(check);
         let uri = check.required("uri", "write the URL to ask", url::parse);
-        let headers = headers::read_secret(check, "headers");
-        let status = check.read("statuscode", status).unwrap_or(STATUS);
-        let timeout = check.nonzero_duration_or("timeout", schedule.interval);
         Some(Self {
+            headers: headers::read_secret(check, "headers"),
+            status: check.read_or("statuscode", status, STATUS),
+            timeout: check.nonzero_duration_or("timeout", schedule.interval),
             uri: uri?,
-            headers,
-            status,
-            timeout,
             schedule,
         })
     }
@@ -126,10 +120,9 @@ impl TcpCheck {
     fn read(check: &mut SettingReader<'_>) -> Option<Self> {
         let schedule = CheckSchedule::read(check);
         let addr = check.required("addr", "write for example db.example:5432", destination);
-        let timeout = check.nonzero_duration_or("timeout", schedule.interval);
         Some(Self {
+            timeout: check.nonzero_duration_or("timeout", schedule.interval),
             addr: addr?,
-            timeout,
             schedule,
         })
     }

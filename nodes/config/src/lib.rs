@@ -106,8 +106,7 @@ pub use secret::Secret;
 pub use storage::{CacheKind, DriverKind, StorageSettings, UploadPurging};
 pub use suspect::{SuspectSetting, SuspectSettings};
 pub use tls::{
-    CertificateFiles, CertificateSource, CipherSuite, ClientAuth, ClientCertificates, TlsSettings,
-    TlsVersion,
+    CertificateFiles, CertificateSource, ClientAuth, ClientCertificates, TlsSettings, TlsVersion,
 };
 pub use trusted_proxies::{ProbeMode, ProbeSettings, TrustedProxies};
 pub use ui::UiSettings;
@@ -210,7 +209,7 @@ impl Config {
         self.cluster.as_ref()?.machines.as_ref()
     }
 
-    /// The entry in `cluster.machines` of a process that runs all roles.
+    /// This process's own entry in `cluster.machines`, if it runs all roles.
     pub fn machine(&self) -> Option<&str> {
         self.machines()?.own.as_deref()
     }
@@ -408,7 +407,7 @@ fn check_version(root: &ConfigNode) -> Result<(), Mistake> {
     let node = root.get("version");
     let text = node.and_then(ConfigNode::text);
     // The CNCF registry has no machines, so such a file cannot be in one of its other formats.
-    let machines = root.get("cluster").and_then(|it| it.get("machines"));
+    let machines = root.at("cluster.machines");
     if text == Some(VERSION) || (node.is_none() && machines.is_some()) {
         return Ok(());
     }
@@ -428,12 +427,9 @@ fn built_in(yaml: &'static str) -> ConfigNode {
 }
 
 /// Records the suspect settings, and changes their sections so that they remove nothing.
-fn switch_off(config: &mut Config, suspects: Vec<SuspectSetting>) {
-    let mirrors: Vec<_> = config
-        .mirrors
-        .iter()
-        .filter_map(|it| it.prefix.clone())
-        .collect();
+fn switch_off(config: &mut Config, suspects: Vec<(StrictSection, Mistake)>) {
+    let mirrors = config.mirrors.iter();
+    let mirrors: Vec<_> = mirrors.filter_map(|it| it.prefix.clone()).collect();
     let suspects = SuspectSettings::new(suspects, config.proxy.is_some(), &mirrors);
     if suspects.has(StrictSection::Retention)
         || suspects.has(StrictSection::Immutable) && config.retention.is_some()

@@ -106,12 +106,6 @@ fn rate(text: &str) -> Result<Option<(u32, Duration)>, InvalidValue> {
     Ok(period.checked_div(count).map(|interval| (count, interval)))
 }
 
-impl Default for RequestLimits {
-    fn default() -> Self {
-        SettingReader::defaults("", Self::read)
-    }
-}
-
 impl RequestLimits {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let memory = |text: &str| scalar::size_within(text, LEAST_MEMORY, 1 << 40);

@@ -147,8 +147,9 @@ impl MirrorSettings {
         })
     }
 
-    /// The connection to a peer of `replication`. Its other settings cache nothing, and serve nothing without a login.
-    pub(crate) fn read_peer(
+    /// The connection and the login, which is all that a peer of `replication` has. The result caches nothing, and serves
+    /// nothing without a login.
+    pub(crate) fn read_connection(
         peer: &mut SettingReader<'_>,
         remote_url: Option<HttpUrl>,
         bandwidth: Option<u64>,
@@ -183,12 +184,6 @@ impl MirrorSettings {
             None => (AnonymousPulls::All, Duration::ZERO),
             Some(_) => (AnonymousPulls::Public, FRESHNESS),
         };
-        let credentials = MirrorCredentials::read(reader, remote_url.as_ref());
-        let anonymous = reader.choice("anonymous", ANONYMOUS).unwrap_or(anonymous);
-        let freshness = reader.period_or("freshness", freshness);
-        let delay = reader.read_or("delay", delay, Duration::ZERO);
-        let ttl = reader.period_or("ttl", TTL);
-        let cache_write_timeout = reader.nonzero_duration_or("cachewritetimeout", CACHE_WRITE);
         let repositories = reader.list("repositories", scalar::text);
         if repositories.is_empty() && remote_url.is_some() && reader.node("repositories").is_some()
         {
@@ -203,25 +198,17 @@ impl MirrorSettings {
         let max_size = byte_limit(reader, "maxsize");
         suspect_bare_size(reader, "maxsize");
         let bandwidth = byte_limit(reader, "bandwidth");
-        let realms = reader.list("realms", host_name);
-        let (ca_cert, identity) = (reader.path("cacert"), identity(reader));
         Some(Self {
             prefix,
-            namespaces: Vec::new(),
-            remote_url: remote_url?,
-            credentials,
             repositories,
-            anonymous,
-            freshness,
-            delay,
-            ttl: Some(ttl).filter(|ttl| !ttl.is_zero()),
-            cache_write_timeout,
+            anonymous: reader.choice("anonymous", ANONYMOUS).unwrap_or(anonymous),
+            freshness: reader.period_or("freshness", freshness),
+            delay: reader.read_or("delay", delay, Duration::ZERO),
+            ttl: Some(reader.period_or("ttl", TTL)).filter(|ttl| !ttl.is_zero()),
+            cache_write_timeout: reader.nonzero_duration_or("cachewritetimeout", CACHE_WRITE),
             max_size: max_size.filter(|size| *size > 0),
             pinned,
-            bandwidth: bandwidth.filter(|rate| *rate > 0),
-            realms,
-            ca_cert,
-            identity,
+            ..Self::read_connection(reader, remote_url, bandwidth)?
         })
     }
 }
@@ -243,7 +230,7 @@ pub(crate) fn identity(reader: &mut SettingReader<'_>) -> Option<(PathBuf, PathB
     certificate.zip(key)
 }
 
-/// A pattern that begins with the mirror's prefix may mean either name.
+/// Operators write the local or the upstream's name, so a pattern with the mirror's prefix is also added without it.
 fn with_and_without(prefix: Option<&Name>, mut patterns: Vec<String>) -> Vec<String> {
     let without = |pattern: &String| {
         let rest = pattern.strip_prefix(prefix?.as_str())?;

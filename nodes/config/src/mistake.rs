@@ -53,41 +53,36 @@ impl Mistake {
         self
     }
 
-    fn write_reason(&self, line: &mut Printable<'_, '_>) -> fmt::Result {
-        write_key_and_origin(line, &self.key, &self.origin)?;
-        if let Some(value) = &self.value {
-            let value = without_password(value);
-            let shown: String = value.chars().take(SHOWN_VALUE_CHARS).collect();
-            let cut = if shown.len() < value.len() { "..." } else { "" };
-            write!(line, "{shown:?}{cut} ")?;
-        }
-        write_text(line, &self.reason)
+    /// Makes it a warning that ends with what happens instead.
+    pub(crate) fn tolerated(mut self, instead: &str) -> Warning {
+        self.reason = format!("{}; {instead}", self.reason);
+        Warning::Unusable(self)
     }
 }
 
 impl fmt::Display for Mistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut line = Printable(f);
-        self.write_reason(&mut line)?;
-        let suggestion = self.suggestion.as_deref().map(without_password);
-        write_suggestion(&mut line, suggestion.as_deref())
+        let origin = match &self.origin {
+            ValueOrigin::Line(line) => format!(" (line {line})"),
+            ValueOrigin::Variable(name) if *name != self.key => format!(" ({})", shown_name(name)),
+            ValueOrigin::Variable(_) | ValueOrigin::BuiltIn => String::new(),
+        };
+        let key = shown_name(&self.key);
+        let value = self.value.as_deref().map(shown_value).unwrap_or_default();
+        // The reason may repeat a value.
+        let words: Vec<_> = self.reason.split(' ').map(without_password).collect();
+        let (reason, meant) = (words.join(" "), did_you_mean(self.suggestion.as_deref()));
+        write_escaped(f, &format!("{key}{origin}: {value}{reason}{meant}"))
     }
 }
 
 /// Escapes characters that are not printable. A key of the file may hold any character, and must neither begin a line
 /// nor control the terminal.
-struct Printable<'a, 'f>(&'a mut fmt::Formatter<'f>);
-
-impl fmt::Write for Printable<'_, '_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        for character in text.chars() {
-            match character {
-                '"' | '\'' | '\\' => self.0.write_char(character)?,
-                _ => write!(self.0, "{}", character.escape_debug())?,
-            }
-        }
-        Ok(())
-    }
+fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+    text.chars().try_for_each(|character| match character {
+        '"' | '\'' | '\\' => f.write_char(character),
+        _ => write!(f, "{}", character.escape_debug()),
+    })
 }
 
 /// All mistakes of a configuration, with its warnings. Printed one per line, mistakes first.
@@ -101,16 +96,9 @@ pub struct Mistakes {
 
 impl fmt::Display for Mistakes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, mistake) in self.mistakes.iter().enumerate() {
-            if index > 0 {
-                f.write_str("\n")?;
-            }
-            write!(f, "{mistake}")?;
-        }
-        for warning in &self.warnings {
-            write!(f, "\nwarning: {warning}")?;
-        }
-        Ok(())
+        let mut lines: Vec<_> = self.mistakes.iter().map(Mistake::to_string).collect();
+        lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
+        f.write_str(&lines.join("\n"))
     }
 }
 
@@ -125,120 +113,46 @@ impl From<Mistake> for Mistakes {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
     /// A key of the file that the format does not have.
-    UnknownKey {
-        /// The key with its path.
-        key: String,
-        /// Where the key was set.
-        origin: ValueOrigin,
-        /// The key that was probably meant.
-        suggestion: Option<String>,
-    },
-    /// A `REGISTRY_*` variable that matches no key.
-    UnknownVariable {
-        /// The variable's name.
-        variable: String,
-        /// The variable that was probably meant.
-        suggestion: Option<String>,
-    },
-    /// Keys that are set and have no effect in this version.
-    NotYet {
-        /// The shortest paths that cover all of them.
-        keys: Vec<String>,
-    },
+    UnknownKey(Mistake),
+    /// A `REGISTRY_*` variable that matches no key, and the variable that was probably meant.
+    UnknownVariable(String, Option<String>),
+    /// The shortest paths that cover all keys which are set and have no effect in this version.
+    NotYet(Vec<String>),
     /// An invalid value with which the CNCF registry starts all the same.
-    Unusable {
-        /// The reason why the value is invalid.
-        mistake: Mistake,
-        /// The consequence.
-        instead: String,
-    },
+    Unusable(Mistake),
     /// A value that is used in another way than it is written.
-    Adjusted {
-        /// The key with its path.
-        key: String,
-        /// Where the value was set.
-        origin: ValueOrigin,
-        /// The way in which it is used.
-        text: String,
-    },
+    Adjusted(Mistake),
 }
 
 impl Warning {
     /// Whether the warning is about the key or variable that a mistake is about.
     pub(crate) fn is_about_key_of(&self, mistake: &Mistake) -> bool {
         match self {
-            Self::UnknownKey { key, .. } => *key == mistake.key,
-            Self::UnknownVariable { variable, .. } => {
+            Self::UnknownKey(own) => own.key == mistake.key,
+            Self::UnknownVariable(variable, _) => {
                 matches!(&mistake.origin, ValueOrigin::Variable(name) if name == variable)
             }
-            Self::Adjusted { origin, .. } => *origin == mistake.origin,
-            Self::NotYet { .. } | Self::Unusable { .. } => false,
+            Self::Adjusted(own) => own.origin == mistake.origin,
+            Self::NotYet(_) | Self::Unusable(_) => false,
         }
     }
 }
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let f = &mut Printable(f);
-        match self {
-            Self::UnknownKey {
-                key,
-                origin,
-                suggestion,
-            } => {
-                write_key_and_origin(f, key, origin)?;
-                f.write_str("ignoring a key that the configuration format does not have")?;
-                write_suggestion(f, suggestion.as_deref())
+        let line = match self {
+            Self::UnknownKey(it) | Self::Unusable(it) | Self::Adjusted(it) => return it.fmt(f),
+            Self::UnknownVariable(variable, meant) => {
+                let (variable, meant) = (shown_name(variable), did_you_mean(meant.as_deref()));
+                format!("Ignoring unrecognized environment variable {variable}{meant}")
             }
-            Self::UnknownVariable {
-                variable,
-                suggestion,
-            } => {
-                f.write_str("Ignoring unrecognized environment variable ")?;
-                write_name(f, variable)?;
-                write_suggestion(f, suggestion.as_deref())
+            Self::NotYet(keys) => {
+                let keys: Vec<_> = keys.iter().map(|key| shown_name(key)).collect();
+                "these settings have no effect in this version: ".to_owned() + &keys.join(", ")
             }
-            Self::NotYet { keys } => {
-                f.write_str("these settings have no effect in this version: ")?;
-                for (index, key) in keys.iter().enumerate() {
-                    f.write_str(if index == 0 { "" } else { ", " })?;
-                    write_name(f, key)?;
-                }
-                Ok(())
-            }
-            Self::Unusable { mistake, instead } => {
-                mistake.write_reason(f)?;
-                write!(f, "; {instead}")?;
-                write_suggestion(f, mistake.suggestion.as_deref())
-            }
-            Self::Adjusted { key, origin, text } => {
-                write_key_and_origin(f, key, origin)?;
-                write_text(f, text)
-            }
-        }
+        };
+        write_escaped(f, &line)
     }
-}
-
-fn write_key_and_origin(f: &mut Printable<'_, '_>, key: &str, origin: &ValueOrigin) -> fmt::Result {
-    write_name(f, key)?;
-    match origin {
-        ValueOrigin::Line(line) => write!(f, " (line {line}): "),
-        ValueOrigin::Variable(variable) if variable != key => {
-            f.write_str(" (")?;
-            write_name(f, variable)?;
-            f.write_str("): ")
-        }
-        ValueOrigin::Variable(_) | ValueOrigin::BuiltIn => f.write_str(": "),
-    }
-}
-
-/// Writes a sentence, which may repeat a value.
-fn write_text(f: &mut Printable<'_, '_>, text: &str) -> fmt::Result {
-    for (index, word) in text.split(' ').enumerate() {
-        f.write_str(if index == 0 { "" } else { " " })?;
-        f.write_str(&without_password(word))?;
-    }
-    Ok(())
 }
 
 /// The value without passwords: addresses of all kinds are written with a password (`redis://user:password@host`) or
@@ -263,27 +177,31 @@ pub fn without_password(value: &str) -> Cow<'_, str> {
     format!("{scheme}{user}{location}{query}").into()
 }
 
-/// Writes a key or a variable, shortened if it is very long, and quoted if it has spaces or quotes. If the space after a
+/// A key or a variable, shortened if it is very long, and quoted if it has spaces or quotes. If the space after a
 /// colon is missing, the value is part of the key, and may be a secret.
-fn write_name(f: &mut Printable<'_, '_>, name: &str) -> fmt::Result {
+fn shown_name(name: &str) -> String {
     if let Some((name, _value)) = name.split_once(':') {
-        write_name(f, name)?;
-        return f.write_str(":... (a space is missing after the colon)");
+        return shown_name(name) + ":... (a space is missing after the colon)";
     }
+    let needs_quotes = name.contains(|c: char| c.is_whitespace() || "\"'".contains(c));
     match name.char_indices().nth(SHOWN_NAME_CHARS) {
-        Some((end, _)) => write!(f, "{}...", name.split_at(end).0),
-        None if name.contains(|c: char| c.is_whitespace() || "\"'".contains(c)) => {
-            write!(f, "\"{name}\"")
-        }
-        None => f.write_str(name),
+        Some((end, _)) => format!("{}...", name.split_at(end).0),
+        None if needs_quotes => format!("\"{name}\""),
+        None => name.to_owned(),
     }
 }
 
-fn write_suggestion(f: &mut Printable<'_, '_>, suggestion: Option<&str>) -> fmt::Result {
-    match suggestion {
-        Some(meant) => write!(f, "; did you mean {meant}?"),
-        None => Ok(()),
-    }
+fn shown_value(value: &str) -> String {
+    let value = without_password(value);
+    let shown: String = value.chars().take(SHOWN_VALUE_CHARS).collect();
+    let cut = if shown.len() < value.len() { "..." } else { "" };
+    format!("{shown:?}{cut} ")
+}
+
+/// The end of a message; empty without a suggestion.
+pub(crate) fn did_you_mean(meant: Option<&str>) -> String {
+    let question = |meant| format!("; did you mean {}?", without_password(meant));
+    meant.map(question).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `ui.oidc`: the login on the page at an OIDC provider. Roadstead's own.
+//! `ui.oidc`: single sign-on to the web UI with an OIDC provider. Roadstead's own.
 
 use std::path::PathBuf;
 

@@ -2,9 +2,7 @@
 
 use roadstead_oci::{GlobKind, Globs, Name, Tag, is_name_pattern};
 
-use crate::reader::texts;
-
-use crate::reader::SettingReader;
+use crate::reader::{SettingReader, texts};
 use crate::scalar::InvalidValue;
 
 /// The names that a pattern is for.
@@ -50,30 +48,21 @@ pub(crate) fn except(rule: &mut SettingReader<'_>, tags: &[String]) -> Vec<Strin
 
 /// Each doubtful pattern is a mistake.
 fn strict(rule: &mut SettingReader<'_>, key: &str, kind: PatternKind) -> Vec<String> {
-    texts(rule, key, |text| match kind.flaw(text) {
-        Some(reason) => Err(InvalidValue::new(reason)),
-        None => Ok(text.to_owned()),
-    })
+    texts(rule, key, |text| kind.parse(text, false))
 }
 
 /// `repositories` of a rule in `access`.
 pub(crate) fn of_access_rule(rule: &mut SettingReader<'_>) -> Vec<String> {
-    let texts = texts(
-        rule,
-        "repositories",
-        |text| match PatternKind::Repositories.flaw(text) {
-            Some(reason) if !is_name_pattern(text) => Err(InvalidValue::new(reason)),
-            _ => Ok(text.to_owned()),
-        },
-    );
+    let parse = |text: &str| PatternKind::Repositories.parse(text, is_name_pattern(text));
+    let texts = texts(rule, "repositories", parse);
     if texts.len() == rule.items("repositories").len() {
         check_repositories(rule, "repositories");
     }
     texts
 }
 
-/// The patterns as an author of regular expressions means them: `v.*` is `v**`. They match all that they match as they are
-/// written. Code that removes content keeps what either reading keeps.
+/// Widens patterns that may be meant as regular expressions: `v.*` becomes `v**`, which still matches all that `v.*` does.
+/// Code that removes content keeps an image if either the written or the widened pattern keeps it.
 pub fn as_expressions(patterns: &[String]) -> Vec<String> {
     let widened = |it: &String| without_expressions(it, "**");
     patterns.iter().map(widened).collect()
@@ -84,7 +73,7 @@ pub(crate) fn check_repositories(reader: &mut SettingReader<'_>, key: &str) {
     check(reader, key, PatternKind::Repositories);
 }
 
-/// A rule without one of its lists would mean another set of images.
+/// A mandatory list of patterns. An impossible character is a mistake; other flaws are doubtful, or cause a warning.
 fn required(
     rule: &mut SettingReader<'_>,
     key: &str,
@@ -95,10 +84,8 @@ fn required(
         rule.missing(key, &format!("write patterns, as in {example}"));
     }
     check(rule, key, kind);
-    texts(rule, key, |text| match kind.flaw(text) {
-        Some(reason) if !text.chars().all(|c| kind.allows(c)) => Err(InvalidValue::new(reason)),
-        _ => Ok(text.to_owned()),
-    })
+    let parse = |text: &str| kind.parse(text, text.chars().all(|c| kind.allows(c)));
+    texts(rule, key, parse)
 }
 
 fn check(reader: &mut SettingReader<'_>, key: &str, kind: PatternKind) {
@@ -118,6 +105,13 @@ fn check(reader: &mut SettingReader<'_>, key: &str, kind: PatternKind) {
 }
 
 impl PatternKind {
+    fn parse(self, pattern: &str, may_have_flaw: bool) -> Result<String, InvalidValue> {
+        match self.flaw(pattern) {
+            Some(reason) if !may_have_flaw => Err(InvalidValue::new(reason)),
+            _ => Ok(pattern.to_owned()),
+        }
+    }
+
     fn allows(self, c: char) -> bool {
         let is_of_kind = match self {
             Self::Repositories => c.is_ascii_lowercase() || c == '/',
@@ -126,7 +120,7 @@ impl PatternKind {
         is_of_kind || c.is_ascii_digit() || matches!(c, '.' | '_' | '-' | '*')
     }
 
-    /// A letter fits everywhere in a name, so no other text in the place of the stars makes a valid one if it does not.
+    /// Whether any valid name matches. Trying one letter for each star is enough, since a letter is valid everywhere.
     fn can_match(self, pattern: &str) -> bool {
         let name = pattern.replace('*', "a");
         match self {
@@ -169,7 +163,7 @@ impl PatternKind {
         ))
     }
 
-    /// The pattern without the habits of regular expressions and of paths.
+    /// The pattern that was probably meant by one in the syntax of a regular expression (`^v.+$`) or a path (`/team/`).
     fn corrected(self, pattern: &str) -> String {
         let pattern = pattern.trim().trim_start_matches('^').trim_end_matches('$');
         let pattern = pattern.replace(".+", ".*").replace("\\.", ".");

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::findings::Findings;
-use crate::mistake::{Mistake, ValueOrigin, Warning};
+use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::scalar::{self, InvalidValue};
 use crate::schema;
 use crate::secret::Secret;
-use crate::suspect::{StrictSection, SuspectSetting};
+use crate::suspect::StrictSection;
 
-/// Bytes of a key at least: a client that reaches a port can guess short ones.
+/// The minimum length of a shared secret, in bytes: a client that reaches a port can guess short ones.
 const SHORTEST_SECRET: usize = 16;
 
 /// Parses the text of a setting.
@@ -44,7 +44,7 @@ impl<'a> SettingReader<'a> {
         }
     }
 
-    /// The result of `read` if nothing is set under this key, so that each default stands once: where its key is read.
+    /// Runs `read` on an empty section, which yields its defaults. So each default is written once, where its key is read.
     pub(crate) fn defaults<T>(key: &str, read: impl FnOnce(&mut SettingReader<'_>) -> T) -> T {
         read(&mut SettingReader {
             node: None,
@@ -55,9 +55,13 @@ impl<'a> SettingReader<'a> {
 
     /// A reader of the map under this key.
     pub(crate) fn below(&mut self, key: &str) -> SettingReader<'_> {
+        self.of(self.node(key), self.full(key))
+    }
+
+    fn of<'b>(&'b mut self, node: Option<&'b ConfigNode>, key: String) -> SettingReader<'b> {
         SettingReader {
-            node: self.node(key),
-            key: self.full(key),
+            node,
+            key,
             findings: self.findings,
         }
     }
@@ -71,13 +75,7 @@ impl<'a> SettingReader<'a> {
         let full = self.full(key);
         let items = self.items(key).iter().enumerate();
         items
-            .filter_map(|(index, item)| {
-                read(&mut SettingReader {
-                    node: Some(item),
-                    key: format!("{full}[{index}]"),
-                    findings: self.findings,
-                })
-            })
+            .filter_map(|(index, item)| read(&mut self.of(Some(item), format!("{full}[{index}]"))))
             .collect()
     }
 
@@ -90,14 +88,7 @@ impl<'a> SettingReader<'a> {
         let full = self.full(key);
         let entries = self.entries(key).iter();
         entries
-            .map(|(name, value)| {
-                let mut reader = SettingReader {
-                    node: Some(value),
-                    key: format!("{full}.{name}"),
-                    findings: self.findings,
-                };
-                read(name, &mut reader)
-            })
+            .map(|(name, value)| read(name, &mut self.of(Some(value), format!("{full}.{name}"))))
             .collect()
     }
 
@@ -144,8 +135,7 @@ impl<'a> SettingReader<'a> {
             "{} is read, but has no line in the table",
             self.full(key)
         );
-        let start = self.node?;
-        key.split('.').try_fold(start, ConfigNode::get)
+        self.node?.at(key)
     }
 
     /// The parsed value of a key; `None` if it is absent, empty or invalid.
@@ -168,7 +158,12 @@ impl<'a> SettingReader<'a> {
         self.read_or(key, scalar::boolean, false)
     }
 
-    /// The meaning of one of these words.
+    /// A boolean of a storage driver, which may also be written as Go reads it: `1`, `t`.
+    pub(crate) fn driver_flag(&mut self, key: &str, default: bool) -> bool {
+        self.read_or(key, scalar::driver_boolean, default)
+    }
+
+    /// The value that the table `words` gives to the word under this key.
     pub(crate) fn choice<T: Copy>(&mut self, key: &str, words: &[(&'static str, T)]) -> Option<T> {
         self.read(key, |text| scalar::one_of(text, words))
     }
@@ -228,15 +223,10 @@ impl<'a> SettingReader<'a> {
     /// is a warning in other sections.
     pub(crate) fn suspect(&mut self, found: &LocatedText<'_>, reason: impl Into<String>) {
         let mistake = found.mistake(InvalidValue::new(reason));
+        let instead = "it is used as it is written";
         match StrictSection::of(&found.key) {
-            Some(section) => self
-                .findings
-                .suspects
-                .push(SuspectSetting::new(section, mistake)),
-            None => self.findings.warnings.push(Warning::Unusable {
-                mistake,
-                instead: "it is used as it is written".to_owned(),
-            }),
+            Some(section) => self.findings.suspects.push((section, mistake)),
+            None => self.findings.warnings.push(mistake.tolerated(instead)),
         }
     }
 
@@ -367,16 +357,8 @@ impl<'a> SettingReader<'a> {
 
     /// The origin of a key, or of the nearest map above it that exists.
     fn origin(&self, key: &str) -> ValueOrigin {
-        let mut node = self.node;
-        let mut origin = node.map_or(ValueOrigin::BuiltIn, |node| node.origin.clone());
-        for name in key.split('.').filter(|name| !name.is_empty()) {
-            node = node.and_then(|node| node.get(name));
-            match node {
-                Some(node) => origin = node.origin.clone(),
-                None => break,
-            }
-        }
-        origin
+        let nearest = self.node.map(|node| node.along(key).last().unwrap_or(node));
+        nearest.map_or(ValueOrigin::BuiltIn, |node| node.origin.clone())
     }
 
     /// The path of a key from the root.
@@ -391,12 +373,10 @@ impl<'a> SettingReader<'a> {
 impl LocatedText<'_> {
     /// Reports the text as a mistake, or as a warning if it is tolerated.
     pub(crate) fn report(&self, invalid: InvalidValue, findings: &mut Findings) {
-        let instead = invalid.instead.map(str::to_owned);
+        let instead = invalid.instead;
         let mistake = self.mistake(invalid);
         match instead {
-            Some(instead) => findings
-                .warnings
-                .push(Warning::Unusable { mistake, instead }),
+            Some(instead) => findings.warnings.push(mistake.tolerated(instead)),
             None => findings.mistakes.push(mistake),
         }
     }
@@ -436,7 +416,7 @@ pub(crate) fn long_period(text: &str) -> Result<Duration, InvalidValue> {
     })
 }
 
-/// The texts of a list. An empty text is a mistake: without it the rule would mean something else.
+/// A list in a rule. Unlike in [`SettingReader::list`], an empty item is a mistake: skipping it would change the rule.
 pub(crate) fn texts<T>(
     reader: &mut SettingReader<'_>,
     key: &str,

@@ -10,10 +10,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address::HostPort;
-use crate::scalar::timeout;
-
 use crate::reader::SettingReader;
-use crate::scalar::{self, InvalidValue};
+use crate::scalar::{self, InvalidValue, timeout};
 use crate::secret::Secret;
 
 use self::address::RedisLogin;
@@ -141,13 +139,11 @@ impl RedisSettings {
                 password: redis.secret("password").or(login.credentials.password),
             },
             tls: tls.or_else(|| login.tls.then(RedisTls::default)),
-
             timeouts,
             reads_from_replicas: redis.flag("readonly")
                 | redis.flag("routebylatency")
                 | redis.flag("routerandomly"),
             identity: identity(redis),
-
             servers,
         }
     }
@@ -174,21 +170,17 @@ fn servers(redis: &mut SettingReader<'_>) -> Option<(RedisServers, RedisLogin)> 
     if read.is_empty() && redis.is_set("") && !has_address(redis) {
         redis.warning("", "has no effect without redis.addrs");
     }
-    let addrs = read.iter().map(|address| address.server.clone()).collect();
-    let login = read.into_iter().next()?.login;
-    if let Some(master) = master {
-        let servers = RedisServers::Sentinel {
+    let mut addrs: Vec<_> = read.iter().map(|address| address.server.clone()).collect();
+    let servers = match master {
+        Some(master) => RedisServers::Sentinel {
             master,
             sentinels: addrs,
             credentials,
-        };
-        return Some((servers, login));
-    }
-    let servers = match <[HostPort; 1]>::try_from(addrs) {
-        Ok([addr]) => RedisServers::Single(addr),
-        Err(addrs) => RedisServers::Cluster(addrs),
+        },
+        None if addrs.len() == 1 => RedisServers::Single(addrs.pop()?),
+        None => RedisServers::Cluster(addrs),
     };
-    Some((servers, login))
+    Some((servers, read.into_iter().next()?.login))
 }
 
 /// Whether there is an address, valid or not.

@@ -17,7 +17,7 @@ const COMPARISON_INTERVAL: Duration = Duration::from_hours(24);
 /// A listing is the only way to learn of another registry's pushes, and costs it a request for each tag.
 const LISTING_INTERVAL: Duration = Duration::from_mins(10);
 
-/// Some hundred megabytes of memory.
+/// So many records take some hundred megabytes of memory.
 const MAX_RECORDS: usize = 1_000_000;
 
 /// As a label of a host name: the names of sites are labels of metrics and parts of paths.
@@ -159,7 +159,7 @@ impl PeerSettings {
         let example = "write the peer's URL, such as https://us.registry.example";
         let remote_url = peer.required("remoteurl", example, url::parse);
         let bandwidth = peer.read("bandwidth", bytes_per_second);
-        let remote = MirrorSettings::read_peer(peer, remote_url, bandwidth);
+        let remote = MirrorSettings::read_connection(peer, remote_url, bandwidth);
         let interval = peer.read("interval", period);
         let tokens = peer.flag("tokens");
         let account = peer.text("account");
@@ -242,31 +242,22 @@ impl PullRule {
 
 /// Makes mistakes of the section's unknown keys: without its `prefix` or `tags`, a rule would replace other tags than meant.
 pub(crate) fn refuse_unknown_keys(findings: &mut Findings) {
-    let Findings {
-        warnings,
-        mistakes,
-        anchor_holders,
-        ..
-    } = findings;
-    warnings.retain(|warning| {
-        let (mistake, suggestion) = match warning {
-            Warning::UnknownKey {
-                key,
-                origin,
-                suggestion,
-            } if key.starts_with("replication.") && !anchor_holders.contains(key) => {
-                (Mistake::new(key, origin.clone(), remedy(key)), suggestion)
-            }
-            Warning::UnknownVariable {
-                variable,
-                suggestion,
-            } if variable.starts_with("REGISTRY_REPLICATION_PEERS_") => {
+    findings.warnings.retain(|warning| {
+        let mistake = match warning {
+            Warning::UnknownKey(it) if findings.anchor_holders.contains(&it.key) => return true,
+            Warning::UnknownKey(it) if it.key.starts_with("replication.") => Mistake {
+                reason: remedy(&it.key).to_owned(),
+                ..it.clone()
+            },
+            Warning::UnknownVariable(name, meant)
+                if name.starts_with("REGISTRY_REPLICATION_PEERS_") =>
+            {
                 let reason = "is not a setting; correct or remove the variable";
-                (Mistake::of_variable(variable, reason), suggestion)
+                Mistake::of_variable(name, reason).suggest(meant.clone())
             }
             _ => return true,
         };
-        mistakes.push(mistake.suggest(suggestion.clone()));
+        findings.mistakes.push(mistake);
         false
     });
 }

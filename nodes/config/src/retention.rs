@@ -100,7 +100,7 @@ impl RetentionSettings {
         })
     }
 
-    /// In the place of a doubtful section. It removes no tag, and protects images in use from the garbage collection in
+    /// The settings that replace a doubtful section. This removes no tag, and protects images in use from the garbage collection in
     /// every repository that the section may have meant.
     pub(crate) fn keeping_all(doubtful: Option<Self>) -> Self {
         let (undo, in_use) = doubtful.map_or((UNDO, IN_USE), |it| (it.undo, it.in_use));

@@ -1,7 +1,6 @@
 //! `storage.s3`: a bucket.
 
-use crate::reader::SettingReader;
-use crate::reader::root_prefix;
+use crate::reader::{SettingReader, root_prefix};
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
 
@@ -142,23 +141,22 @@ impl S3Settings {
                 "write it, or regionendpoint for a store that is not Amazon's",
             );
         }
-        if !flag(s3, "v4auth", true) {
+        if !s3.driver_flag("v4auth", true) {
             let text = "has no effect: requests are always signed by version 4";
             s3.warning("v4auth", text);
         }
         let redirect_endpoint = s3.read("redirectendpoint", redirect_endpoint);
         let winner = match (&endpoint, &redirect_endpoint) {
             (Some(_), _) => Some("with regionendpoint"),
-            (None, redirect) => redirect
-                .as_ref()
-                .map(|_| "on redirects to redirectendpoint"),
+            (None, Some(_)) => Some("on redirects to redirectendpoint"),
+            (None, None) => None,
         };
         let path_style = endpoint.as_deref().is_some_and(wants_path_style);
         Self {
-            force_path_style: flag(s3, "forcepathstyle", path_style),
+            force_path_style: s3.driver_flag("forcepathstyle", path_style),
             root: root_prefix(s3),
             credentials: credentials(s3),
-            skip_verify: flag(s3, "skipverify", false),
+            skip_verify: s3.driver_flag("skipverify", false),
             encryption: encryption(s3),
             storage_class: storage_class(s3),
             object_acl: s3
@@ -193,13 +191,9 @@ impl S3Parts {
     }
 }
 
-fn flag(s3: &mut SettingReader<'_>, key: &str, default: bool) -> bool {
-    s3.read(key, scalar::driver_boolean).unwrap_or(default)
-}
-
-/// A variant of Amazon's endpoints. `winner` names the endpoint that takes its place.
+/// Reads a switch such as `accelerate`. Warns if a configured endpoint, which `winner` names, overrides it.
 fn variant(s3: &mut SettingReader<'_>, key: &str, winner: Option<&str>) -> bool {
-    let is_on = flag(s3, key, false);
+    let is_on = s3.driver_flag(key, false);
     if let Some(winner) = winner.filter(|_| is_on) {
         s3.warning(
             key,
@@ -236,8 +230,8 @@ fn endpoint(s3: &mut SettingReader<'_>) -> Option<String> {
     endpoint
 }
 
-/// Whether the bucket is part of the path, if `forcepathstyle` is not set. Release 2 assumed so for every endpoint;
-/// release 3 needs the setting. Only these stores demand it in the host name.
+/// Whether the bucket is part of the path, if `forcepathstyle` is not set. The CNCF registry 2 assumed so for every
+/// endpoint, and 3 needs the setting. Only Amazon's and Alibaba's stores demand the bucket in the host name.
 fn wants_path_style(endpoint: &str) -> bool {
     let (_, host) = endpoint.split_once("://").unwrap_or(("", endpoint));
     let host = host.split(['/', ':']).next().unwrap_or_default();
@@ -272,7 +266,7 @@ fn credentials(s3: &mut SettingReader<'_>) -> Option<S3Credentials> {
 }
 
 fn encryption(s3: &mut SettingReader<'_>) -> S3Encryption {
-    let encrypt = flag(s3, "encrypt", false);
+    let encrypt = s3.driver_flag("encrypt", false);
     match s3.text("keyid") {
         Some(key) if encrypt => S3Encryption::Kms(key),
         None if encrypt => S3Encryption::Aes256,

@@ -161,14 +161,15 @@ pub(crate) struct UnknownPath {
     /// The index of that part.
     pub(crate) at: usize,
     pub(crate) reason: UnknownPathReason,
+    /// The known name that is most like that part.
+    pub(crate) nearest: Option<&'static str>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum UnknownPathReason {
-    /// There is no such name; the nearest one is this.
-    Unknown(Option<&'static str>),
-    /// There is no such alternative; the nearest one is this.
-    UnknownKind(&'static str, Option<&'static str>),
+    Unknown,
+    /// There is no alternative of this kind, such as a storage driver, with that name.
+    UnknownKind(&'static str),
     /// A number is needed, as the index of a list.
     NotAnIndex,
 }
@@ -178,21 +179,23 @@ pub(crate) fn follow(segments: &[String]) -> Result<VariableTarget, UnknownPath>
     let mut level = &*ROOT;
     let mut steps = Vec::with_capacity(segments.len());
     for (at, segment) in segments.iter().enumerate() {
+        let unknown = move || UnknownPath {
+            at,
+            reason: match level.status {
+                _ if level.item.is_some() => UnknownPathReason::NotAnIndex,
+                Some(Status::Kinds(sort)) => UnknownPathReason::UnknownKind(sort),
+                _ => UnknownPathReason::Unknown,
+            },
+            nearest: level.nearest(segment),
+        };
         if level.free {
             steps.push(PathStep::Free(segment.clone()));
         } else if let Some(item) = &level.item {
-            let index = segment.parse().map_err(|_not_a_number| UnknownPath {
-                at,
-                reason: UnknownPathReason::NotAnIndex,
-            })?;
+            let index = segment.parse().map_err(|_not_a_number| unknown())?;
             steps.push(PathStep::Index(index));
             level = item;
         } else {
-            let reason = || level.unknown_reason(segment);
-            level = level.child(segment).ok_or_else(|| UnknownPath {
-                at,
-                reason: reason(),
-            })?;
+            level = level.child(segment).ok_or_else(unknown)?;
             steps.push(PathStep::Key(segment.clone()));
         }
     }
@@ -203,8 +206,8 @@ pub(crate) fn follow(segments: &[String]) -> Result<VariableTarget, UnknownPath>
     })
 }
 
-/// The parts of a variable's name, with each name of the format in one piece: `azure`, `max`, `retries` is `azure`,
-/// `max_retries`. A name that is the operator's, and has a single value, takes all parts that are left.
+/// Joins the parts of a variable's name where the key itself has an underscore: `azure`, `max`, `retries` becomes `azure`,
+/// `max_retries`. In a map of single values whose names the operator chooses, all remaining parts are one name.
 pub(crate) fn join_names(parts: &[String]) -> Vec<String> {
     let (mut level, mut key, mut rest) = (&*ROOT, Vec::with_capacity(parts.len()), parts);
     while !rest.is_empty() {
@@ -327,8 +330,8 @@ impl KeyLevel {
         }
     }
 
-    /// The node of a key with these parts. A name that is the operator's may hold dots, and then takes several parts: as
-    /// few as possible.
+    /// The node of a key that was split at its dots. A name that the operator chooses, such as `docker.io`, may span several
+    /// parts; the shortest match wins.
     fn find(&self, names: &[&str]) -> Option<&Self> {
         let Some((name, rest)) = names.split_first() else {
             return Some(self);
@@ -363,13 +366,6 @@ impl KeyLevel {
 
     pub(crate) fn nearest(&self, name: &str) -> Option<&'static str> {
         suggest::nearest(name, self.names.keys().copied())
-    }
-
-    fn unknown_reason(&self, name: &str) -> UnknownPathReason {
-        match self.status {
-            Some(Status::Kinds(sort)) => UnknownPathReason::UnknownKind(sort, self.nearest(name)),
-            _ => UnknownPathReason::Unknown(self.nearest(name)),
-        }
     }
 
     fn children(&self) -> impl Iterator<Item = &Self> {

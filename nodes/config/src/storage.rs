@@ -6,10 +6,9 @@ use std::time::Duration;
 use crate::azure::AzureSettings;
 use crate::disk_cache::DiskCacheSettings;
 use crate::gcs::GcsSettings;
-use crate::mistake::ValueOrigin;
+use crate::mistake::{ValueOrigin, did_you_mean};
 use crate::reader::SettingReader;
 use crate::s3::S3Settings;
-
 use crate::{scalar, suggest};
 
 /// Keys under `storage` that are no drivers.
@@ -100,19 +99,13 @@ impl StorageSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>, root: Option<PathBuf>) -> Self {
         let root = root.unwrap_or_else(|| PathBuf::from(DEFAULT_ROOT));
         let driver = driver(reader, root);
+        let is_local = matches!(driver, DriverKind::Filesystem { .. } | DriverKind::InMemory);
         Self {
-            disk_cache: DiskCacheSettings::read(
-                reader,
-                matches!(driver, DriverKind::Filesystem { .. } | DriverKind::InMemory),
-            ),
+            disk_cache: DiskCacheSettings::read(reader, is_local),
             driver,
             delete_enabled: reader.flag("storage.delete.enabled"),
             read_only: reader.flag("storage.maintenance.readonly.enabled"),
-            redirect_disabled: reader.read_or(
-                "storage.redirect.disable",
-                scalar::driver_boolean,
-                false,
-            ),
+            redirect_disabled: reader.driver_flag("storage.redirect.disable", false),
             upload_purging: UploadPurging::read(reader),
             cache: CacheKind::read(reader),
         }
@@ -191,12 +184,8 @@ impl CacheKind {
     fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let cache = &mut reader.below("storage.cache");
         let size = cache.read("blobdescriptorsize", scalar::count);
-        let is_new = cache.is_set("blobdescriptor");
-        let key = if is_new {
-            "blobdescriptor"
-        } else {
-            "layerinfo"
-        };
+        let mut keys = ["blobdescriptor", "layerinfo"].into_iter();
+        let key = keys.find(|key| cache.is_set(key))?;
         match cache.text(key)?.as_str() {
             "inmemory" => Some(Self::InMemory {
                 size: Some(size.unwrap_or(CACHE_SIZE)).filter(|size| *size > 0),
@@ -204,9 +193,7 @@ impl CacheKind {
             "redis" => Some(Self::Redis),
             other => {
                 // As in the CNCF registry: a registry without a cache is slower, and correct.
-                let meant = suggest::nearest(other, CACHES.iter().copied());
-                let meant =
-                    meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
+                let meant = did_you_mean(suggest::nearest(other, CACHES.iter().copied()));
                 cache.warning(key, format!("unknown cache; none is used{meant}"));
                 None
             }

@@ -78,7 +78,7 @@ pub struct SuspectSetting {
     pub(crate) mistake: Mistake,
 }
 
-/// Without the line, which changes with edits of other sections.
+/// Ignores the line number, which changes with edits of other sections.
 impl PartialEq for SuspectSetting {
     fn eq(&self, other: &Self) -> bool {
         (self.section, &self.mistake.key) == (other.section, &other.mistake.key)
@@ -86,14 +86,6 @@ impl PartialEq for SuspectSetting {
 }
 
 impl SuspectSetting {
-    pub(crate) fn new(section: StrictSection, mistake: Mistake) -> Self {
-        Self {
-            section,
-            mirror: None,
-            mistake,
-        }
-    }
-
     /// The key of the section that is switched off.
     pub fn section(&self) -> &'static str {
         self.section.key()
@@ -102,53 +94,53 @@ impl SuspectSetting {
 
 impl fmt::Display for SuspectSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.section, &self.mirror) {
-            (StrictSection::Retention, _) => f.write_str("retention removes nothing"),
+        let consequence: &str = match (self.section, &self.mirror) {
+            (StrictSection::Retention, _) => "retention removes nothing",
             (StrictSection::Immutable, _) => {
-                f.write_str("immutable may not protect all tags, and retention removes nothing")
+                "immutable may not protect all tags, and retention removes nothing"
             }
             (StrictSection::Gc | StrictSection::History, _) => {
-                f.write_str("the garbage collection removes nothing")
+                "the garbage collection removes nothing"
             }
-            (StrictSection::UploadPurging, _) => f.write_str("the upload purge removes nothing"),
-            (StrictSection::Proxy, _) => f.write_str("the pull-through cache removes nothing"),
-            (StrictSection::Mirrors, Some(name)) => {
-                write!(f, "the mirror {name} removes nothing")
-            }
-            (StrictSection::Mirrors, None) => f.write_str("the mirrors remove nothing"),
-            (StrictSection::Auth, _) => f.write_str("authentication is off"),
-            (StrictSection::Access, _) => f.write_str("clients may have too many rights"),
-            (StrictSection::Protection(label), _) => {
-                write!(f, "{label} is not in force as written")
-            }
-        }?;
-        write!(f, " because of a doubtful setting: {}", self.mistake)
+            (StrictSection::UploadPurging, _) => "the upload purge removes nothing",
+            (StrictSection::Proxy, _) => "the pull-through cache removes nothing",
+            (StrictSection::Mirrors, Some(name)) => &format!("the mirror {name} removes nothing"),
+            (StrictSection::Mirrors, None) => "the mirrors remove nothing",
+            (StrictSection::Auth, _) => "authentication is off",
+            (StrictSection::Access, _) => "clients may have too many rights",
+            (StrictSection::Protection(label), _) => &format!("{label} is not in force as written"),
+        };
+        let mistake = &self.mistake;
+        write!(f, "{consequence} because of a doubtful setting: {mistake}")
     }
 }
 
-/// The doubtful settings of a configuration. Its sections schedule no removal already; code that removes on request
-/// asks here for the reason to refuse.
+/// The doubtful settings of a configuration. Loading has switched off the scheduled removals of their sections. Code
+/// that removes content on an operator's request asks here whether it must refuse.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SuspectSettings(Vec<SuspectSetting>);
 
 impl SuspectSettings {
     /// Keeps each setting once, with the mirror that it concerns.
     pub(crate) fn new(
-        mut suspects: Vec<SuspectSetting>,
+        mut suspects: Vec<(StrictSection, Mistake)>,
         has_proxy: bool,
         mirrors: &[Name],
     ) -> Self {
         let mut seen = HashSet::new();
-        suspects.retain(|it| seen.insert((it.section, it.mistake.key.clone())));
+        suspects.retain(|(section, it)| seen.insert((*section, it.key.clone())));
         // Templates write `proxy` with empty values where no cache is wanted.
-        suspects.retain(|it| has_proxy || !is_within(&it.mistake.key, "proxy"));
-        for suspect in &mut suspects {
-            let names = mirrors.iter();
-            let names =
-                names.filter(|name| is_within(&suspect.mistake.key, &format!("mirrors.{name}")));
-            suspect.mirror = names.max_by_key(|name| name.as_str().len()).cloned();
-        }
-        Self(suspects)
+        suspects.retain(|(_, it)| has_proxy || !is_within(&it.key, "proxy"));
+        let suspects = suspects.into_iter().map(|(section, mistake)| {
+            let has_key = |name: &&Name| is_within(&mistake.key, &format!("mirrors.{name}"));
+            let names = mirrors.iter().filter(has_key);
+            SuspectSetting {
+                section,
+                mirror: names.max_by_key(|name| name.as_str().len()).cloned(),
+                mistake,
+            }
+        });
+        Self(suspects.collect())
     }
 
     /// In the order in which they were found.
@@ -169,7 +161,7 @@ impl SuspectSettings {
             })
     }
 
-    /// Those of `access`, which a reload may change.
+    /// The doubtful settings of `access`, which a reload may change.
     pub fn of_access(&self) -> impl Iterator<Item = &SuspectSetting> {
         self.0
             .iter()
@@ -210,7 +202,7 @@ impl SuspectSettings {
         Some(texts.join("; also "))
     }
 
-    /// These mistakes, and the doubtful settings that they do not name.
+    /// Appends the doubtful settings to these mistakes, except for keys that have a mistake already.
     pub(crate) fn after(&self, mut mistakes: Vec<Mistake>) -> Vec<Mistake> {
         let mut named: HashSet<String> = mistakes.iter().map(|it| it.key.clone()).collect();
         let suspects = self.0.iter().map(|it| it.mistake.clone());

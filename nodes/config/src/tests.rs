@@ -74,7 +74,7 @@ fn variables_work_without_a_file() {
         RequestLimits {
             manifest_size: 1000,
             body_idle: Duration::from_secs(10),
-            ..RequestLimits::default()
+            ..Config::default().limits
         }
     );
 }

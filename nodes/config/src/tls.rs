@@ -25,8 +25,8 @@ pub struct TlsSettings {
     /// `minimumtls` (`tls1.2`, `tls1.3`): 1.0 and 1.1 are not supported. Default: `tls1.2`.
     pub minimum: TlsVersion,
     /// `ciphersuites` (list of words): TLS 1.2 suites, by Go's names. Those of 1.3 are always on; weak ones are ignored
-    /// with a warning. Default: all. Preferred ones first.
-    pub cipher_suites: Vec<CipherSuite>,
+    /// with a warning. Default: all. The field has the supported suites of TLS 1.2, by their names at IANA.
+    pub cipher_suites: Vec<&'static str>,
     /// `kernel` (boolean): [the kernel encrypts](tls.md#kernel-tls), if it can. Default: false. Under `http.tls` only.
     pub in_kernel: bool,
 }
@@ -75,61 +75,23 @@ pub enum TlsVersion {
     Tls13,
 }
 
-/// The supported cipher suites: the three of TLS 1.3, and the six of TLS 1.2 with forward secrecy and authenticated
-/// encryption.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are self-explanatory")]
-pub enum CipherSuite {
-    EcdheEcdsaAes128GcmSha256,
-    EcdheRsaAes128GcmSha256,
-    EcdheEcdsaAes256GcmSha384,
-    EcdheRsaAes256GcmSha384,
-    EcdheEcdsaChacha20Poly1305,
-    EcdheRsaChacha20Poly1305,
-    Aes128GcmSha256,
-    Aes256GcmSha384,
-    Chacha20Poly1305,
-}
+/// The supported cipher suites of TLS 1.2: those with forward secrecy and authenticated encryption.
+const SUITES: &[&str] = &[
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+];
 
-use CipherSuite as Suite;
-
-/// The suites with their names in Go. If a suite has two names, the first is printed.
-const SUITES: &[(&str, Suite)] = &[
-    (
-        "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
-        Suite::EcdheEcdsaAes128GcmSha256,
-    ),
-    (
-        "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
-        Suite::EcdheRsaAes128GcmSha256,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-        Suite::EcdheEcdsaAes256GcmSha384,
-    ),
-    (
-        "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
-        Suite::EcdheRsaAes256GcmSha384,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
-        Suite::EcdheEcdsaChacha20Poly1305,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
-        Suite::EcdheEcdsaChacha20Poly1305,
-    ),
-    (
-        "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
-        Suite::EcdheRsaChacha20Poly1305,
-    ),
-    (
-        "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
-        Suite::EcdheRsaChacha20Poly1305,
-    ),
-    ("TLS_AES_128_GCM_SHA256", Suite::Aes128GcmSha256),
-    ("TLS_AES_256_GCM_SHA384", Suite::Aes256GcmSha384),
-    ("TLS_CHACHA20_POLY1305_SHA256", Suite::Chacha20Poly1305),
+/// Also accepted: Go's names for two of those without their `_SHA256`, and the suites of TLS 1.3.
+const OTHER_NAMES: &[&str] = &[
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_AES_256_GCM_SHA384",
+    "TLS_CHACHA20_POLY1305_SHA256",
 ];
 
 /// Suites of Go that are not supported: without forward secrecy, or with CBC, RC4 or 3DES.
@@ -177,42 +139,6 @@ impl ClientAuth {
     }
 }
 
-impl CipherSuite {
-    /// All suites, preferred ones first.
-    pub const ALL: [Self; 9] = [
-        Self::Aes128GcmSha256,
-        Self::Aes256GcmSha384,
-        Self::Chacha20Poly1305,
-        Self::EcdheEcdsaAes128GcmSha256,
-        Self::EcdheRsaAes128GcmSha256,
-        Self::EcdheEcdsaAes256GcmSha384,
-        Self::EcdheRsaAes256GcmSha384,
-        Self::EcdheEcdsaChacha20Poly1305,
-        Self::EcdheRsaChacha20Poly1305,
-    ];
-
-    /// The name in Go and in IANA's registry.
-    pub fn name(self) -> &'static str {
-        let row = SUITES.iter().find(|(_, suite)| *suite == self);
-        row.map_or("", |(name, _)| name)
-    }
-
-    /// The version of the suite. No suite belongs to both.
-    pub fn version(self) -> TlsVersion {
-        match self {
-            Self::Aes128GcmSha256 | Self::Aes256GcmSha384 | Self::Chacha20Poly1305 => {
-                TlsVersion::Tls13
-            }
-            Self::EcdheEcdsaAes128GcmSha256
-            | Self::EcdheRsaAes128GcmSha256
-            | Self::EcdheEcdsaAes256GcmSha384
-            | Self::EcdheRsaAes256GcmSha384
-            | Self::EcdheEcdsaChacha20Poly1305
-            | Self::EcdheRsaChacha20Poly1305 => TlsVersion::Tls12,
-        }
-    }
-}
-
 impl TlsSettings {
     /// Settings with a source of the certificate and defaults.
     pub fn new(identity: CertificateSource) -> Self {
@@ -220,7 +146,7 @@ impl TlsSettings {
             identity,
             clients: None,
             minimum: TlsVersion::default(),
-            cipher_suites: CipherSuite::ALL.to_vec(),
+            cipher_suites: SUITES.to_vec(),
             // Whether it is faster depends on kernel, processor and network card.
             in_kernel: false,
         }
@@ -293,39 +219,30 @@ fn clients(tls: &mut SettingReader<'_>) -> Option<ClientCertificates> {
 }
 
 /// As in the CNCF registry, the list concerns TLS 1.2; the suites of TLS 1.3 are always offered.
-fn cipher_suites(tls: &mut SettingReader<'_>, minimum: TlsVersion) -> Vec<CipherSuite> {
-    let listed = tls.list("ciphersuites", |text| {
-        Ok((text.to_owned(), cipher_suite(text)?))
-    });
+fn cipher_suites(tls: &mut SettingReader<'_>, minimum: TlsVersion) -> Vec<&'static str> {
+    let listed = tls.list("ciphersuites", cipher_suite);
     if !tls.is_set("ciphersuites") {
-        return CipherSuite::ALL.to_vec();
+        return SUITES.to_vec();
     }
     if minimum == TlsVersion::Tls13 {
         tls.warning("ciphersuites", "has no effect on TLS 1.3");
     }
-    let weak = listed.iter().filter(|(_, suite)| suite.is_none());
-    let weak: Vec<&str> = weak.map(|(name, _)| name.as_str()).collect();
+    let mut weak = listed.clone();
+    weak.retain(|name| WEAK.contains(name));
     if !weak.is_empty() {
         let text = format!("too weak and not supported: {}", weak.join(", "));
         tls.warning("ciphersuites", text);
     }
-    let newest = |suite: &CipherSuite| suite.version() == TlsVersion::Tls13;
-    let always = CipherSuite::ALL.into_iter().filter(newest);
-    let chosen = listed.into_iter().filter_map(|(_, suite)| suite);
-    always
-        .chain(chosen.filter(|suite| !newest(suite)))
-        .collect()
+    let is_listed = |suite: &&str| listed.iter().any(|name| suite.starts_with(name));
+    SUITES.iter().copied().filter(is_listed).collect()
 }
 
-/// The suite; `None` for a known suite that is not supported.
-fn cipher_suite(text: &str) -> Result<Option<CipherSuite>, InvalidValue> {
-    if let Some((_, suite)) = SUITES.iter().find(|(name, _)| *name == text) {
-        return Ok(Some(*suite));
+/// The name of a known suite, supported or not.
+fn cipher_suite(text: &str) -> Result<&'static str, InvalidValue> {
+    let known = [SUITES, OTHER_NAMES].concat();
+    if let Some(&name) = known.iter().chain(WEAK).find(|name| **name == text) {
+        return Ok(name);
     }
-    if WEAK.contains(&text) {
-        return Ok(None);
-    }
-    let known = SUITES.iter().map(|(name, _)| *name);
     let meant = suggest::nearest(text, known).map(str::to_owned);
     Err(InvalidValue::new("is not a cipher suite").suggest(meant))
 }

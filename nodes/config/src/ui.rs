@@ -1,4 +1,4 @@
-//! `ui`: the page for browsers. Roadstead's own.
+//! `ui`: the web UI. Roadstead's own.
 
 use crate::oidc::OidcSettings;
 use crate::reader::SettingReader;
@@ -10,12 +10,6 @@ pub struct UiSettings {
     /// `enabled` (boolean): whether `/ui/` answers. Default: true. It shows nothing that the API does not.
     pub enabled: bool,
     pub oidc: Option<OidcSettings>,
-}
-
-impl Default for UiSettings {
-    fn default() -> Self {
-        SettingReader::defaults("", Self::read)
-    }
 }
 
 impl UiSettings {

@@ -1,6 +1,6 @@
 //! Finds access rules under a wrong name or indentation. Without them every user may do everything.
 //!
-//! They are known by their content: files of the CNCF registry have similar names, such as `accesslog`.
+//! They are recognized by their content and not by their name: files of the CNCF registry have similar names, such as `accesslog`.
 
 use super::protections;
 use crate::auth::AuthSettings;
@@ -8,7 +8,7 @@ use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::{ConfigNode, RepeatedKey};
 use crate::suggest::{is_mistyped, resembles};
-use crate::suspect::{StrictSection, SuspectSetting, is_within};
+use crate::suspect::{StrictSection, is_within};
 
 const LISTS: [&str; 2] = ["rules", "identities"];
 
@@ -22,36 +22,22 @@ fn has_any(node: &ConfigNode, names: &[&str]) -> bool {
 
 fn holds_rule(node: &ConfigNode) -> bool {
     let subjects = ["users", "groups", "anonymous", "claims"];
-    let mut below = node
-        .entries()
-        .iter()
-        .map(|(_, value)| value)
-        .chain(node.items());
-    has_any(node, &["actions"]) && has_any(node, &subjects) || below.any(holds_rule)
+    has_any(node, &["actions"]) && has_any(node, &subjects) || node.children().any(holds_rule)
 }
 
-fn lost_access(
-    key: &str,
-    origin: ValueOrigin,
-    (fault, remedy): (&str, &str),
-    findings: &mut Findings,
-) {
-    let reason = format!("{fault}, so {NO_RULES}; {remedy}");
-    findings.lost_access.push(Mistake::new(key, origin, reason));
-}
+impl Findings {
+    /// Reports access rules that are not read at all.
+    fn lost_rules(&mut self, key: &str, origin: ValueOrigin, fault: &str, remedy: &str) {
+        let reason = format!("{fault}, so {NO_RULES}; {remedy}");
+        self.lost_access.push(Mistake::new(key, origin, reason));
+    }
 
-/// Reports a key in `access` that is not read as it is written.
-fn in_access(
-    key: &str,
-    origin: ValueOrigin,
-    (fault, remedy): (&str, &str),
-    findings: &mut Findings,
-) {
-    let reason = format!("{fault}, so a rule may allow more than was meant; {remedy}");
-    let mistake = Mistake::new(key, origin, reason);
-    findings
-        .suspects
-        .push(SuspectSetting::new(StrictSection::Access, mistake));
+    /// Reports a key in `access` that is not read as it is written.
+    fn in_access(&mut self, key: &str, origin: ValueOrigin, fault: &str, remedy: &str) {
+        let reason = format!("{fault}, so a rule may allow more than was meant; {remedy}");
+        let mistake = Mistake::new(key, origin, reason);
+        self.suspects.push((StrictSection::Access, mistake));
+    }
 }
 
 /// Looks at a key of the file that the format does not have.
@@ -60,23 +46,18 @@ pub(super) fn unknown_key((key, name, value): (&str, &str, &ConfigNode), finding
     let is_top_map = key == name && !value.entries().is_empty();
     if is_within(key, "access") {
         let remedy = "correct its spelling or indentation, or remove it";
-        in_access(key, origin, (FAULT, remedy), findings);
+        findings.in_access(key, origin, FAULT, remedy);
         return;
     }
     if is_mistyped(name, "blocked") && value.is_set() {
-        in_access(
-            key,
-            origin.clone(),
-            (FAULT, "indent it below access"),
-            findings,
-        );
+        findings.in_access(key, origin.clone(), FAULT, "indent it below access");
     }
     if holds_rule(value)
         || resembles(name, "access") && has_any(value, &LISTS)
         || is_top_map && is_mistyped(name, "access")
     {
         let remedy = "write the rules below access, which has no indentation";
-        lost_access(key, origin.clone(), (FAULT, remedy), findings);
+        findings.lost_rules(key, origin.clone(), FAULT, remedy);
     }
     protections::ignored((key, key), value, FAULT, findings);
     if is_top_map && is_mistyped(name, "auth") {
@@ -89,19 +70,14 @@ pub(super) fn unknown_key((key, name, value): (&str, &str, &ConfigNode), finding
 pub(super) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Findings) {
     let (origin, earlier) = (&repeated.origin, &repeated.earlier);
     if key == "access" && holds_rule(earlier) {
-        lost_access(
-            key,
-            origin.clone(),
-            ("is repeated", "write it once"),
-            findings,
-        );
+        findings.lost_rules(key, origin.clone(), "is repeated", "write it once");
     }
     if is_within(key, "access.identities")
         || is_within(key, "access.blocked")
         || key == "access" && has_any(earlier, &["blocked"])
     {
         let remedy = "write it once, or begin the next item of the list with a dash";
-        in_access(key, origin.clone(), ("is repeated", remedy), findings);
+        findings.in_access(key, origin.clone(), "is repeated", remedy);
     }
 }
 
@@ -112,44 +88,35 @@ pub(super) fn unknown_variable(variable: &str, parts: &[String], findings: &mut 
     let is_list = |name: &str| LISTS.iter().any(|list| is_mistyped(name, list));
     let has_rules = |pair: &[&str]| matches!(pair, [outer, list] if resembles(outer, "access") && is_list(list));
     if matches!(parts[..], ["access", list, _, ..] if LISTS.contains(&list) || list == "blocked") {
-        in_access(
-            &key,
-            origin,
-            (FAULT, "correct or remove the variable"),
-            findings,
-        );
+        findings.in_access(&key, origin, FAULT, "correct or remove the variable");
     } else if parts.windows(2).any(has_rules)
         || matches!(parts[..], [name] if is_mistyped(name, "access"))
     {
         let remedy = "begin the name with REGISTRY_ACCESS_RULES or REGISTRY_ACCESS_IDENTITIES";
-        lost_access(&key, origin, (FAULT, remedy), findings);
+        findings.lost_rules(&key, origin, FAULT, remedy);
     }
 }
 
 /// Looks at a line of a second document.
 pub(super) fn ignored_line(line: &str, number: usize, findings: &mut Findings) {
-    let texts = (
-        "is in a second document, which is not read",
-        "remove the --- above it",
-    );
-    let (name, origin) = (
-        line.split(':').next().unwrap_or_default(),
-        ValueOrigin::Line(number),
-    );
+    let fault = "is in a second document, which is not read";
+    let remedy = "remove the --- above it";
+    let name = line.split(':').next().unwrap_or_default();
+    let origin = ValueOrigin::Line(number);
     let key = match (name, name.trim()) {
-        ("access", _) => return lost_access(name, origin, texts, findings),
-        (_, "blocked") => return in_access("access.blocked", origin, texts, findings),
+        ("access", _) => return findings.lost_rules(name, origin, fault, remedy),
+        (_, "blocked") => return findings.in_access("access.blocked", origin, fault, remedy),
         ("auth", _) => "auth",
         (_, "tls") => "http.tls",
         (_, "clientcas") => "http.tls.clientcas",
         _ => return,
     };
-    let mistake = Mistake::new(key, origin, texts.0);
+    let mistake = Mistake::new(key, origin, fault);
     findings.protections.push((key.to_owned(), mistake));
 }
 
-/// Keeps the findings about sections that the configuration lacks in the end. Lost rules are a mistake. Other lost
-/// protections are only doubtful, since the CNCF registry starts with such a file.
+/// Decides, once all variables are applied, which protections were written but are not in force. Misplaced access rules
+/// are a mistake. A misplaced login or TLS is only doubtful, since the CNCF registry starts with such a file.
 pub(crate) fn settle_guards(
     root: &ConfigNode,
     auth: &AuthSettings,
@@ -169,9 +136,7 @@ pub(crate) fn settle_guards(
     {
         let reason = "is empty, so every user may do everything; write rules, or remove it";
         let mistake = Mistake::new("access", empty.origin.clone(), reason);
-        findings
-            .suspects
-            .push(SuspectSetting::new(StrictSection::Access, mistake));
+        findings.suspects.push((StrictSection::Access, mistake));
     }
 }
 

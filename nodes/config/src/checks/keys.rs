@@ -6,7 +6,7 @@ use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::{ConfigNode, NodeValue, RepeatedKey};
 use crate::schema;
-use crate::suspect::{StrictSection, SuspectSetting, is_within};
+use crate::suspect::{StrictSection, is_within};
 
 /// Switches that other registries have.
 const SWITCHES: [&str; 2] = ["dryrun", "enabled"];
@@ -19,10 +19,6 @@ impl StrictSection {
     fn parent_and_name(self) -> (&'static str, &'static str) {
         let key = self.key();
         key.rsplit_once('.').unwrap_or(("", key))
-    }
-
-    fn find(self, root: &ConfigNode) -> Option<&ConfigNode> {
-        self.key().split('.').try_fold(root, ConfigNode::get)
     }
 
     /// Whether an unknown name below `parent` was meant as this section. `nearest` is the known name nearest to it.
@@ -41,14 +37,14 @@ impl StrictSection {
             && (nearest == Some(own_name) || stems.iter().any(|stem| name.contains(stem)))
     }
 
-    /// Whether a map or list of this name is the section, wherever it stands. `proxy` has other meanings.
+    /// Whether a map or list of this name is meant as this section at any indentation. Not for `proxy`, a common word.
     fn is_named(self, name: &str) -> bool {
         self != Self::Proxy && name == self.parent_and_name().1
             || self == Self::UploadPurging && name == "maintenance"
     }
 
-    /// Whether an unknown name below `parent` is a key of the section: any of them above it, and elsewhere those that
-    /// mean nothing else.
+    /// Whether an unknown name below `parent` is a key of this section with a wrong indentation. In a map that contains the
+    /// section, each of its keys counts; in other maps, only names that no other section has.
     fn is_misplaced_key(self, parent: &str, name: &str) -> bool {
         let distinct: &[&str] = match self {
             Self::Retention => &["undo", "inuse", "ignorepulls", "keep"],
@@ -82,7 +78,7 @@ pub(crate) fn unknown_key(
     let parent = parent.trim_end_matches('.');
     let is_section = matches!(value.kind, NodeValue::Map(_) | NodeValue::Seq(_));
     for section in StrictSection::DELETING {
-        let is_present = section.find(root).is_some();
+        let is_present = root.at(section.key()).is_some();
         let is_misspelt = (is_section || is_present) && section.is_misspelt(parent, name, nearest);
         let (reason, meant) = if is_section && section.is_named(name) {
             let above = section.key().split(name).next().unwrap_or_default();
@@ -99,9 +95,7 @@ pub(crate) fn unknown_key(
         };
         let mistake = Mistake::new(key, value.origin.clone(), reason);
         let mistake = mistake.suggest(meant.map(str::to_owned));
-        findings
-            .suspects
-            .push(SuspectSetting::new(section, mistake));
+        findings.suspects.push((section, mistake));
     }
 }
 
@@ -160,9 +154,7 @@ pub(crate) fn unknown_variable(
             };
             let origin = ValueOrigin::Variable(variable.to_owned());
             let mistake = Mistake::new(&key, origin, reason).suggest(meant.map(str::to_owned));
-            findings
-                .suspects
-                .push(SuspectSetting::new(section, mistake));
+            findings.suspects.push((section, mistake));
         }
     }
 }
@@ -175,8 +167,7 @@ pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Fin
         // A second `storage` replaces all that the first one had.
         let below = section.key().strip_prefix(key);
         let below = below.and_then(|below| below.strip_prefix('.'));
-        let dropped =
-            below.and_then(|it| it.split('.').try_fold(&repeated.earlier, ConfigNode::get));
+        let dropped = below.and_then(|it| repeated.earlier.at(it));
         if is_within(key, section.key()) || dropped.is_some() {
             let first = match repeated.earlier.origin {
                 ValueOrigin::Line(line) => format!(" (first on line {line})"),
@@ -189,9 +180,7 @@ pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Fin
             };
             let reason = format!("is repeated{first}; {remedy}");
             let mistake = Mistake::new(key, repeated.origin.clone(), reason);
-            findings
-                .suspects
-                .push(SuspectSetting::new(section, mistake));
+            findings.suspects.push((section, mistake));
         }
     }
 }
@@ -205,9 +194,7 @@ pub(crate) fn ignored_sections(text: &str, from: usize, findings: &mut Findings)
         if let Some(section) = sections.find(|it| Some(it.parent_and_name().1) == name) {
             let reason = "is in a second document, which is not read; remove the --- above it";
             let mistake = Mistake::new(section.key(), ValueOrigin::Line(number), reason);
-            findings
-                .suspects
-                .push(SuspectSetting::new(section, mistake));
+            findings.suspects.push((section, mistake));
         }
     }
 }
@@ -216,8 +203,8 @@ pub(crate) fn ignored_sections(text: &str, from: usize, findings: &mut Findings)
 pub(crate) fn empty_keys(root: &ConfigNode, findings: &mut Findings) {
     for section in StrictSection::DELETING {
         // Templates write `proxy` with empty values where no cache is wanted.
-        if let Some(node) = section
-            .find(root)
+        if let Some(node) = root
+            .at(section.key())
             .filter(|it| section != StrictSection::Proxy || it.is_set())
         {
             empty_below(section, section.key(), node, findings);
@@ -241,9 +228,7 @@ fn empty_below(section: StrictSection, key: &str, node: &ConfigNode, findings: &
             findings.warning(&key, &value.origin, "is empty; the default is used");
         } else if matters && value.is_blank() {
             let mistake = Mistake::new(&key, value.origin.clone(), EMPTY);
-            findings
-                .suspects
-                .push(SuspectSetting::new(section, mistake));
+            findings.suspects.push((section, mistake));
         }
         empty_below(section, &key, value, findings);
     }

@@ -1,14 +1,14 @@
 //! Finds a login, TLS or another protection that was written and is not in force.
 //!
-//! Keys and variables that the format does not have are known by their words, so that spaces, quotes, capitals and the
-//! indentation do not matter. Each names the key that it means, and is doubtful if that key has no value in the end.
+//! An unknown key or variable is split into words, so that spaces, quotes, capitals and the indentation do not matter. The
+//! words tell which protection was meant. If that protection has no value in the end, the unknown key is doubtful.
 
 use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::schema;
 use crate::suggest::{is_mistyped, resembles};
-use crate::suspect::{StrictSection, SuspectSetting, is_within};
+use crate::suspect::{StrictSection, is_within};
 
 const CONTROLLERS: [&str; 3] = ["htpasswd", "token", "silly"];
 const READ_ONLY: &str = "storage.maintenance.readonly.enabled";
@@ -16,7 +16,7 @@ const READ_ONLY: &str = "storage.maintenance.readonly.enabled";
 /// Sections whose certificates are for connections to other servers. GitLab's files have `database`.
 const CLIENTS: [&str; 5] = ["database", "redis", "proxy", "mirrors", "replication"];
 
-/// Images in that database have no links, so a collection would take their blobs for garbage.
+/// Images in GitLab's metadata database have no links, so a collection would take their blobs for garbage.
 const IN_DATABASE: &str = "GitLab's metadata database is not read, so its images are not served; copy them to a new storage by \
     replication, or remove this if GitLab never used the database";
 
@@ -118,9 +118,7 @@ pub(crate) fn ignored(
     };
     if switch.is_some_and(|it| it.is_set() && !is_false(it)) {
         let mistake = Mistake::new(name, value.origin.clone(), IN_DATABASE);
-        findings
-            .suspects
-            .push(SuspectSetting::new(StrictSection::Gc, mistake));
+        findings.suspects.push((StrictSection::Gc, mistake));
     }
     search(path, value, &mut |key, _, _| {
         let mistake = Mistake::new(name, value.origin.clone(), fault);
@@ -128,7 +126,7 @@ pub(crate) fn ignored(
     });
 }
 
-/// Notes the protections at their proper keys, which may be empty, or be replaced later. An empty section says nothing.
+/// Records the protections under their correct keys, to notice one that is empty, or that a later key or variable removes.
 pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
     search(path, node, &mut |key, path, value| {
         let is_file = schema::is_file(path) || path.ends_with("clientcas");
@@ -141,7 +139,7 @@ pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
 
 /// Reports each protection that is not in force as a suspect setting, by its first finding.
 pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
-    let find = |key: &str| key.split('.').try_fold(root, ConfigNode::get);
+    let find = |key: &str| root.at(key);
     let has_value = |it: &ConfigNode| {
         it.is_set() && (it.items().is_empty() || it.items().iter().any(ConfigNode::is_set))
     };
@@ -177,22 +175,13 @@ pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
             "{}, so {consequence}; set {key} ({variable}), or remove this",
             mistake.reason
         );
-        findings
-            .suspects
-            .push(SuspectSetting::new(section, mistake));
+        findings.suspects.push((section, mistake));
     }
 }
 
 fn why_lost(root: &ConfigNode, written: &Mistake) -> String {
-    let steps = written.key.split('.').scan(root, |node, name| {
-        *node = node.get(name)?;
-        Some(*node)
-    });
-    match steps
-        .last()
-        .map(|it| &it.origin)
-        .filter(|it| **it != written.origin)
-    {
+    let nearest = root.along(&written.key).last().map(|it| &it.origin);
+    match nearest.filter(|it| **it != written.origin) {
         Some(ValueOrigin::Variable(name)) => format!("is removed by the variable {name:?}"),
         Some(ValueOrigin::Line(line)) => format!("is removed by the key on line {line}"),
         Some(ValueOrigin::BuiltIn) | None => "is empty".to_owned(),

@@ -31,8 +31,7 @@ pub(crate) fn check(root: &ConfigNode, findings: &mut Findings) {
     };
     check.value(root, &ROOT, KeyPosition::default());
     if !check.not_yet.is_empty() {
-        let keys = check.not_yet;
-        findings.warnings.push(Warning::NotYet { keys });
+        check.findings.warnings.push(Warning::NotYet(check.not_yet));
     }
 }
 
@@ -47,7 +46,7 @@ struct SchemaCheck<'f> {
 #[derive(Default)]
 struct KeyPosition {
     key: String,
-    /// The name of the key chooses an alternative, even without a value.
+    /// The key names a storage driver or an access controller, which it selects even without a value.
     chosen: bool,
     /// A key above is reported as having no effect.
     reported: bool,
@@ -145,11 +144,9 @@ impl SchemaCheck<'_> {
             self.findings.mistakes.push(mistake.suggest(suggestion));
         } else {
             keys::unknown_key(self.root, (&key, name, value), nearest, self.findings);
-            self.findings.warnings.push(Warning::UnknownKey {
-                key,
-                origin,
-                suggestion,
-            });
+            let reason = "ignoring a key that the configuration format does not have";
+            let mistake = Mistake::new(key, origin, reason).suggest(suggestion);
+            self.findings.warnings.push(Warning::UnknownKey(mistake));
         }
     }
 

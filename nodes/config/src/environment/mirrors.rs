@@ -40,7 +40,7 @@ pub(super) fn join_name(root: &ConfigNode, key: Vec<String>) -> Option<Vec<Strin
     })
 }
 
-/// How many parts of a variable's name spell the beginning of it out as this entry.
+/// The number of leading parts that together spell this entry's name: 2 for `docker.io` in `docker`, `io`, `username`.
 fn length(name: &str, parts: &[String]) -> Option<usize> {
     let plain = |text: &str| text.to_lowercase().replace(['.', '-', '/'], "_");
     let name = plain(name);

@@ -71,7 +71,7 @@ pub struct TraceCollector {
 
 /// The collector that OpenTelemetry's variables name. Without an endpoint there is none, unless
 /// `OTEL_TRACES_EXPORTER` asks for it; nor with `OTEL_TRACES_EXPORTER=none` or `OTEL_SDK_DISABLED=true`. The
-/// reference always tries a collector on this machine.
+/// CNCF registry always tries a collector on this machine.
 pub fn trace_collector() -> Option<TraceCollector> {
     let texts = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));

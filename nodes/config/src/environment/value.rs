@@ -85,11 +85,8 @@ impl ValueReader<'_> {
 
     /// A YAML list, or a single value, which becomes a list of one.
     fn list(&self, value: &str, syntax: ValueSyntax, findings: &mut Findings) -> ConfigNode {
-        let items = match self.yaml(value) {
-            Ok(ConfigNode {
-                kind: NodeValue::Seq(items),
-                ..
-            }) => items,
+        let items = match self.yaml(value).map(|node| node.kind) {
+            Ok(NodeValue::Seq(items)) => items,
             _ => match bracketed(value) {
                 Some(items) => items
                     .map(|item| self.single(item.trim(), syntax, findings))
@@ -111,11 +108,8 @@ impl ValueReader<'_> {
 
     /// The text inside quotes that enclose the whole value.
     fn unquoted(&self, text: &str) -> Option<ConfigNode> {
-        let quote = text
-            .chars()
-            .next()
-            .filter(|first| matches!(first, '"' | '\''))?;
-        if text.len() < 2 || !text.ends_with(quote) {
+        let encloses = |quote: char| text.starts_with(quote) && text.ends_with(quote);
+        if text.len() < 2 || !(encloses('"') || encloses('\'')) {
             return None;
         }
         let node = self.yaml(text).ok()?;

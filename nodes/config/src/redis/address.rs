@@ -111,11 +111,8 @@ impl RedisLogin {
             ("db", self.db.is_some()),
             ("tls.enabled", self.tls),
         ];
-        let named: Vec<_> = names
-            .iter()
-            .filter(|(_, set)| *set)
-            .map(|(name, _)| *name)
-            .collect();
+        let named = names.iter().filter_map(|(name, set)| set.then_some(*name));
+        let named: Vec<_> = named.collect();
         if named.is_empty() {
             return server.to_string();
         }

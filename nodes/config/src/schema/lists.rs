@@ -1,7 +1,5 @@
 //! Lists of one item, written without brackets.
 
-use std::mem;
-
 use super::{KeyLevel, ROOT};
 use crate::node::{ConfigNode, NodeValue};
 
@@ -17,35 +15,24 @@ fn complete(node: &mut ConfigNode, level: &KeyLevel) {
     if let Some(item) = &level.item {
         let is_item = match &node.kind {
             NodeValue::Scalar(text) => {
-                let is_single = !text.is_empty() && item.syntax.is_single(text);
-                is_single && item.kind_name() == Some("a single value")
+                !text.is_empty() && item.syntax.is_single(text) && item.is_single()
             }
             NodeValue::Map(_) => item.kind_name() == Some("a map"),
             NodeValue::Seq(_) | NodeValue::Null => false,
         };
         if is_item {
-            let only = ConfigNode {
-                kind: mem::replace(&mut node.kind, NodeValue::Null),
-                origin: node.origin.clone(),
-            };
-            node.kind = NodeValue::Seq(vec![only]);
+            node.kind = NodeValue::Seq(vec![node.clone()]);
         }
     }
-    match &mut node.kind {
-        NodeValue::Map(entries) => {
+    match (&mut node.kind, &level.item) {
+        (NodeValue::Map(entries), _) => {
             for (name, value) in entries {
                 if let Some(below) = level.child(name) {
                     complete(value, below);
                 }
             }
         }
-        NodeValue::Seq(items) => {
-            if let Some(item) = &level.item {
-                for value in items {
-                    complete(value, item);
-                }
-            }
-        }
-        NodeValue::Scalar(_) | NodeValue::Null => {}
+        (NodeValue::Seq(items), Some(item)) => items.iter_mut().for_each(|it| complete(it, item)),
+        _ => {}
     }
 }

@@ -195,20 +195,29 @@ fn a_path_resolves_through_maps_lists_and_free_form_maps() {
 
 #[test]
 fn the_error_for_an_unknown_path_names_the_unknown_part() {
-    let unknown = |at, reason| Err(UnknownPath { at, reason });
+    let unknown = |at, reason, nearest| {
+        Err(UnknownPath {
+            at,
+            reason,
+            nearest,
+        })
+    };
     assert_eq!(
         follow(&path("http.adr")),
-        unknown(1, UnknownPathReason::Unknown(Some("addr")))
+        unknown(1, UnknownPathReason::Unknown, Some("addr"))
     );
     assert_eq!(
         follow(&path("http.addr.more")),
-        unknown(2, UnknownPathReason::Unknown(None))
+        unknown(2, UnknownPathReason::Unknown, None)
     );
-    let reason = UnknownPathReason::UnknownKind("access controller", Some("htpasswd"));
-    assert_eq!(follow(&path("auth.htpassword.realm")), unknown(1, reason));
+    let reason = UnknownPathReason::UnknownKind("access controller");
+    assert_eq!(
+        follow(&path("auth.htpassword.realm")),
+        unknown(1, reason, Some("htpasswd"))
+    );
     assert_eq!(
         follow(&path("log.hooks.first.type")),
-        unknown(2, UnknownPathReason::NotAnIndex)
+        unknown(2, UnknownPathReason::NotAnIndex, None)
     );
 }
 

@@ -1,6 +1,6 @@
 //! `http.tls`, key by key.
 
-use super::{CipherSuite, ClientAuth, SUITES, TlsSettings, TlsVersion};
+use super::{ClientAuth, SUITES, TlsSettings, TlsVersion};
 use crate::Config;
 
 fn load(yaml: &str) -> Result<(Option<TlsSettings>, Vec<String>), String> {
@@ -101,19 +101,13 @@ fn verifying_clients_needs_clientcas() {
 
 #[test]
 fn only_cipher_suites_of_tls_1_2_can_be_chosen() {
-    let newest = &CipherSuite::ALL[..3];
-    assert!(
-        newest
-            .iter()
-            .all(|suite| suite.version() == TlsVersion::Tls13)
-    );
-    assert_eq!(with("").unwrap().0.cipher_suites, CipherSuite::ALL);
+    assert_eq!(with("").unwrap().0.cipher_suites, SUITES);
     let chosen = |names: &str| with(&format!("ciphersuites: [{names}]")).unwrap();
     let (tls, warnings) = chosen("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_AES_128_GCM_SHA256");
-    let expected = [newest, &[CipherSuite::EcdheRsaAes128GcmSha256]].concat();
+    let expected = vec!["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"];
     assert_eq!((tls.cipher_suites, warnings), (expected, Vec::new()));
     let (tls, warnings) = chosen("TLS_RSA_WITH_AES_128_CBC_SHA");
-    assert_eq!(tls.cipher_suites, newest);
+    assert!(tls.cipher_suites.is_empty());
     let expected =
         "http.tls.ciphersuites (line 4): too weak and not supported: TLS_RSA_WITH_AES_128_CBC_SHA";
     assert_eq!(warnings, [expected]);
@@ -139,9 +133,10 @@ fn cipher_suites_with_tls_1_3_cause_a_warning() {
 
 #[test]
 fn cipher_suites_have_the_names_of_go() {
-    for suite in CipherSuite::ALL {
-        assert!(SUITES.contains(&(suite.name(), suite)));
+    let chosen = |name: &str| with(&format!("ciphersuites: [{name}]")).unwrap().0;
+    for suite in SUITES {
+        assert_eq!(chosen(suite).cipher_suites, [*suite]);
     }
-    let name = CipherSuite::EcdheRsaChacha20Poly1305.name();
-    assert_eq!(name, "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256");
+    let suites = chosen("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305").cipher_suites;
+    assert_eq!(suites, ["TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256"]);
 }

@@ -85,6 +85,17 @@ impl ConfigNode {
             .map(|(_, value)| value)
     }
 
+    /// The value at a path such as `http.tls`.
+    pub(crate) fn at(&self, path: &str) -> Option<&Self> {
+        path.split('.').try_fold(self, Self::get)
+    }
+
+    /// The value at each step of a path, as far as they exist.
+    pub(crate) fn along(&self, path: &str) -> impl Iterator<Item = &Self> {
+        let names = path.split('.').filter(|name| !name.is_empty());
+        names.scan(self, |node, name| node.get(name).inspect(|it| *node = it))
+    }
+
     /// The entries of a map; empty for other values.
     pub(crate) fn entries(&self) -> &[(String, Self)] {
         match &self.kind {
@@ -119,7 +130,7 @@ impl ConfigNode {
         }
     }
 
-    /// Whether a map or a list may replace the value.
+    /// Whether the value is null or an empty text. An empty map or list is not blank.
     pub(crate) fn is_blank(&self) -> bool {
         match &self.kind {
             NodeValue::Scalar(text) => text.is_empty(),
@@ -138,28 +149,22 @@ impl ConfigNode {
         }
     }
 
-    /// Merges a repeated key: of two maps the entries of both, else the later value.
-    fn overlay(&mut self, later: Self) {
-        match (&mut self.kind, later) {
-            (
-                NodeValue::Map(entries),
-                Self {
-                    kind: NodeValue::Map(added),
-                    ..
-                },
-            ) => {
-                for (name, value) in added {
-                    match entries.iter_mut().find(|(key, _)| *key == name) {
-                        Some((_, entry)) => entry.overlay(value),
-                        None => entries.push((name, value)),
-                    }
-                }
+    /// Applies the later value of a repeated key: two maps are merged, and any other value replaces the earlier one.
+    fn overlay(&mut self, mut later: Self) {
+        let (NodeValue::Map(entries), NodeValue::Map(added)) = (&mut self.kind, &mut later.kind)
+        else {
+            *self = later;
+            return;
+        };
+        for (name, value) in added.drain(..) {
+            match entries.iter_mut().find(|(key, _)| *key == name) {
+                Some((_, entry)) => entry.overlay(value),
+                None => entries.push((name, value)),
             }
-            (_, later) => *self = later,
         }
     }
 
-    fn children(&self) -> impl Iterator<Item = &Self> {
+    pub(crate) fn children(&self) -> impl Iterator<Item = &Self> {
         let values = self.entries().iter().map(|(_, value)| value);
         values.chain(self.items())
     }

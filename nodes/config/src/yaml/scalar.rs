@@ -88,17 +88,19 @@ pub(crate) fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
 pub(crate) fn integer(text: &str) -> Result<i64, InvalidValue> {
     let invalid = || InvalidValue::new("is not a whole number");
     let digits = text.replace('_', "");
-    let (negative, digits) = match digits.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, digits.strip_prefix('+').unwrap_or(&digits)),
-    };
+    let (sign, digits) = sign(&digits);
     let (radix, digits) = radix(digits);
     if !digits.starts_with(|c: char| c.is_digit(radix)) {
         return Err(invalid());
     }
     let magnitude = i128::from_str_radix(digits, radix).map_err(|_not_digits| invalid())?;
-    let value = if negative { -magnitude } else { magnitude };
-    i64::try_from(value).map_err(|_too_large| InvalidValue::new("is too large a number"))
+    i64::try_from(sign * magnitude).map_err(|_too_large| InvalidValue::new("is too large a number"))
+}
+
+/// 1 or -1, and the text after the sign.
+fn sign(text: &str) -> (i128, &str) {
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    (if text.starts_with('-') { -1 } else { 1 }, unsigned)
 }
 
 fn radix(digits: &str) -> (u32, &str) {
@@ -153,9 +155,8 @@ where
 
 /// A number of bytes that is not negative: `50GB`, `1.5 TiB`, or without a unit.
 pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
-    if let Ok(bytes) = integer(text) {
-        let bytes = u64::try_from(bytes);
-        return bytes.map_err(|_negative| InvalidValue::new("must not be negative"));
+    if integer(text).is_ok() {
+        return count(text);
     }
     let invalid = || InvalidValue::new("is not a size; write for example 500MB, 50GB or 1TiB");
     let number_ends = text.find(|c: char| !c.is_ascii_digit() && c != '.');
@@ -166,11 +167,7 @@ pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
     if whole.is_empty() || fraction.contains('.') || has_half_bytes {
         return Err(invalid());
     }
-    let whole: i128 = whole.bytes().fold(0, push_digit);
-    // Further digits are below a byte, even of a tebibyte.
-    let kept = fraction.bytes().take(13);
-    let scale = kept.clone().fold(1_i128, |scale, _| scale * 10);
-    let bytes = whole * unit + kept.fold(0, push_digit) * unit / scale;
+    let bytes = times_unit(whole, fraction, unit);
     u64::try_from(bytes).map_err(|_too_large| InvalidValue::new("is too large a size"))
 }
 
@@ -187,15 +184,8 @@ fn unit_bytes(unit: &str) -> Option<i128> {
         Some(prefix) if !prefix.is_empty() => (prefix, 1024),
         _ => (prefix, 1000),
     };
-    let power = match prefix {
-        "" => 0,
-        "k" => 1,
-        "m" => 2,
-        "g" => 3,
-        "t" => 4,
-        _ => return None,
-    };
-    Some(i128::pow(base, power))
+    let mut powers = ["", "k", "m", "g", "t"].into_iter().zip(0..);
+    powers.find_map(|(name, power)| (name == prefix).then(|| i128::pow(base, power)))
 }
 
 /// A duration that is not negative: `1h30m`, `500ms`, `30d`. A number without a unit counts nanoseconds.
@@ -226,8 +216,8 @@ fn without_unit(text: &str, number: i64) -> InvalidValue {
     invalid.tolerated("the default is used")
 }
 
-/// Whether a number without a unit is a round or a long period in nanoseconds. Hours or days that are written in seconds,
-/// milliseconds or microseconds are neither.
+/// Whether a number without a unit was probably meant as nanoseconds: read so, it is whole seconds, whole minutes, or a
+/// day and more. Hours or days that were written in seconds, milliseconds or microseconds fail this test.
 pub(crate) fn means_nanoseconds(text: &str) -> bool {
     const SECOND: i64 = 1_000_000_000;
 
@@ -294,11 +284,7 @@ fn with_units(text: &str) -> Result<i128, InvalidValue> {
             "is not a duration; write for example 90s, 1h30m, 30d or 2w"
         })
     };
-    let text = text.trim();
-    let (sign, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (-1, rest),
-        None => (1, text.strip_prefix('+').unwrap_or(text)),
-    };
+    let (sign, mut rest) = sign(text.trim());
     if rest.is_empty() {
         return Err(invalid());
     }
@@ -325,13 +311,15 @@ fn duration_part(text: &str) -> Option<(i128, &str)> {
     let number_starts = |c: char| c.is_ascii_digit() || c == '.';
     let (unit, rest) = rest.split_at(rest.find(number_starts).unwrap_or(rest.len()));
     let unit = unit_nanoseconds(unit.trim())?;
-    let whole: i128 = whole.bytes().fold(0, push_digit);
-    // Further digits are below a nanosecond, even of a week.
+    Some((times_unit(whole, fraction, unit), rest))
+}
+
+/// Multiplies a decimal number, given as the digits before and after its point, by a unit. Rounds down.
+fn times_unit(whole: &str, fraction: &str, unit: i128) -> i128 {
+    // Further digits are less than a nanosecond of a week, or a byte of a tebibyte.
     let kept = fraction.bytes().take(18);
     let scale = kept.clone().fold(1_i128, |scale, _| scale * 10);
-    let fraction = kept.fold(0, push_digit);
-    let nanoseconds = whole.saturating_mul(unit) + fraction * unit / scale;
-    Some((nanoseconds, rest))
+    whole.bytes().fold(0, push_digit) * unit + kept.fold(0, push_digit) * unit / scale
 }
 
 /// Keeps the number small enough to be multiplied by a unit.
@@ -376,14 +364,9 @@ pub(crate) fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result
         .find(|(word, _)| word.eq_ignore_ascii_case(text));
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-        not_one_of(text, &names)
+        let meant = suggest::nearest(text, names.iter().copied()).map(str::to_owned);
+        InvalidValue::new(format!("is not one of {}", names.join(", "))).suggest(meant)
     })
-}
-
-/// Lists the valid words, and suggests the nearest.
-pub(crate) fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
-    let meant = suggest::nearest(text, words.iter().copied()).map(str::to_owned);
-    InvalidValue::new(format!("is not one of {}", words.join(", "))).suggest(meant)
 }
 
 /// A timeout of Redis: -1 and -2 mean no limit.

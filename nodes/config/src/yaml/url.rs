@@ -25,8 +25,7 @@ impl HttpUrl {
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let end = self.0.find(['?', '#']).unwrap_or(self.0.len());
-        let shown = self.0.get(..end).unwrap_or_default();
+        let shown = self.0.split(['?', '#']).next().unwrap_or_default();
         let (scheme, rest) = shown.split_once("://").unwrap_or(("", shown));
         let (user, location) = without_user(rest);
         let mark = if user.is_some() { "...@" } else { "" };
@@ -49,21 +48,13 @@ const UNENCODED_LOGIN: &str =
 /// Parses the URL of a setting.
 pub(crate) fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
     // The text may hold a password, and then is not shown.
-    let hide_if_secret = |invalid: InvalidValue| {
-        if text.contains(['@', '?']) {
-            return invalid.hide();
-        }
-        invalid
-    };
-    if text.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(hide_if_secret(not_a_url()));
-    }
-    let (scheme, rest) = text
-        .split_once("://")
-        .ok_or_else(|| hide_if_secret(not_a_url()))?;
+    let hidden = text.contains(['@', '?']);
+    let hide_if_secret = |invalid| InvalidValue { hidden, ..invalid };
+    let is_one_word = !text.contains(|c: char| c.is_whitespace() || c.is_control());
+    let parts = text.split_once("://").filter(|_| is_one_word);
+    let (scheme, rest) = parts.ok_or_else(|| hide_if_secret(not_a_url()))?;
     let (user, location) = without_user(rest);
-    let end = location.find(['?', '#']).unwrap_or(location.len());
-    let host = location.get(..end).unwrap_or_default();
+    let host = location.split(['?', '#']).next().unwrap_or_default();
     split(&format!("{scheme}://{host}")).map_err(|invalid| {
         if user.is_none() && location.contains('@') {
             InvalidValue::new(UNENCODED_LOGIN).hide()
@@ -76,13 +67,9 @@ pub(crate) fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
 
 /// Splits the text after the scheme at the end of user and password.
 pub(crate) fn without_user(rest: &str) -> (Option<&str>, &str) {
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let authority = rest.get(..end).unwrap_or_default();
-    match authority
-        .rfind('@')
-        .and_then(|at| rest.split_at_checked(at))
-    {
-        Some((user, rest)) => (Some(user), rest.strip_prefix('@').unwrap_or(rest)),
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    match authority.rsplit_once('@') {
+        Some((user, _host)) => (Some(user), rest.split_at(user.len() + 1).1),
         None => (None, rest),
     }
 }

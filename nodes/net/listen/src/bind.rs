@@ -8,7 +8,6 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use inherited::OpenListeners;
 pub use inherited::SystemdSockets;
 use roadstead_config::ListenAddr;
 use tokio::time::Instant;
@@ -22,7 +21,7 @@ pub struct BindOptions {
     pub setting: &'static str,
     /// Where to listen.
     pub address: ListenAddr,
-    /// Sockets that are open already. That of a socket unit is taken instead of the address.
+    /// Sockets that systemd has opened. If a socket unit passes one, the address is ignored.
     pub inherited: Option<SystemdSockets>,
 }
 
@@ -79,11 +78,12 @@ pub async fn bind(options: BindOptions) -> Result<Vec<Listener>, BindError> {
     } = options;
     let mut timeout = Duration::ZERO;
     if let Some(inherited) = &mut inherited {
-        let listeners = inherited.listeners(&address);
-        match listeners.map_err(BindError::NotInheritable)? {
-            OpenListeners::Usable(listeners) => return Ok(listeners),
-            OpenListeners::Closing => timeout = CLOSED_WITHIN,
-            OpenListeners::None => {}
+        if inherited.close_if_moved(&address) {
+            timeout = CLOSED_WITHIN;
+        }
+        let listeners = inherited.listeners().map_err(BindError::NotInheritable)?;
+        if !listeners.is_empty() {
+            return Ok(listeners);
         }
     }
     let bound = bind_within(&address, timeout).await;

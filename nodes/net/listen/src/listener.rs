@@ -49,16 +49,9 @@ impl Listener {
         Ok(Self(Socket::Tcp(TcpListener::from_std(socket)?, address)))
     }
 
-    /// `path` is the configured path; without it, the socket's own.
-    pub(crate) fn unix(
-        socket: std::os::unix::net::UnixListener,
-        path: Option<PathBuf>,
-    ) -> io::Result<Self> {
+    pub(crate) fn unix(socket: std::os::unix::net::UnixListener) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
-        let path = match path {
-            Some(path) => Some(path),
-            None => socket.local_addr()?.as_pathname().map(PathBuf::from),
-        };
+        let path = socket.local_addr()?.as_pathname().map(PathBuf::from);
         Ok(Self(Socket::Unix(UnixListener::from_std(socket)?, path)))
     }
 
@@ -76,7 +69,11 @@ impl Listener {
     /// Cancel-safe.
     pub async fn accept(&self) -> io::Result<(Stream, Peer)> {
         loop {
-            match self.accept_any().await {
+            let accepted = match &self.0 {
+                Socket::Tcp(socket, _) => socket.accept().await.map(|(it, peer)| tcp(it, peer)),
+                Socket::Unix(socket, _) => socket.accept().await.map(|(it, _unnamed)| unix(it)),
+            };
+            match accepted {
                 Err(error) if is_about_one_connection(&error) => {}
                 accepted => return accepted,
             }
@@ -101,24 +98,8 @@ impl Listener {
         let (socket, peer) = retry_on_intr(|| acceptfrom_with(self, flags))?;
         Ok(match peer.and_then(|peer| peer.try_into().ok()) {
             Some(peer) => tcp(TcpStream::from_std(socket.into())?, peer),
-            None => (
-                Stream::Unix(UnixStream::from_std(socket.into())?),
-                Peer::Unix,
-            ),
+            None => unix(UnixStream::from_std(socket.into())?),
         })
-    }
-
-    async fn accept_any(&self) -> io::Result<(Stream, Peer)> {
-        match &self.0 {
-            Socket::Tcp(socket, _) => {
-                let (stream, peer) = socket.accept().await?;
-                Ok(tcp(stream, peer))
-            }
-            Socket::Unix(socket, _) => {
-                let (stream, _unnamed) = socket.accept().await?;
-                Ok((Stream::Unix(stream), Peer::Unix))
-            }
-        }
     }
 }
 
@@ -148,20 +129,20 @@ fn tcp(stream: TcpStream, peer: SocketAddr) -> (Stream, Peer) {
     (Stream::Tcp(stream), Peer::Tcp(peer))
 }
 
+fn unix(stream: UnixStream) -> (Stream, Peer) {
+    (Stream::Unix(stream), Peer::Unix)
+}
+
 /// accept(2) also returns network errors of a waiting connection, which are no reason to stop accepting.
 fn is_about_one_connection(error: &io::Error) -> bool {
-    use io::ErrorKind::{
-        ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, NetworkDown,
-        NetworkUnreachable, TimedOut,
-    };
     matches!(
         error.kind(),
-        ConnectionAborted
-            | ConnectionRefused
-            | ConnectionReset
-            | HostUnreachable
-            | NetworkDown
-            | NetworkUnreachable
-            | TimedOut
+        io::ErrorKind::ConnectionAborted
+            | io::ErrorKind::ConnectionRefused
+            | io::ErrorKind::ConnectionReset
+            | io::ErrorKind::HostUnreachable
+            | io::ErrorKind::NetworkDown
+            | io::ErrorKind::NetworkUnreachable
+            | io::ErrorKind::TimedOut
     )
 }

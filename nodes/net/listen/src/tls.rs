@@ -2,14 +2,11 @@
 
 mod accept;
 mod client_auth;
-mod error;
 mod expiry;
-mod files;
 mod kernel;
 mod node_tls;
 mod parsed_certificate;
 mod reload;
-mod server_certificate;
 mod serving_config;
 mod sni;
 mod suites;
@@ -21,10 +18,10 @@ use std::time::SystemTime;
 
 use parking_lot::RwLock;
 use roadstead_config::{CertificateFiles, CertificateSource, TlsSettings};
+use roadstead_pem::FileError;
 use tokio::sync::Mutex;
 
 pub use accept::{AcceptError, PLAIN_HTTP_ANSWER, PlainHttp, TlsStream};
-pub use error::TlsError;
 pub use kernel::{KernelTlsStream, RecordReader};
 pub use node_tls::{NODE_TLS_MARK, NodeTls};
 pub use supplied::{ChallengeCertificate, SuppliedCertificate};
@@ -107,5 +104,32 @@ impl ServerTls {
 
     fn served(&self) -> Arc<ServingConfig> {
         Arc::clone(&self.0.served.read())
+    }
+}
+
+/// Why TLS cannot be served. The message begins with the setting below `http.tls` that has to change.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// A file cannot be read, or lacks a certificate or key.
+    #[error("{setting}: {error}")]
+    File {
+        /// The setting that names the file.
+        setting: String,
+        /// The problem of the file.
+        error: FileError,
+    },
+    /// The TLS library rejects the combination.
+    #[error("these settings cannot be combined")]
+    Refused(#[source] rustls::Error),
+    /// The process is shutting down.
+    #[error("the process is shutting down")]
+    Ending,
+}
+
+impl TlsError {
+    fn file(setting: &str, error: FileError) -> Self {
+        let setting = setting.to_owned();
+        Self::File { setting, error }
     }
 }

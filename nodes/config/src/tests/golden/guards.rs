@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::{in_memory, read};
 use crate::{
     AccessAction, AccessRule, AccessSettings, AuthSettings, CertificateFiles, CertificateSource,
-    Challenge, CipherSuite, ClientAuth, ClientCertificates, DebugServer, ExternalAccount,
-    HttpSettings, Jwks, LetsEncryptSettings, ListenAddr, ProbeMode, ProbeSettings, Secret,
-    TlsSettings, TlsVersion, TokenSettings, TrustedProxies,
+    Challenge, ClientAuth, ClientCertificates, DebugServer, ExternalAccount, HttpSettings, Jwks,
+    LetsEncryptSettings, ListenAddr, ProbeMode, ProbeSettings, Secret, TlsSettings, TlsVersion,
+    TokenSettings, TrustedProxies,
 };
 
 fn tls() -> TlsSettings {
@@ -20,7 +20,14 @@ fn tls() -> TlsSettings {
         }),
         clients: None,
         minimum: TlsVersion::Tls12,
-        cipher_suites: CipherSuite::ALL.to_vec(),
+        cipher_suites: vec![
+            "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+            "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+            "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+            "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+            "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
+            "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+        ],
     }
 }
 
@@ -84,11 +91,8 @@ fn tls_with_clients_certificates() {
                 auth: ClientAuth::VerifyIfGiven,
             }),
             cipher_suites: vec![
-                CipherSuite::Aes128GcmSha256,
-                CipherSuite::Aes256GcmSha384,
-                CipherSuite::Chacha20Poly1305,
-                CipherSuite::EcdheEcdsaAes256GcmSha384,
-                CipherSuite::EcdheRsaChacha20Poly1305,
+                "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+                "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
             ],
             ..tls()
         }),

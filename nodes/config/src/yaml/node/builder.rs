@@ -26,10 +26,8 @@ pub(crate) fn parse(
     origin: &dyn Fn(usize) -> ValueOrigin,
 ) -> Result<YamlDocument, YamlError> {
     if text.len() > MAX_BYTES {
-        return Err(YamlError::new(
-            1,
-            format!("the text is longer than {MAX_BYTES} bytes"),
-        ));
+        let reason = format!("the text is longer than {MAX_BYTES} bytes");
+        return Err(YamlError::new(1, reason));
     }
     let mut parser = Parser::new_from_str(text);
     let mut builder = NodeBuilder::new(origin);
@@ -40,15 +38,8 @@ pub(crate) fn parse(
         }
         builder.accept(event, span.start.line())?;
     }
-    let ignored_from = second_document(&mut parser)?;
-    let root = builder.root.unwrap_or_else(|| ConfigNode::null(origin(1)));
-    Ok(YamlDocument {
-        root,
-        ignored_from,
-        warnings: builder.warnings,
-        repeated: builder.repeated,
-        anchor_holders: builder.anchor_holders,
-    })
+    builder.document.ignored_from = second_document(&mut parser)?;
+    Ok(builder.document)
 }
 
 /// The parser's error, with a hint at missing quotes if a value on that line begins with a special character.
@@ -56,20 +47,17 @@ fn broken(text: &str, error: &ScanError) -> YamlError {
     let line = error.marker().line();
     let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
     let value = written.split_once(": ").map_or("", |(_, value)| value);
-    match value.trim_start().chars().next() {
+    let info = error.info();
+    let reason: &str = match value.trim_start().chars().next() {
         Some(first) if SIGNS.contains(&first) => {
-            let info = error.info();
-            YamlError::new(
-                line,
-                format!("{info}; a text that begins with {first} needs quotes"),
-            )
+            &format!("{info}; a text that begins with {first} needs quotes")
         }
-        _ if written.contains('*') && error.info().contains("anchor") => YamlError::new(
-            line,
-            "a text that begins with * needs quotes, as in [\"*\"]; without them it is an alias of YAML",
-        ),
-        _ => YamlError::new(line, error.info()),
-    }
+        _ if written.contains('*') && info.contains("anchor") => {
+            "a text that begins with * needs quotes, as in [\"*\"]; without them it is an alias of YAML"
+        }
+        _ => info,
+    };
+    YamlError::new(line, reason)
 }
 
 /// The line at which a second document begins, unless it is empty: files often end with `---`.
@@ -95,14 +83,17 @@ struct ParserFrame {
 
 enum OpenCollection {
     Seq(Vec<ConfigNode>),
-    Map {
-        entries: Vec<(String, ConfigNode)>,
-        /// The line of each key, to find repetitions.
-        seen: HashMap<String, usize>,
-        merges: Vec<ConfigNode>,
-        /// The key that waits for its value.
-        key: Option<(String, usize)>,
-    },
+    Map(OpenMap),
+}
+
+#[derive(Default)]
+struct OpenMap {
+    entries: Vec<(String, ConfigNode)>,
+    /// The line of each key, to find repetitions.
+    seen: HashMap<String, usize>,
+    merges: Vec<ConfigNode>,
+    /// The key that waits for its value.
+    key: Option<(String, usize)>,
 }
 
 struct NodeBuilder<'o> {
@@ -111,10 +102,7 @@ struct NodeBuilder<'o> {
     /// Complete values by anchor. An open value is not among them, so no value can contain itself.
     anchors: HashMap<usize, ConfigNode>,
     values: usize,
-    warnings: Vec<(usize, String)>,
-    repeated: Vec<RepeatedKey>,
-    anchor_holders: HashSet<String>,
-    root: Option<ConfigNode>,
+    document: YamlDocument,
 }
 
 impl<'o> NodeBuilder<'o> {
@@ -124,10 +112,13 @@ impl<'o> NodeBuilder<'o> {
             stack: Vec::new(),
             anchors: HashMap::new(),
             values: 0,
-            warnings: Vec::new(),
-            repeated: Vec::new(),
-            anchor_holders: HashSet::new(),
-            root: None,
+            document: YamlDocument {
+                root: ConfigNode::null(origin(1)),
+                ignored_from: None,
+                warnings: Vec::new(),
+                repeated: Vec::new(),
+                anchor_holders: HashSet::new(),
+            },
         }
     }
 
@@ -135,14 +126,17 @@ impl<'o> NodeBuilder<'o> {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let kind = scalar(&text, style, tag.as_deref(), line)?;
-                self.warn_of_dropped_characters(&kind, tag.as_deref(), anchor, line);
+                let is_empty = text.is_empty() || kind == NodeValue::Null;
+                self.warn_of_dropped_word(tag.as_deref(), anchor > 0 && is_empty, line);
                 self.finish(kind, anchor, line)
             }
             Event::Alias(anchor) => self.alias(anchor, line),
             Event::SequenceStart(anchor, _) => {
                 self.open(OpenCollection::Seq(Vec::new()), anchor, line)
             }
-            Event::MappingStart(anchor, _) => self.open(OpenCollection::map(), anchor, line),
+            Event::MappingStart(anchor, _) => {
+                self.open(OpenCollection::Map(OpenMap::default()), anchor, line)
+            }
             Event::SequenceEnd | Event::MappingEnd => self.close(),
             Event::Nothing
             | Event::StreamStart
@@ -166,12 +160,7 @@ impl<'o> NodeBuilder<'o> {
         };
         let kind = match open {
             OpenCollection::Seq(items) => NodeValue::Seq(items),
-            OpenCollection::Map {
-                entries,
-                seen,
-                merges,
-                key: _,
-            } => NodeValue::Map(merged(entries, seen, merges, line)?),
+            OpenCollection::Map(map) => NodeValue::Map(map.merged(line)?),
         };
         self.finish(kind, anchor, line)
     }
@@ -195,7 +184,7 @@ impl<'o> NodeBuilder<'o> {
     /// Adds a complete value to the open map or list, or makes it the root.
     fn finish(&mut self, kind: NodeValue, anchor: usize, line: usize) -> Result<(), YamlError> {
         self.charge(1, line)?;
-        let node = ConfigNode {
+        let mut node = ConfigNode {
             kind,
             origin: (self.origin)(line),
         };
@@ -203,81 +192,71 @@ impl<'o> NodeBuilder<'o> {
             self.charge(node.count(), line)?;
             self.anchors.insert(anchor, node.clone());
         }
-        self.record_repetition(line)?;
         let section = self.stack.first().and_then(|frame| frame.open.key());
         let replaces = section.is_some_and(|name| REPLACED.contains(&name));
         if anchor > 0 && self.stack.len() <= 2 {
-            self.anchor_holders.extend(section.map(str::to_owned));
+            let holders = &mut self.document.anchor_holders;
+            holders.extend(section.map(str::to_owned));
         }
-        let repeated = match self.stack.last_mut() {
-            None => {
-                self.root = Some(node);
-                None
-            }
-            Some(frame) => frame.open.add(node, line, self.origin, replaces)?,
-        };
-        if let Some(repeated) = repeated {
-            self.warnings.push(repeated);
-            if self.warnings.len() > MAX_REPEATED {
-                return Err(YamlError::new(line, "too many keys are repeated"));
-            }
+        match self.stack.last_mut().map(|frame| &mut frame.open) {
+            None => self.document.root = node,
+            Some(OpenCollection::Seq(items)) => items.push(node),
+            Some(OpenCollection::Map(map)) => match map.key.take() {
+                None => map.key = Some((key_text(&node, line)?, line)),
+                Some((name, _)) if name == MERGE => map.merges.push(node),
+                Some((name, key_line)) => {
+                    node.origin = (self.origin)(key_line);
+                    let first = map.seen.insert(name.clone(), key_line);
+                    let entry = first.and_then(|_| map.entries.iter_mut().find(|it| it.0 == name));
+                    let Some((first, (_, entry))) = first.zip(entry) else {
+                        map.entries.push((name, node));
+                        return Ok(());
+                    };
+                    let earlier = entry.clone();
+                    if replaces {
+                        *entry = node;
+                    } else {
+                        entry.overlay(node);
+                    }
+                    self.charge(earlier.count(), line)?;
+                    self.record_repetition(&name, earlier, first, key_line);
+                    if self.document.warnings.len() > MAX_REPEATED {
+                        return Err(YamlError::new(line, "too many keys are repeated"));
+                    }
+                }
+            },
         }
         Ok(())
     }
 
-    /// Notes the key that waits for its value, if its map has it already.
-    fn record_repetition(&mut self, line: usize) -> Result<(), YamlError> {
-        let Some(OpenCollection::Map {
-            entries,
-            seen,
-            key: Some((name, key_line)),
-            ..
-        }) = self.stack.last().map(|frame| &frame.open)
-        else {
-            return Ok(());
-        };
-        if !seen.contains_key(name) {
-            return Ok(());
-        }
-        let Some((_, earlier)) = entries.iter().find(|(key, _)| key == name) else {
-            return Ok(());
-        };
+    /// Records that the open map has `name` on `line`, and had it on the line `first` with the value `earlier`.
+    fn record_repetition(&mut self, name: &str, earlier: ConfigNode, first: usize, line: usize) {
         let steps = self.stack.iter().map(|frame| match &frame.open {
             OpenCollection::Seq(items) => format!("[{}]", items.len()),
-            open @ OpenCollection::Map { .. } => format!(".{}", open.key().unwrap_or_default()),
+            open @ OpenCollection::Map(_) => format!(".{}", open.key().unwrap_or_default()),
         });
-        let repeated = RepeatedKey {
-            key: steps.collect(),
-            origin: (self.origin)(*key_line),
-            earlier: earlier.clone(),
-        };
-        self.charge(repeated.earlier.count(), line)?;
-        self.repeated.push(repeated);
-        Ok(())
+        self.document.repeated.push(RepeatedKey {
+            key: steps.collect::<String>() + name,
+            origin: (self.origin)(line),
+            earlier,
+        });
+        let warning = format!(
+            "the key {name} is repeated (first on line {first}); this value takes precedence"
+        );
+        self.document.warnings.push((line, warning));
     }
 
     /// Warns that `secret: !abc` and `secret: &abc` are empty.
-    fn warn_of_dropped_characters(
-        &mut self,
-        kind: &NodeValue,
-        tag: Option<&Tag>,
-        anchor: usize,
-        line: usize,
-    ) {
-        let is_empty = match kind {
-            NodeValue::Null => true,
-            NodeValue::Scalar(text) => text.is_empty(),
-            NodeValue::Map(_) | NodeValue::Seq(_) => false,
-        };
+    fn warn_of_dropped_word(&mut self, tag: Option<&Tag>, is_only_anchor: bool, line: usize) {
         let sign = match tag {
             Some(tag) if !tag.is_yaml_core_schema() => "!",
-            None if anchor > 0 && is_empty => "&",
+            None if is_only_anchor => "&",
             _ => return,
         };
         let text = format!(
             "a value begins with {sign}, and YAML drops the word after it; a text needs quotes"
         );
-        self.warnings.push((line, text));
+        self.document.warnings.push((line, text));
     }
 
     fn charge(&mut self, values: usize, line: usize) -> Result<(), YamlError> {
@@ -293,88 +272,37 @@ impl<'o> NodeBuilder<'o> {
 }
 
 impl OpenCollection {
-    fn map() -> Self {
-        Self::Map {
-            entries: Vec::new(),
-            seen: HashMap::new(),
-            merges: Vec::new(),
-            key: None,
-        }
-    }
-
     /// The key that waits for its value.
     fn key(&self) -> Option<&str> {
         match self {
-            Self::Map { key, .. } => key.as_ref().map(|(name, _)| name.as_str()),
+            Self::Map(map) => map.key.as_ref().map(|(name, _)| name.as_str()),
             Self::Seq(_) => None,
         }
     }
-
-    fn add(
-        &mut self,
-        mut node: ConfigNode,
-        line: usize,
-        origin: &dyn Fn(usize) -> ValueOrigin,
-        replaces: bool,
-    ) -> Result<Option<(usize, String)>, YamlError> {
-        match self {
-            Self::Seq(items) => items.push(node),
-            Self::Map {
-                entries,
-                seen,
-                merges,
-                key,
-            } => match key.take() {
-                None => *key = Some((key_text(&node, line)?, line)),
-                Some((name, _)) if name == MERGE => merges.push(node),
-                Some((name, key_line)) => {
-                    node.origin = origin(key_line);
-                    let Some(first) = seen.insert(name.clone(), key_line) else {
-                        entries.push((name, node));
-                        return Ok(None);
-                    };
-                    let warning = format!(
-                        "the key {name} is repeated (first on line {first}); this value takes precedence"
-                    );
-                    match entries.iter_mut().find(|(key, _)| *key == name) {
-                        Some((_, entry)) if replaces => *entry = node,
-                        Some((_, entry)) => entry.overlay(node),
-                        None => entries.push((name, node)),
-                    }
-                    return Ok(Some((key_line, warning)));
-                }
-            },
-        }
-        Ok(None)
-    }
 }
 
-/// The map with the entries of its merge keys: its own entries take precedence, then those of earlier merge keys.
-fn merged(
-    mut entries: Vec<(String, ConfigNode)>,
-    mut seen: HashMap<String, usize>,
-    merges: Vec<ConfigNode>,
-    line: usize,
-) -> Result<Vec<(String, ConfigNode)>, YamlError> {
-    let sources = merges.into_iter().flat_map(|merge| match merge.kind {
-        NodeValue::Seq(items) => items,
-        NodeValue::Map(_) | NodeValue::Scalar(_) | NodeValue::Null => vec![merge],
-    });
-    for source in sources {
-        let NodeValue::Map(added) = source.kind else {
-            return Err(YamlError::new(
-                line,
-                "a merge key takes a map or a list of maps",
-            ));
-        };
-        for (key, value) in added {
-            if !seen.contains_key(&key) {
-                seen.insert(key.clone(), line);
-                entries.push((key, value));
+impl OpenMap {
+    /// The map with the entries of its merge keys: its own entries take precedence, then those of earlier merge keys.
+    fn merged(mut self, line: usize) -> Result<Vec<(String, ConfigNode)>, YamlError> {
+        let sources = self.merges.into_iter().flat_map(|merge| match merge.kind {
+            NodeValue::Seq(items) => items,
+            NodeValue::Map(_) | NodeValue::Scalar(_) | NodeValue::Null => vec![merge],
+        });
+        for source in sources {
+            let NodeValue::Map(added) = source.kind else {
+                return Err(YamlError::new(
+                    line,
+                    "a merge key takes a map or a list of maps",
+                ));
+            };
+            for (key, value) in added {
+                if self.seen.insert(key.clone(), line).is_none() {
+                    self.entries.push((key, value));
+                }
             }
         }
+        Ok(self.entries)
     }
-    Ok(entries)
 }
 
 fn key_text(node: &ConfigNode, line: usize) -> Result<String, YamlError> {

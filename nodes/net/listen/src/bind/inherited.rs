@@ -14,31 +14,14 @@ use store::SocketStore;
 use super::BindError;
 use crate::listener::Listener;
 
-/// The role of systemd for the listener of this process.
+/// The sockets that systemd has passed to this process, and its store for new ones.
 #[derive(Debug)]
 pub struct SystemdSockets {
-    opened: Opened,
+    sockets: Vec<StdListener>,
+    /// The address for which the previous process of this service has stored the sockets. `None` for the socket of a
+    /// socket unit, which has its own setting for the address.
+    stored_for: Option<String>,
     store: Option<SocketStore>,
-}
-
-/// Sockets that were opened before this process started.
-#[derive(Debug)]
-enum Opened {
-    None,
-    /// By a systemd socket unit, which has its own setting for the address.
-    BySocketUnit(StdListener),
-    /// By the previous process of this service, for this address.
-    ByPredecessor(String, Vec<StdListener>),
-}
-
-/// The listeners of an address, before it is bound.
-pub(super) enum OpenListeners {
-    /// There are none.
-    None,
-    /// They can be used; systemd keeps them already.
-    Usable(Vec<Listener>),
-    /// systemd closes those of another address, which may have the same port.
-    Closing,
 }
 
 #[derive(Debug)]
@@ -61,32 +44,37 @@ impl SystemdSockets {
             (Some(pid), Some(count)) if pid == std::process::id() => count,
             _other => 0,
         };
-        let opened = match (count, store::address_of(&variables.listen_names)) {
-            (0, _) => Opened::None,
-            (count, Some(address)) => Opened::ByPredecessor(address, take(count)?),
-            (1, None) => take(1)?.pop().map_or(Opened::None, Opened::BySocketUnit),
-            (many, None) => return Err(BindError::ManyInherited(many)),
+        let stored_for = store::address_of(&variables.listen_names).filter(|_| count > 0);
+        let sockets = match (count, &stored_for) {
+            (0, _) => Vec::new(),
+            (2.., None) => return Err(BindError::ManyInherited(count)),
+            _ => take(count).map_err(BindError::NotInheritable)?,
         };
-        Ok(Self { opened, store })
+        Ok(Self {
+            sockets,
+            stored_for,
+            store,
+        })
     }
 
-    /// Listeners that are open before the address is bound.
-    pub(super) fn listeners(&mut self, address: &ListenAddr) -> io::Result<OpenListeners> {
-        match std::mem::replace(&mut self.opened, Opened::None) {
-            Opened::None => Ok(OpenListeners::None),
-            Opened::BySocketUnit(socket) => Ok(OpenListeners::Usable(vec![socket.listen()?])),
-            Opened::ByPredecessor(former, sockets) if former == address.to_string() => {
-                let listeners = sockets.into_iter().map(StdListener::listen);
-                let listeners = listeners.collect::<io::Result<_>>()?;
-                Ok(OpenListeners::Usable(listeners))
-            }
-            Opened::ByPredecessor(former, _closed) => {
-                if let Some(store) = &self.store {
-                    store.remove(&former);
-                }
-                Ok(OpenListeners::Closing)
-            }
+    /// Closes sockets that were stored for another address. If so, their port may stay in use for a moment.
+    pub(super) fn close_if_moved(&mut self, address: &ListenAddr) -> bool {
+        let Some(former) = self.stored_for.take_if(|it| *it != address.to_string()) else {
+            return false;
+        };
+        self.sockets.clear();
+        if let Some(store) = &self.store {
+            store.remove(&former);
         }
+        true
+    }
+
+    pub(super) fn listeners(&mut self) -> io::Result<Vec<Listener>> {
+        let listen = |socket| match socket {
+            StdListener::Tcp(socket) => Listener::tcp(socket),
+            StdListener::Unix(socket) => Listener::unix(socket),
+        };
+        self.sockets.drain(..).map(listen).collect()
     }
 
     /// Makes systemd keep new listeners while the service restarts, if its unit allows that.
@@ -97,20 +85,10 @@ impl SystemdSockets {
     }
 }
 
-impl StdListener {
-    fn listen(self) -> io::Result<Listener> {
-        match self {
-            Self::Tcp(socket) => Listener::tcp(socket),
-            Self::Unix(socket) => Listener::unix(socket, None),
-        }
-    }
-}
-
-fn take(count: u32) -> Result<Vec<StdListener>, BindError> {
+fn take(count: u32) -> io::Result<Vec<StdListener>> {
     let mut descriptors = ListenFd::from_env();
     let sockets = (0..count as usize).map(|index| take_one(&mut descriptors, index));
-    let sockets = sockets.collect::<io::Result<_>>();
-    sockets.map_err(BindError::NotInheritable)
+    sockets.collect()
 }
 
 fn take_one(descriptors: &mut ListenFd, index: usize) -> io::Result<StdListener> {
@@ -126,11 +104,8 @@ fn take_one(descriptors: &mut ListenFd, index: usize) -> io::Result<StdListener>
         StdListener::Tcp(tcp) => sockopt::socket_acceptconn(tcp),
         StdListener::Unix(unix) => sockopt::socket_acceptconn(unix),
     }?;
-    if listens {
-        Ok(socket)
-    } else {
-        Err(io::Error::other(
-            "the socket does not listen (does the systemd unit have Accept=yes?)",
-        ))
-    }
+    let reason = "the socket does not listen (does the systemd unit have Accept=yes?)";
+    listens
+        .then_some(socket)
+        .ok_or_else(|| io::Error::other(reason))
 }

@@ -14,10 +14,6 @@ const EVERYWHERE: [IpAddr; 2] = [
     IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     IpAddr::V4(Ipv4Addr::UNSPECIFIED),
 ];
-const LOOPBACK: [IpAddr; 2] = [
-    IpAddr::V4(Ipv4Addr::LOCALHOST),
-    IpAddr::V6(Ipv6Addr::LOCALHOST),
-];
 
 /// Connections waiting to be accepted. The system limits this to `net.core.somaxconn`, 4096 by default.
 const BACKLOG: i32 = 4096;
@@ -28,16 +24,12 @@ const PORT_ATTEMPTS: usize = 16;
 /// Without a host, listens on all addresses; for `localhost`, on both loopback addresses; else on the first resolved
 /// address that the machine has.
 pub(super) async fn bind(host: Option<&str>, port: u16) -> io::Result<Vec<Listener>> {
-    match host {
-        None => Ok(vec![first_of(
-            EVERYWHERE.map(|address| SocketAddr::new(address, port)),
-        )?]),
-        Some("localhost") => both(port),
-        Some(host) => {
-            let host = host.trim_matches(['[', ']']);
-            Ok(vec![first_of(lookup_host((host, port)).await?)?])
-        }
-    }
+    let listener = match host {
+        None => first_of(EVERYWHERE.map(|address| SocketAddr::new(address, port))),
+        Some("localhost") => return both(port),
+        Some(host) => first_of(lookup_host((host.trim_matches(['[', ']']), port)).await?),
+    };
+    Ok(vec![listener?])
 }
 
 /// The first address that can be bound, or the error of the first one.
@@ -64,7 +56,7 @@ fn both(port: u16) -> io::Result<Vec<Listener>> {
 }
 
 fn pair(port: u16) -> io::Result<Vec<Listener>> {
-    let [first, second] = LOOPBACK;
+    let [first, second]: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     let first = match listen(SocketAddr::new(first, port)) {
         Err(error) if is_absent(&error) => return Ok(vec![listen((second, port).into())?]),
         bound => bound?,

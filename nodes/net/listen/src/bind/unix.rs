@@ -15,11 +15,8 @@ use crate::listener::Listener;
 /// A process leaves its socket file behind when it ends. A file on which no process listens is removed. Processes that
 /// start at the same time check and remove it one after the other, so that none removes another's new socket.
 pub(super) async fn bind(path: PathBuf) -> io::Result<Vec<Listener>> {
-    let shown = path.clone();
-    let socket = tokio::task::spawn_blocking(move || take(&path))
-        .await
-        .map_err(io::Error::other)??;
-    Ok(vec![Listener::unix(socket, Some(shown))?])
+    let socket = tokio::task::spawn_blocking(move || take(&path)).await;
+    Ok(vec![Listener::unix(socket.map_err(io::Error::other)??)?])
 }
 
 fn take(path: &Path) -> io::Result<UnixListener> {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use roadstead_config::ClientAuth;
+use roadstead_pem::Contents;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -9,22 +11,21 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-use super::files::TlsFiles;
+use super::TlsError;
 use super::parsed_certificate::ParsedCertificate;
-use super::{TlsError, TlsOptions};
 
-/// The verifier for the configured client CAs. `None` without client CAs: no certificate is requested.
+/// The verifier for these files of client CAs.
 pub(super) fn verifier(
-    files: &TlsFiles,
-    options: &TlsOptions,
+    client_cas: &[Contents],
+    mode: ClientAuth,
     provider: &Arc<CryptoProvider>,
-) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
-    let Some(clients) = &options.settings.clients else {
-        return Ok(None);
-    };
-    let (roots, listed) = roots(files)?;
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let (mut roots, mut listed) = (RootCertStore::empty(), Vec::new());
+    for file in client_cas {
+        let added = file.add_authorities(&mut roots);
+        listed.extend(added.map_err(|error| TlsError::file("clientcas", error))?);
+    }
     let roots = Arc::new(roots);
-    let mode = clients.auth;
     let hints = roots.subjects();
     let trusted = if mode.verifies() {
         let chains = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider))
@@ -34,23 +35,12 @@ pub(super) fn verifier(
     } else {
         Trusted::Any
     };
-    Ok(Some(Arc::new(ClientVerifier {
+    Ok(Arc::new(ClientVerifier {
         required: mode.requires(),
         hints,
         algorithms: provider.signature_verification_algorithms,
         trusted,
-    })))
-}
-
-/// The trust store of all client CA files, and their certificates.
-fn roots(files: &TlsFiles) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TlsError> {
-    let mut roots = RootCertStore::empty();
-    let mut all = Vec::new();
-    for file in &files.client_cas {
-        let listed = file.add_authorities(&mut roots);
-        all.extend(listed.map_err(|error| TlsError::file("clientcas", error))?);
-    }
-    Ok((roots, all))
+    }))
 }
 
 /// The certificates that are accepted.

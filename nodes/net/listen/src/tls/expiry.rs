@@ -26,8 +26,9 @@ impl Expiry {
         }
     }
 
-    /// Supplied certificates may be valid for a few days only, and their supplier reports failed renewals itself.
-    pub(super) fn log_unless_supplied(self, options: &TlsOptions, not_after: Option<SystemTime>) {
+    /// A certificate from ACME causes no warning before it expires: it may be valid for a few days only, and a failed
+    /// renewal is logged where it is ordered.
+    pub(super) fn log(self, options: &TlsOptions, not_after: Option<SystemTime>) {
         let Some(not_after) = not_after else { return };
         let certificate = options.certificate().display();
         let not_after = TimeFormat::Exact.of(not_after);

@@ -1,6 +1,5 @@
 //! Reloads certificate files that changed.
 //!
-//! ```text
 //! A renewal writes several files, in any order and not at once. So [`ServerTls::watch`] applies a change only when two
 //! reads in a row return the same, and [`ServerTls::reload_now`] at once. If the files cannot be used, the previous
 //! certificate stays. The same state is not tried twice.
@@ -14,15 +13,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::expiry::Expiry;
-use super::files::TlsFiles;
-use super::serving_config::ServingConfig;
+use super::serving_config::{ServingConfig, TlsFiles};
 use super::{ServerTls, TlsError, TlsOptions};
 
 /// The state of the reload.
 pub(super) struct ReloadState {
     /// The files of the last attempt, successful or not.
     tried: ReadResult,
-    /// The last read, if it returned something else.
+    /// The last read, if it differed from `tried`. It is applied if the next read is the same.
     unsettled: Option<ReadResult>,
     /// The last expiry warning.
     expiry: Expiry,
@@ -32,10 +30,7 @@ pub(super) struct ReloadState {
 type ReadResult = Result<Arc<TlsFiles>, String>;
 
 fn comparable(read: &Result<Arc<TlsFiles>, TlsError>) -> ReadResult {
-    match read {
-        Ok(files) => Ok(Arc::clone(files)),
-        Err(error) => Err(error_chain(error)),
-    }
+    read.as_ref().cloned().map_err(|error| error_chain(error))
 }
 
 impl ReloadState {
@@ -44,7 +39,7 @@ impl ReloadState {
         let files = TlsFiles::read(options)?;
         let serving_config = ServingConfig::new(&files, options)?;
         let expiry = Expiry::of(serving_config.not_after, system_clock()());
-        expiry.log_unless_supplied(options, serving_config.not_after);
+        expiry.log(options, serving_config.not_after);
         let state = Self {
             tried: Ok(Arc::new(files)),
             unsettled: None,
@@ -68,7 +63,7 @@ impl ReloadState {
         let not_after = tls.not_after();
         let expiry = Expiry::of(not_after, system_clock()());
         if expiry != self.expiry {
-            expiry.log_unless_supplied(&tls.0.options, not_after);
+            expiry.log(&tls.0.options, not_after);
             self.expiry = expiry;
         }
     }

@@ -1,14 +1,15 @@
-//! The TLS configuration for one state of the files.
+//! The certificate files at one moment, and the TLS configuration that is built from them.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use roadstead_config::{CertificateFiles, CertificateSource};
+use roadstead_pem::Contents;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 
-use super::files::TlsFiles;
-use super::server_certificate::ServerCertificate;
-use super::sni::SniResolver;
+use super::sni::{ServerCertificate, SniResolver};
 use super::{TlsError, TlsOptions, client_auth, suites};
 
 /// The configuration of new connections.
@@ -29,17 +30,18 @@ impl ServingConfig {
             others: more.collect::<Result<_, _>>()?,
         };
         let not_after = certificates.all().map(|it| it.not_after).min();
-        let verifier = client_auth::verifier(files, options, &provider)?;
-        let requests_certificates = verifier.is_some();
-        let builder = ServerConfig::builder_with_provider(provider)
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(versions)
             .map_err(TlsError::Refused)?;
-        let builder = match verifier {
-            Some(verifier) => builder.with_client_cert_verifier(verifier),
+        let builder = match &options.settings.clients {
+            Some(clients) => {
+                let verifier = client_auth::verifier(&files.client_cas, clients.auth, &provider)?;
+                builder.with_client_cert_verifier(verifier)
+            }
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(Arc::new(certificates));
-        if requests_certificates {
+        if options.settings.clients.is_some() {
             // A resumed session is not verified again, and the client's certificate may have expired since.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
@@ -55,4 +57,44 @@ impl ServingConfig {
             not_after,
         })
     }
+}
+
+/// The contents of all files. Changes are detected by comparing contents: the files are small, and times, sizes and
+/// inodes can stay the same when a file is rewritten, or change when it is not. Symlinks are resolved each time.
+#[derive(PartialEq, Eq)]
+pub(super) struct TlsFiles {
+    /// Certificate chain and key; `None` before a certificate was supplied.
+    own: Option<(Contents, Contents)>,
+    more: Vec<(Contents, Contents)>,
+    client_cas: Vec<Contents>,
+}
+
+impl TlsFiles {
+    pub(super) fn read(options: &TlsOptions) -> Result<Self, TlsError> {
+        let supplied = || {
+            let (chain, key) = options.supplied.as_ref()?.pair()?;
+            let contents = |bytes| Contents::of(options.certificate(), bytes);
+            Some((contents(chain), contents(key)))
+        };
+        let pair = |settings: &str, files: &CertificateFiles| {
+            let chain = read(&format!("{settings}certificate"), &files.certificate)?;
+            read(&format!("{settings}key"), &files.key).map(|key| (chain, key))
+        };
+        let more = options.more.iter().map(|files| pair("more.", files));
+        let clients = options.settings.clients.iter();
+        let authorities = clients.flat_map(|it| &it.authorities);
+        let client_cas = authorities.map(|path| read("clientcas", path));
+        Ok(Self {
+            own: match &options.settings.identity {
+                CertificateSource::LetsEncrypt(_) => supplied(),
+                CertificateSource::Files(files) => Some(pair("", files)?),
+            },
+            more: more.collect::<Result<_, _>>()?,
+            client_cas: client_cas.collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+fn read(setting: &str, path: &Path) -> Result<Contents, TlsError> {
+    Contents::read(path).map_err(|error| TlsError::file(setting, error))
 }

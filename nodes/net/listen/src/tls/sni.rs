@@ -1,11 +1,15 @@
-//! Chooses among several certificates by the name that the client requests (SNI; RFC 6066, section 3).
+//! The server's certificates, and the choice among them by the name that the client requests (SNI; RFC 6066, section 3).
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
+use roadstead_pem::{Contents, Pair};
+use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::server_certificate::ServerCertificate;
+use super::TlsError;
+use super::parsed_certificate::ParsedCertificate;
 
 /// The first certificate is also the default for clients without a matching name.
 #[derive(Debug)]
@@ -42,6 +46,38 @@ impl ResolvesServerCert for SniResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let named = hello.server_name().and_then(|name| self.find(name));
         Some(Arc::clone(&named.or(self.first.as_ref())?.certified))
+    }
+}
+
+/// A certificate that the server presents.
+#[derive(Debug)]
+pub(super) struct ServerCertificate {
+    certified: Arc<CertifiedKey>,
+    pub(super) not_after: SystemTime,
+    /// The certificate's names in lower case; `*` may be the first label.
+    names: Vec<String>,
+}
+
+impl ServerCertificate {
+    pub(super) fn of(
+        settings: &str,
+        (certificate, key): &(Contents, Contents),
+        provider: &CryptoProvider,
+    ) -> Result<Self, TlsError> {
+        let Pair { chain, key } = Pair::of(certificate, key).map_err(|mistake| {
+            TlsError::file(&format!("{settings}{}", mistake.setting), mistake.error)
+        })?;
+        let key = provider.key_provider.load_private_key(key);
+        let key = key.map_err(TlsError::Refused)?;
+        let leaf = chain.first().and_then(ParsedCertificate::parse);
+        let (not_after, names) = leaf
+            .map(|leaf| (leaf.not_after(), leaf.dns_names()))
+            .ok_or(TlsError::Refused(rustls::Error::NoCertificatesPresented))?;
+        Ok(Self {
+            not_after,
+            names,
+            certified: Arc::new(CertifiedKey::new(chain, key)),
+        })
     }
 }
 

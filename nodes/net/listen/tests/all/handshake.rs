@@ -1,6 +1,6 @@
 //! Handshakes with openssl and curl.
 
-use roadstead_config::{CipherSuite, ListenAddr, TlsVersion};
+use roadstead_config::{ListenAddr, TlsVersion};
 use roadstead_listen::{AcceptError, BindOptions, ServerTls, TlsOptions, bind};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, duplex};
 use tokio::time::Instant;
@@ -202,9 +202,7 @@ async fn clients_below_the_minimum_version_are_refused() {
 #[tokio::test]
 async fn a_list_of_suites_restricts_tls12_only() {
     let (server, files) = serving(|options| {
-        let of_tls13 = CipherSuite::ALL[..3].iter().copied();
-        let listed = [CipherSuite::EcdheEcdsaAes256GcmSha384];
-        options.settings.cipher_suites = of_tls13.chain(listed).collect();
+        options.settings.cipher_suites = vec!["TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"];
     })
     .await;
     let ca = files.path("ca.crt");
