@@ -1,32 +1,26 @@
 //! Responses to the challenges of the certificate authority.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use parking_lot::RwLock;
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use roadstead_listen::ChallengeCertificate;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::document::ChallengeResponse;
+use crate::document::{AcmeDocument, ChallengeResponse};
 
 /// Responses to HTTP-01 challenges. Cheap to clone.
-#[derive(Clone, Default, derive_more::Debug)]
+#[derive(Clone, derive_more::Debug)]
 #[debug("ChallengeResponses")]
-pub struct ChallengeResponses(Arc<RwLock<HashMap<String, String>>>);
+pub struct ChallengeResponses(pub(crate) Arc<Mutex<AcmeDocument>>);
 
 impl ChallengeResponses {
     /// The content of `/.well-known/acme-challenge/TOKEN`.
     pub fn get(&self, token: &str) -> Option<String> {
-        let answers = self.0.read();
-        answers.get(token).cloned()
-    }
-
-    /// Replaces all responses.
-    pub(crate) fn set(&self, all: &[ChallengeResponse]) {
-        let answer = |it: &ChallengeResponse| (it.token.clone(), it.authorization.clone());
-        *self.0.write() = all.iter().map(answer).collect();
+        let adopted = self.0.lock();
+        let challenge = adopted.challenges.iter().find(|it| it.token == token)?;
+        Some(challenge.authorization.clone())
     }
 }
 

@@ -20,14 +20,14 @@ use instant_acme::{
     Error as ApiError, Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
-use roadstead_config::Challenge;
+use roadstead_config::{Challenge, LetsEncryptSettings};
 use roadstead_util::error_chain;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::document::{
     AcmeDocument, ChallengeResponse, InvalidCertificate, IssuedCertificate, PendingOrder,
 };
-use crate::service::{AcmeService, OrderLease};
+use crate::service::AcmeService;
 use crate::store::DocumentStoreError;
 use crate::{AcmeError, external_key, renewal};
 
@@ -48,7 +48,7 @@ const POLLING: RetryPolicy = RetryPolicy::new()
 /// Attempts for one order at most, where the authority does not report a failure.
 const ATTEMPTS_PER_ORDER: u32 = 5;
 
-/// Bytes of an error that are stored: authorities send long ones.
+/// A stored error is cut to this length: authorities send long ones.
 const FAILURE_BYTES: usize = 500;
 
 /// Why an attempt failed.
@@ -120,6 +120,8 @@ fn remedy(problem: &Problem) -> OrderRecovery {
 pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
     let mut attempt = OrderAttempt {
         inner: &inner,
+        setting: inner.options.setting,
+        settings: &inner.options.settings,
         term,
         document: inner.fitting(),
     };
@@ -146,6 +148,8 @@ pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
 
 struct OrderAttempt<'a> {
     inner: &'a AcmeService,
+    setting: &'static str,
+    settings: &'a LetsEncryptSettings,
     term: u64,
     document: AcmeDocument,
 }
@@ -196,11 +200,8 @@ impl OrderAttempt<'_> {
                 serde_json::from_value(kept).map_err(|_quotes_the_key| OrderFailure::Account)?;
             return Ok(builder.from_credentials(credentials).await?);
         }
-        let settings = &self.inner.options.settings;
-        let contact = settings
-            .email
-            .as_ref()
-            .map(|email| format!("mailto:{email}"));
+        let settings = self.settings;
+        let contact = settings.email.as_ref().map(|it| format!("mailto:{it}"));
         let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         let new = NewAccount {
             contact: &contact,
@@ -214,7 +215,7 @@ impl OrderAttempt<'_> {
         tracing::info!(
             directory = settings.directory_url,
             "{}: registered with the authority",
-            self.inner.options.setting
+            self.setting
         );
         let kept = serde_json::to_value(credentials);
         self.document.account = Some(kept.map_err(|_quotes_the_key| OrderFailure::Account)?);
@@ -224,12 +225,9 @@ impl OrderAttempt<'_> {
 
     /// The stored order, or a new one.
     async fn order(&mut self, account: &Account) -> Result<Order, OrderFailure> {
-        let settings = &self.inner.options.settings;
+        let settings = self.settings;
         if let Some(kept) = &self.document.order {
-            tracing::info!(
-                "{}: continuing the stored order",
-                self.inner.options.setting
-            );
+            tracing::info!("{}: continuing the stored order", self.setting);
             return Ok(account.order(kept.url.clone()).await?);
         }
         let key = KeyPair::generate()?.serialize_pem();
@@ -245,7 +243,7 @@ impl OrderAttempt<'_> {
         tracing::info!(
             hosts = settings.hosts.join(" "),
             "{}: ordering a certificate",
-            self.inner.options.setting
+            self.setting
         );
         Ok(order)
     }
@@ -278,7 +276,7 @@ impl OrderAttempt<'_> {
     }
 
     fn kind(&self) -> (ChallengeType, &'static str) {
-        match self.inner.options.settings.challenge {
+        match self.settings.challenge {
             Challenge::TlsAlpn01 => (ChallengeType::TlsAlpn01, "tls-alpn-01"),
             Challenge::Http01 => (ChallengeType::Http01, "http-01"),
         }
@@ -289,21 +287,20 @@ impl OrderAttempt<'_> {
         let deadline = Instant::now() + READINESS_TIMEOUT;
         loop {
             // After a pause, this process may have lost the lease.
-            let refreshed = self.inner.refresh().await;
-            if refreshed.lease == OrderLease::HeldByOther {
-                return Err(DocumentStoreError::Fenced.into());
-            }
-            let holds_lease = refreshed.lease == OrderLease::Held(self.term);
-            if holds_lease && refreshed.unaware == 0 {
-                return Ok(());
-            }
-            if holds_lease && Instant::now() >= deadline {
-                tracing::warn!(
-                    processes = refreshed.unaware,
-                    "{}: some processes do not respond to the challenges yet",
-                    self.inner.options.setting
-                );
-                return Ok(());
+            match self.inner.refresh().await.map(|it| (it.lease, it.unaware)) {
+                Some((None, _)) => return Err(DocumentStoreError::Fenced.into()),
+                Some((Some(term), 0)) if term == self.term => return Ok(()),
+                Some((Some(term), processes))
+                    if term == self.term && Instant::now() >= deadline =>
+                {
+                    tracing::warn!(
+                        processes,
+                        "{}: some processes do not respond to the challenges yet",
+                        self.setting
+                    );
+                    return Ok(());
+                }
+                _ => {}
             }
             sleep(READINESS_INTERVAL).await;
         }
@@ -337,12 +334,8 @@ impl OrderAttempt<'_> {
             Ok(_ready_or_invalid) => Ok(()),
             // The order has only the status; its authorizations have the reasons.
             Err(ApiError::Api(problem)) => {
-                let why = reasons(order).await;
-                let why = if why.is_empty() {
-                    problem.to_string()
-                } else {
-                    why
-                };
+                let why = Some(reasons(order).await).filter(|why| !why.is_empty());
+                let why = why.unwrap_or_else(|| problem.to_string());
                 Err(OrderFailure::Invalid(why))
             }
             Err(error) => Err(error.into()),
@@ -353,7 +346,7 @@ impl OrderAttempt<'_> {
     fn request(&self) -> Result<Vec<u8>, OrderFailure> {
         let key = self.document.order.as_ref();
         let key = KeyPair::from_pem(key.map_or("", |order| &order.key))?;
-        let mut params = CertificateParams::new(self.inner.options.settings.hosts.clone())?;
+        let mut params = CertificateParams::new(self.settings.hosts.clone())?;
         params.distinguished_name = DistinguishedName::new();
         Ok(params.serialize_request(&key)?.der().to_vec())
     }
@@ -362,7 +355,7 @@ impl OrderAttempt<'_> {
         let order = self.document.order.take();
         let mut certificate =
             IssuedCertificate::of(chain, order.map(|order| order.key).unwrap_or_default())?;
-        if !certificate.is_for(&self.inner.options.settings.hosts) {
+        if !certificate.is_for(&self.settings.hosts) {
             return Err(InvalidCertificate::Malformed.into());
         }
         certificate.renew_at = renewal::renew_at(&certificate, random());
@@ -399,7 +392,7 @@ impl OrderAttempt<'_> {
             tries = document.tries,
             again_in = ?Duration::from_secs(pause),
             "{}: no certificate was issued; serving the current one",
-            self.inner.options.setting
+            self.setting
         );
         document.failure = Some(words);
         self.inner.options.metrics.ordered(false);
@@ -407,7 +400,7 @@ impl OrderAttempt<'_> {
             tracing::warn!(
                 error = error_chain(&error),
                 "{}: the failure cannot be stored; another process may try again at once",
-                self.inner.options.setting
+                self.setting
             );
         }
     }

@@ -4,7 +4,7 @@ mod copies;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -19,7 +19,9 @@ use tokio_util::sync::CancellationToken;
 use crate::challenge_responses::{self, ChallengeResponses};
 use crate::client::AuthorityClient;
 use crate::document::{AcmeDocument, ChallengeResponse, IssuedCertificate};
-use crate::store::{ClusterStore, DocumentFile, DocumentStore, DocumentStoreError, KeyChange};
+use crate::store::{
+    ClusterStore, DocumentFile, DocumentStore, DocumentStoreError, KeyChange, StoredDocument,
+};
 use crate::{AcmeError, AcmeOptions, AcmeStorage, order, renewal, renewal_info};
 
 /// The start waits for the stored certificate, so that the first connection gets it, but no longer than this.
@@ -34,35 +36,16 @@ pub(crate) struct AcmeService {
     pub(crate) options: AcmeOptions,
     pub(crate) store: Box<dyn DocumentStore>,
     pub(crate) client: AuthorityClient,
-    answers: ChallengeResponses,
     tls: ServerTls,
-    /// The state that this process has adopted.
-    known: Mutex<AcmeDocument>,
+    /// The adopted state: this process answers its challenges and serves its certificate.
+    known: Arc<Mutex<AcmeDocument>>,
+    known_version: AtomicU64,
     /// The last refresh failed, and the log says so.
     failures: FailureStreak,
     /// The store has answered, so copies of its state are not needed any more.
     has_refreshed: AtomicBool,
     /// The expiry of the served certificate. Locked while it is replaced.
     served_until: tokio::sync::Mutex<Option<u64>>,
-}
-
-/// The lease to order certificates.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OrderLease {
-    /// This process has it, in this term.
-    Held(u64),
-    /// Another process has it.
-    HeldByOther,
-    /// The store does not answer. An order may continue: its writes are fenced.
-    Unknown,
-}
-
-/// The outcome of a refresh.
-pub(crate) struct Refreshed {
-    pub(crate) lease: OrderLease,
-    /// Live processes that do not respond to the same challenges yet.
-    pub(crate) unaware: u32,
-    key_change: KeyChange,
 }
 
 impl Acme {
@@ -79,9 +62,9 @@ impl Acme {
             store,
             client: AuthorityClient::new(trust),
             options,
-            answers: ChallengeResponses::default(),
             tls,
-            known: Mutex::default(),
+            known: Arc::default(),
+            known_version: AtomicU64::new(0),
             failures: FailureStreak::default(),
             has_refreshed: AtomicBool::new(false),
             served_until: tokio::sync::Mutex::default(),
@@ -92,7 +75,7 @@ impl Acme {
 
     /// Responses to HTTP-01 challenges.
     pub fn answers(&self) -> ChallengeResponses {
-        self.0.answers.clone()
+        ChallengeResponses(Arc::clone(&self.0.known))
     }
 
     /// Runs until the drain. The listeners must accept connections now or soon: the authority validates over them.
@@ -104,20 +87,18 @@ impl Acme {
         workers.spawn("ACME copies", async move { copies::serve(&copying).await });
         while !drain.is_cancelled() {
             let refreshed = inner.refresh().await;
-            let needs_rewrite = refreshed.key_change == KeyChange::NeedsRewrite;
-            match refreshed.lease {
-                OrderLease::Held(term) if work.is_empty() && needs_rewrite => {
-                    inner.rewrite(term).await;
-                }
-                OrderLease::Held(term) if work.is_empty() && inner.is_due() => {
+            match refreshed.as_ref().map(|it| (it.lease, it.key_change)) {
+                // Another process holds the lease, so the writes of this one would be refused.
+                Some((None, _)) => work.abort_all(),
+                _ if !work.is_empty() => {}
+                Some((Some(term), KeyChange::NeedsRewrite)) => inner.rewrite(term).await,
+                Some((Some(term), _)) if inner.is_due() => {
                     work.spawn(order::run(Arc::clone(&inner), term).map(|()| None));
                 }
-                OrderLease::Held(term) if work.is_empty() && Instant::now() >= ask_at => {
+                Some((Some(term), _)) if Instant::now() >= ask_at => {
                     work.spawn(renewal_info::run(Arc::clone(&inner), term).map(Some));
                 }
-                // Its writes would be refused.
-                OrderLease::HeldByOther => work.abort_all(),
-                OrderLease::Held(_) | OrderLease::Unknown => {}
+                _ => {}
             }
             tokio::select! {
                 () = drain.cancelled() => {}
@@ -126,7 +107,7 @@ impl Acme {
                         ask_at = Instant::now() + again;
                     }
                 }
-                () = sleep(inner.refresh_after(&refreshed)) => {}
+                () = sleep(inner.refresh_after(refreshed.as_ref())) => {}
             }
         }
         work.shutdown().await;
@@ -176,11 +157,8 @@ impl AcmeService {
 
     /// The adopted state, without parts for another configuration.
     pub(crate) fn fitting(&self) -> AcmeDocument {
-        let mut document = self.document();
-        document.fit(
-            &self.options.settings.directory_url,
-            &self.options.settings.hosts,
-        );
+        let (mut document, settings) = (self.document(), &self.options.settings);
+        document.fit(&settings.directory_url, &settings.hosts);
         document
     }
 
@@ -188,32 +166,28 @@ impl AcmeService {
         renewal::is_due(&self.fitting(), &self.options.settings.hosts, self.now())
     }
 
-    fn refresh_after(&self, refreshed: &Refreshed) -> Duration {
-        if refreshed.lease == OrderLease::Unknown {
-            return renewal::REFRESH_INTERVAL;
-        }
+    fn refresh_after(&self, refreshed: Option<&StoredDocument>) -> Duration {
         let after =
             renewal::refresh_after(&self.fitting(), &self.options.settings.hosts, self.now());
-        match refreshed.key_change {
-            KeyChange::None => after,
-            KeyChange::Waiting | KeyChange::NeedsRewrite => after.min(renewal::REFRESH_INTERVAL),
+        match refreshed.map(|it| it.key_change) {
+            Some(KeyChange::None) => after,
+            Some(_changing) => after.min(renewal::REFRESH_INTERVAL),
+            None => renewal::REFRESH_INTERVAL,
         }
     }
 
-    /// Reads the stored state, and adopts changes.
-    pub(crate) async fn refresh(&self) -> Refreshed {
-        match self.store.refresh().await {
-            Ok(seen) => {
+    /// Reads the stored state, and adopts changes. `None` if the store does not answer; an order may continue then, since
+    /// its writes are fenced.
+    pub(crate) async fn refresh(&self) -> Option<StoredDocument> {
+        let adopted = self.known_version.load(Ordering::Relaxed);
+        match self.store.refresh(adopted).await {
+            Ok(mut seen) => {
                 self.failures.end();
                 self.has_refreshed.store(true, Ordering::Relaxed);
-                if let Some(document) = seen.document {
+                if let Some(document) = seen.document.take() {
                     self.adopt(document, seen.version).await;
                 }
-                Refreshed {
-                    lease: seen.lease.map_or(OrderLease::HeldByOther, OrderLease::Held),
-                    unaware: seen.unaware,
-                    key_change: seen.key_change,
-                }
+                Some(seen)
             }
             Err(error) => {
                 if self.failures.begin() {
@@ -227,11 +201,7 @@ impl AcmeService {
                         self.options.setting
                     );
                 }
-                Refreshed {
-                    lease: OrderLease::Unknown,
-                    unaware: 0,
-                    key_change: KeyChange::None,
-                }
+                None
             }
         }
     }
@@ -261,14 +231,8 @@ impl AcmeService {
 
     /// Responds to the challenges and serves the certificate of the state, and only then reports it as adopted.
     async fn adopt(&self, document: AcmeDocument, version: u64) {
-        let (has_new_challenges, has_new_certificate) = {
-            let known = self.known.lock();
-            (
-                known.challenges != document.challenges,
-                known.certificate != document.certificate,
-            )
-        };
-        if has_new_challenges {
+        let has_new_certificate = self.known.lock().certificate != document.certificate;
+        if self.known.lock().challenges != document.challenges {
             self.answer(&document.challenges);
         }
         if has_new_certificate && let Some(certificate) = &document.certificate {
@@ -276,23 +240,18 @@ impl AcmeService {
             self.serve(certificate, &mut served_until).await;
         }
         *self.known.lock() = document;
-        self.store.adopted(version);
+        self.known_version.store(version, Ordering::Relaxed);
     }
 
     fn answer(&self, challenges: &[ChallengeResponse]) {
-        self.answers.set(challenges);
         let Some(supplied) = self.tls.supplied() else {
             return;
         };
         let validations = challenges.iter().map(challenge_responses::validation);
-        let shown = validations
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| error.to_string())
-            .and_then(|all| {
-                supplied
-                    .set_challenges(all)
-                    .map_err(|error| error.to_string())
-            });
+        let shown = match validations.collect::<Result<_, _>>() {
+            Ok(all) => supplied.set_challenges(all).map_err(|it| it.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
         if let Err(error) = shown {
             let setting = self.options.setting;
             tracing::error!(error, "{setting}: cannot respond to TLS-ALPN-01 challenges");

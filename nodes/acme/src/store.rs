@@ -21,11 +21,9 @@ pub use encryption::{DecryptionError, Seal};
 /// Stores the state. One process at a time holds the lease to order and to write.
 #[async_trait]
 pub(crate) trait DocumentStore: Send + Sync {
-    /// Reads the state, and takes the lease if it is free.
-    async fn refresh(&self) -> Result<StoredDocument, DocumentStoreError>;
-
-    /// Records that this process answers the challenges and serves the certificate of this version.
-    fn adopted(&self, version: u64);
+    /// Reads the state, and takes the lease if it is free. `adopted` is the version whose challenges this process answers
+    /// and whose certificate it serves; 0 for none.
+    async fn refresh(&self, adopted: u64) -> Result<StoredDocument, DocumentStoreError>;
 
     /// Writes if the lease of `term` is still valid. Returns the new version.
     async fn write(&self, term: u64, document: &AcmeDocument) -> Result<u64, DocumentStoreError>;
@@ -44,7 +42,7 @@ pub(crate) struct StoredDocument {
     pub(crate) version: u64,
     /// Only if this process has not adopted this version.
     pub(crate) document: Option<AcmeDocument>,
-    /// The term of this process's lease, if it has it.
+    /// The term of this process's lease to order certificates; `None` while another process holds it.
     pub(crate) lease: Option<u64>,
     /// Live processes that have not adopted this version.
     pub(crate) unaware: u32,
@@ -78,8 +76,8 @@ pub enum DocumentStoreError {
     #[error("another process holds the lease for ACME orders")]
     Fenced,
     /// A later attempt may succeed.
-    #[error("{reason}")]
-    Unavailable { reason: String },
+    #[error("{0}")]
+    Unavailable(String),
     #[error(transparent)]
     Task(#[from] tokio::task::JoinError),
     #[error(transparent)]

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use roadstead_util::Backoff;
 use tokio::time::sleep;
 
-use super::{AcmeService, OrderLease};
+use super::AcmeService;
 use crate::document::IssuedCertificate;
 use crate::{AcmeStorage, CopySource};
 
@@ -26,7 +26,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 pub(super) async fn refresh_or_serve(service: &AcmeService) {
     let sources = sources(service);
     let refreshed = async {
-        if service.refresh().await.lease == OrderLease::Unknown && !sources.is_empty() {
+        if service.refresh().await.is_none() && !sources.is_empty() {
             pending::<()>().await;
         }
     };

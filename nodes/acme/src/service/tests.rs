@@ -1,6 +1,6 @@
 //! A process with a valid certificate.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::SystemTime;
 use std::time::UNIX_EPOCH;
 
@@ -10,7 +10,6 @@ use roadstead_listen::TlsOptions;
 use roadstead_util::Clock;
 
 use super::*;
-use crate::store::StoredDocument;
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -18,16 +17,15 @@ const DAY: Duration = Duration::from_hours(24);
 #[derive(Default)]
 struct Counted {
     stored: Mutex<(u64, AcmeDocument)>,
-    adopted: AtomicU64,
     requests: Arc<AtomicUsize>,
 }
 
 #[async_trait]
 impl DocumentStore for Counted {
-    async fn refresh(&self) -> Result<StoredDocument, DocumentStoreError> {
+    async fn refresh(&self, adopted: u64) -> Result<StoredDocument, DocumentStoreError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let (version, document) = self.stored.lock().clone();
-        let is_new = self.adopted.load(Ordering::Relaxed) != version;
+        let is_new = adopted != version;
         Ok(StoredDocument {
             version,
             document: is_new.then_some(document),
@@ -35,10 +33,6 @@ impl DocumentStore for Counted {
             unaware: 0,
             key_change: KeyChange::None,
         })
-    }
-
-    fn adopted(&self, version: u64) {
-        self.adopted.store(version, Ordering::Relaxed);
     }
 
     async fn write(&self, _term: u64, document: &AcmeDocument) -> Result<u64, DocumentStoreError> {
@@ -93,9 +87,9 @@ fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
         store: Box::new(stored),
         client: AuthorityClient::new(TlsTrust::system()),
         options,
-        answers: ChallengeResponses::default(),
         tls: tls.unwrap(),
-        known: Mutex::default(),
+        known: Arc::default(),
+        known_version: AtomicU64::new(0),
         failures: FailureStreak::default(),
         has_refreshed: AtomicBool::new(false),
         served_until: tokio::sync::Mutex::default(),
@@ -107,9 +101,7 @@ fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
 async fn an_idle_process_refreshes_seldom() {
     let clock = clock();
     let (inner, requests) = process(&clock);
-    let OrderLease::Held(term) = inner.refresh().await.lease else {
-        panic!("there is no other process");
-    };
+    let term = inner.refresh().await.unwrap().lease.unwrap();
     let document = AcmeDocument {
         directory: inner.options.settings.directory_url.clone(),
         certificate: Some(certificate(clock(), 2 * DAY)),

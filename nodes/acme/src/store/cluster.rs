@@ -1,7 +1,7 @@
 //! State in the metadata service: a record shared by all processes with the same authority and names.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,7 +11,7 @@ use roadstead_util::random_bytes;
 use tokio::time::Instant;
 
 use super::keys::{RecordKeys, WriteTarget};
-use super::record_client::{FollowedRecord, RecordClient};
+use super::record_client::RecordClient;
 use super::{DocumentStore, DocumentStoreError, KeyChange, StoredDocument};
 use crate::document::{AcmeDocument, IssuedCertificate};
 use crate::renewal::IDLE_REFRESH_INTERVAL;
@@ -20,15 +20,13 @@ use crate::renewal::IDLE_REFRESH_INTERVAL;
 const NAMES_BYTES: usize = 400;
 const FAILURE_BYTES: usize = 500;
 
-/// Within this time every live process has refreshed its state, and one that refreshes often has seen it.
+/// Every live process refreshes within this time. So if no refresh with another key was seen for so long, none has one.
 const ALL_SEEN_WITHIN: Duration = IDLE_REFRESH_INTERVAL.saturating_add(Duration::from_mins(1));
 
 pub(crate) struct ClusterStore {
     records: RecordClient,
     keys: RecordKeys,
     names: String,
-    /// The version that this process has adopted. Versions are unique over all records, as are terms.
-    adopted: AtomicU64,
     target: Mutex<WriteTarget>,
     has_handed_over: AtomicBool,
     uses_spare: AtomicBool,
@@ -55,7 +53,6 @@ impl ClusterStore {
             target: Mutex::new(keys.in_main(keys.oldest(), false)),
             keys,
             names: hosts.join(" "),
-            adopted: AtomicU64::new(0),
             has_handed_over: AtomicBool::new(false),
             uses_spare: AtomicBool::new(false),
             keys_agree_since: Mutex::new(Instant::now()),
@@ -106,11 +103,8 @@ impl ClusterStore {
         Ok(())
     }
 
-    async fn use_main(
-        &self,
-        main: &FollowedRecord,
-        document: Option<AcmeDocument>,
-    ) -> StoredDocument {
+    /// Empties the spare record, and hands the previous key over. Returns what is left of a change of the key.
+    async fn use_main(&self) -> KeyChange {
         if self.uses_spare.swap(false, Ordering::Relaxed) {
             // It has private keys. This fails while other processes use it; the last one succeeds.
             let _in_use = self.records.replace(self.keys.spare(), Vec::new()).await;
@@ -118,15 +112,14 @@ impl ClusterStore {
         let handed_over = self.hand_over().await.inspect_err(|error| {
             tracing::warn!(%error, "the ACME state cannot be decrypted with the new cluster.secret yet; retrying");
         });
-        let key_change = match (self.target.lock().needs_rewrite, handed_over) {
+        match (self.target.lock().needs_rewrite, handed_over) {
             (true, _) => KeyChange::NeedsRewrite,
             (false, Err(_)) => KeyChange::Waiting,
             (false, Ok(())) => KeyChange::None,
-        };
-        stored(main, document, key_change)
+        }
     }
 
-    /// Continues in a record of its own, so that this process gets a certificate and destroys nothing.
+    /// For a process that cannot decrypt the main record: it gets a certificate in a spare record, and overwrites nothing.
     async fn use_spare(&self, adopted: u64) -> Result<StoredDocument, DocumentStoreError> {
         // Processes with the right key need the lease.
         self.records.leave(self.keys.main).await;
@@ -140,7 +133,7 @@ impl ClusterStore {
         }
         let (record, seal) = (self.keys.spare(), Arc::clone(&self.keys.current));
         let spare = self.records.follow(record, adopted).await?;
-        let sealed = spare.sealed.as_ref();
+        let (mut stored, sealed) = (spare.stored, spare.sealed.as_ref());
         let content = sealed.map(|it| seal.open(&record.0, it)).transpose()?;
         *self.target.lock() = WriteTarget {
             record,
@@ -148,8 +141,9 @@ impl ClusterStore {
             needs_rewrite: false,
         };
         // While the record is empty, the process keeps the state that it has.
-        let document = content.as_deref().map(parse).transpose()?;
-        Ok(stored(&spare, document, KeyChange::Waiting))
+        stored.document = content.as_deref().map(parse).transpose()?;
+        stored.key_change = KeyChange::Waiting;
+        Ok(stored)
     }
 
     fn status(&self, document: &AcmeDocument) -> CertificateStatus {
@@ -158,49 +152,44 @@ impl ClusterStore {
         CertificateStatus {
             names: cut(&self.names, NAMES_BYTES),
             not_after: certificate.map(|certificate| millis(certificate.not_after)),
-            failure: document
-                .failure
-                .as_ref()
-                .map(|words| cut(words, FAILURE_BYTES)),
+            failure: document.failure.as_ref().map(|it| cut(it, FAILURE_BYTES)),
         }
     }
 }
 
 #[async_trait]
 impl DocumentStore for ClusterStore {
-    async fn refresh(&self) -> Result<StoredDocument, DocumentStoreError> {
-        let adopted = self.adopted.load(Ordering::Relaxed);
+    /// `adopted` may be a version of the main or of the spare record: versions are unique over all records, as are terms.
+    async fn refresh(&self, adopted: u64) -> Result<StoredDocument, DocumentStoreError> {
         let main = self.records.follow(self.keys.main, adopted).await?;
         let keys_agree = self.keys_agree(main.with_other_key);
+        let mut stored = main.stored;
         let Some(sealed) = &main.sealed else {
-            let is_lost = main.version != adopted;
-            if main.version == 0 {
+            let is_lost = stored.version != adopted;
+            if stored.version == 0 {
                 *self.target.lock() = self.keys.in_main(self.keys.oldest(), false);
             }
-            return Ok(self
-                .use_main(&main, is_lost.then(AcmeDocument::default))
-                .await);
+            stored.document = is_lost.then(AcmeDocument::default);
+            stored.key_change = self.use_main().await;
+            return Ok(stored);
         };
-        match self.open_main(sealed).await? {
+        stored.key_change = match self.open_main(sealed).await? {
             Some((content, target)) => {
-                let document = parse(&content)?;
+                stored.document = Some(parse(&content)?);
                 *self.target.lock() = target;
-                Ok(self.use_main(&main, Some(document)).await)
+                self.use_main().await
             }
             // The key was changed on all processes: none can ever decrypt this state again.
-            None if main.lease.is_some() && keys_agree => {
+            None if stored.lease.is_some() && keys_agree => {
                 tracing::warn!(
                     "the ACME state is encrypted with a key that no process has any more; replacing it with the state of this process"
                 );
                 *self.target.lock() = self.keys.in_main(&self.keys.current, true);
-                Ok(stored(&main, None, KeyChange::NeedsRewrite))
+                KeyChange::NeedsRewrite
             }
-            None => self.use_spare(adopted).await,
-        }
-    }
-
-    fn adopted(&self, version: u64) {
-        self.adopted.store(version, Ordering::Relaxed);
+            None => return self.use_spare(adopted).await,
+        };
+        Ok(stored)
     }
 
     async fn write(&self, term: u64, document: &AcmeDocument) -> Result<u64, DocumentStoreError> {
@@ -227,27 +216,13 @@ impl DocumentStore for ClusterStore {
     }
 }
 
-fn stored(
-    record: &FollowedRecord,
-    document: Option<AcmeDocument>,
-    key_change: KeyChange,
-) -> StoredDocument {
-    StoredDocument {
-        version: record.version,
-        document,
-        lease: record.lease,
-        unaware: record.unaware,
-        key_change,
-    }
-}
-
 fn parse(content: &[u8]) -> Result<AcmeDocument, DocumentStoreError> {
     // The complete error may quote a private key.
-    serde_json::from_slice(content).map_err(|error| DocumentStoreError::Unavailable {
-        reason: format!(
-            "the ACME state in the metadata service is not valid (column {})",
-            error.column()
-        ),
+    serde_json::from_slice(content).map_err(|error| {
+        let column = error.column();
+        let reason =
+            format!("the ACME state in the metadata service is not valid (column {column})");
+        DocumentStoreError::Unavailable(reason)
     })
 }
 

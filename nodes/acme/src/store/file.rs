@@ -9,7 +9,6 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -39,11 +38,7 @@ const DIRECTORY_MODE: u32 = 0o700;
 /// There is one term: a process keeps the lock until it ends.
 const TERM: u64 = 1;
 
-pub(crate) struct DocumentFile {
-    file: Arc<Mutex<LockedFile>>,
-    /// The version that this process has adopted.
-    adopted: AtomicU64,
-}
+pub(crate) struct DocumentFile(Arc<Mutex<LockedFile>>);
 
 struct LockedFile {
     path: PathBuf,
@@ -91,25 +86,21 @@ impl DocumentFile {
             has_lock: false,
         };
         file.read()?;
-        Ok(Self {
-            file: Arc::new(Mutex::new(file)),
-            adopted: AtomicU64::new(0),
-        })
+        Ok(Self(Arc::new(Mutex::new(file))))
     }
 
     async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut LockedFile) -> Result<T, DocumentStoreError> + Send + 'static,
     ) -> Result<T, DocumentStoreError> {
-        let file = Arc::clone(&self.file);
+        let file = Arc::clone(&self.0);
         spawn_blocking(move || work(&mut file.lock())).await?
     }
 }
 
 #[async_trait]
 impl DocumentStore for DocumentFile {
-    async fn refresh(&self) -> Result<StoredDocument, DocumentStoreError> {
-        let adopted = self.adopted.load(Ordering::Relaxed);
+    async fn refresh(&self, adopted: u64) -> Result<StoredDocument, DocumentStoreError> {
         self.with(move |file| {
             let lease = file.lock()?.then_some(TERM);
             let line = file.read()?;
@@ -124,10 +115,6 @@ impl DocumentStore for DocumentFile {
             })
         })
         .await
-    }
-
-    fn adopted(&self, version: u64) {
-        self.adopted.store(version, Ordering::Relaxed);
     }
 
     async fn write(&self, _term: u64, document: &AcmeDocument) -> Result<u64, DocumentStoreError> {
@@ -232,7 +219,7 @@ mod tests {
     }
 
     async fn tries(store: &DocumentFile) -> Option<u32> {
-        let seen = store.refresh().await.unwrap();
+        let seen = store.refresh(0).await.unwrap();
         seen.document.map(|document| document.tries)
     }
 
@@ -262,16 +249,16 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let first = DocumentFile::open(home.path()).unwrap();
         let second = DocumentFile::open(home.path()).unwrap();
-        assert_eq!(first.refresh().await.unwrap().lease, Some(TERM));
-        assert_eq!(second.refresh().await.unwrap().lease, None);
+        assert_eq!(first.refresh(0).await.unwrap().lease, Some(TERM));
+        assert_eq!(second.refresh(0).await.unwrap().lease, None);
         let refused = second.write(TERM, &document(1)).await;
         assert!(matches!(refused, Err(DocumentStoreError::Fenced)));
         let version = first.write(TERM, &document(2)).await.unwrap();
         assert_eq!(tries(&second).await, Some(2));
-        second.adopted(version);
-        assert_eq!(tries(&second).await, None, "nothing new");
+        let seen = second.refresh(version).await.unwrap();
+        assert!(seen.document.is_none(), "nothing new");
         drop(first);
-        assert_eq!(second.refresh().await.unwrap().lease, Some(TERM));
+        assert_eq!(second.refresh(0).await.unwrap().lease, Some(TERM));
     }
 
     #[tokio::test]
@@ -279,7 +266,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join(NAME);
         let store = DocumentFile::open(home.path()).unwrap();
-        store.refresh().await.unwrap();
+        store.refresh(0).await.unwrap();
         for n in [1, 2] {
             store.write(TERM, &document(n)).await.unwrap();
         }
@@ -304,7 +291,7 @@ mod tests {
     async fn the_file_stays_small() {
         let home = tempfile::tempdir().unwrap();
         let store = DocumentFile::open(home.path()).unwrap();
-        store.refresh().await.unwrap();
+        store.refresh(0).await.unwrap();
         let mut large = document(0);
         large.failure = Some("x".repeat(100 << 10));
         for n in 1..=9 {

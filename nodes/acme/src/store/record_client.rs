@@ -7,7 +7,7 @@ use roadstead_metadata_client::{
     RecordId,
 };
 
-use super::DocumentStoreError;
+use super::{DocumentStoreError, KeyChange, StoredDocument};
 
 pub(super) struct RecordClient {
     pub(super) metadata: Arc<dyn Metadata>,
@@ -19,11 +19,11 @@ pub(super) struct RecordClient {
 
 /// A record, as far as it is new to this process.
 pub(super) struct FollowedRecord {
-    pub(super) version: u64,
-    pub(super) lease: Option<u64>,
+    /// Without its document, which is still encrypted in `sealed`.
+    pub(super) stored: StoredDocument,
     /// Absent if the record is empty, or its version is known.
     pub(super) sealed: Option<Vec<u8>>,
-    pub(super) unaware: u32,
+    /// The number of live processes with another encryption key.
     pub(super) with_other_key: u32,
 }
 
@@ -48,10 +48,14 @@ impl RecordClient {
                 unaware,
                 with_other_key,
             } => Ok(FollowedRecord {
-                version,
-                lease: term,
+                stored: StoredDocument {
+                    version,
+                    document: None,
+                    lease: term,
+                    unaware,
+                    key_change: KeyChange::None,
+                },
                 sealed: document.filter(|sealed| !sealed.is_empty()),
-                unaware,
                 with_other_key,
             }),
             _ => Err(DocumentStoreError::Unwritable(
@@ -106,7 +110,7 @@ impl RecordClient {
         document: Vec<u8>,
     ) -> Result<(), DocumentStoreError> {
         let status = CertificateStatus::default();
-        let written = match self.follow(record, 0).await?.lease {
+        let written = match self.follow(record, 0).await?.stored.lease {
             Some(term) => self.write(record, term, document, status).await,
             None => Err(DocumentStoreError::Fenced),
         };
@@ -121,9 +125,9 @@ impl RecordClient {
         let proposed = self.metadata.propose(Command::Certificates(command)).await;
         match proposed? {
             Outcome::Certificates(outcome) => Ok(outcome),
-            other => Err(DocumentStoreError::Unavailable {
-                reason: format!("the metadata service answered {other:?}"),
-            }),
+            other => Err(DocumentStoreError::Unavailable(format!(
+                "the metadata service answered {other:?}"
+            ))),
         }
     }
 }

@@ -30,7 +30,7 @@ fn document(tries: u32) -> AcmeDocument {
 /// document that it has found.
 async fn run(metadata: &Arc<dyn Metadata>, secrets: &[&str], writes: Option<u32>) -> Option<u32> {
     let store = store(metadata, secrets);
-    let seen = store.refresh().await.unwrap();
+    let seen = store.refresh(0).await.unwrap();
     let found = seen.document.map(|document| document.tries);
     let rewrite = found.filter(|_| seen.key_change == KeyChange::NeedsRewrite);
     if let Some(tries) = writes.or(rewrite) {
@@ -52,20 +52,19 @@ async fn opens_directly(metadata: &Arc<dyn Metadata>, secret: &str) -> bool {
 async fn processes_share_the_document_and_know_whether_all_have_adopted_it() {
     let metadata = metadata();
     let (first, second) = (store(&metadata, &["one"]), store(&metadata, &["one"]));
-    let lease = first.refresh().await.unwrap().lease.unwrap();
-    assert_eq!(second.refresh().await.unwrap().lease, None);
+    let lease = first.refresh(0).await.unwrap().lease.unwrap();
+    assert_eq!(second.refresh(0).await.unwrap().lease, None);
     let version = first.write(lease, &document(7)).await.unwrap();
-    first.adopted(version);
-    assert_eq!(first.refresh().await.unwrap().unaware, 1);
-    let seen = second.refresh().await.unwrap();
+    assert_eq!(first.refresh(version).await.unwrap().unaware, 1);
+    let seen = second.refresh(0).await.unwrap();
     assert_eq!(seen.document.unwrap().tries, 7);
-    second.adopted(seen.version);
-    assert!(second.refresh().await.unwrap().document.is_none());
-    assert_eq!(first.refresh().await.unwrap().unaware, 0);
+    let seen = second.refresh(seen.version).await.unwrap();
+    assert!(seen.document.is_none());
+    assert_eq!(first.refresh(version).await.unwrap().unaware, 0);
     let refused = second.write(lease + 1, &document(8)).await;
     assert!(matches!(refused, Err(DocumentStoreError::Fenced)));
     first.leave().await;
-    assert!(second.refresh().await.unwrap().lease.is_some());
+    assert!(second.refresh(version).await.unwrap().lease.is_some());
 }
 
 #[tokio::test]
@@ -112,25 +111,31 @@ async fn an_undecryptable_document_is_replaced_only_when_no_process_has_its_key(
     // A process with another key works at once, in a record that others with its key share.
     assert_eq!(run(&metadata, &["new"], Some(8)).await, None);
     let new = store(&metadata, &["new"]);
-    let seen = new.refresh().await.unwrap();
+    let seen = new.refresh(0).await.unwrap();
     assert_eq!(seen.document.unwrap().tries, 8);
-    new.adopted(seen.version);
+    let adopted = seen.version;
 
     let old = store(&metadata, &["old"]);
-    let seen = old.refresh().await.unwrap();
+    let seen = old.refresh(0).await.unwrap();
     assert!(seen.lease.is_some(), "the other process does not keep it");
     assert_eq!(seen.document.unwrap().tries, 7);
     tokio::time::advance(ALL_SEEN_WITHIN).await;
-    assert_eq!(new.refresh().await.unwrap().key_change, KeyChange::Waiting);
+    assert_eq!(
+        new.refresh(adopted).await.unwrap().key_change,
+        KeyChange::Waiting
+    );
     old.leave().await;
-    let seen = new.refresh().await.unwrap();
+    let seen = new.refresh(adopted).await.unwrap();
     assert_eq!(seen.key_change, KeyChange::Waiting, "others refresh seldom");
 
     tokio::time::advance(ALL_SEEN_WITHIN).await;
-    let seen = new.refresh().await.unwrap();
+    let seen = new.refresh(adopted).await.unwrap();
     assert_eq!(seen.key_change, KeyChange::NeedsRewrite);
-    new.adopted(new.write(seen.lease.unwrap(), &document(8)).await.unwrap());
-    assert_eq!(new.refresh().await.unwrap().key_change, KeyChange::None);
+    let adopted = new.write(seen.lease.unwrap(), &document(8)).await.unwrap();
+    assert_eq!(
+        new.refresh(adopted).await.unwrap().key_change,
+        KeyChange::None
+    );
     assert!(opens_directly(&metadata, "new").await);
     assert_eq!(new.records.read(new.keys.spare()).await.unwrap(), None);
 }

@@ -54,12 +54,12 @@ async fn the_format_of_cachefile_is_unchanged() {
     let home = tempfile::tempdir().unwrap();
     let kept = home.path().join("kept");
     std::fs::write(&kept, FILE).unwrap();
-    let seen = DocumentFile::open(&kept).unwrap().refresh().await.unwrap();
+    let seen = DocumentFile::open(&kept).unwrap().refresh(0).await.unwrap();
     assert!(seen.document == Some(document()) && seen.version == 1);
     let fresh = home.path().join("fresh");
     std::fs::write(&fresh, "").unwrap();
     let store = DocumentFile::open(&fresh).unwrap();
-    let lease = store.refresh().await.unwrap().lease.unwrap();
+    let lease = store.refresh(0).await.unwrap().lease.unwrap();
     store.write(lease, &document()).await.unwrap();
     assert_eq!(std::fs::read_to_string(&fresh).unwrap(), FILE);
 }
