@@ -1,7 +1,7 @@
 //! Certificates and keys in files: whether they match, their validity, their chains and their names.
 
+use std::net::IpAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use http::Uri;
 use roadstead_config::{CertificateSource, ClusterCredentials, Config, TlsSettings};
@@ -16,20 +16,15 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 
-use crate::finding::{Finding, Outcome};
+use crate::finding::{Checked, Finding, Outcome, failed, warning};
 
-/// A server warns from the same day on.
+/// Days before a certificate's expiry from which the check warns, as a running server does.
 const SOON_DAYS: i64 = 14;
 
 const FILES: &str =
     "name readable PEM files: the certificate with its chain, and the key that it was issued for";
 
-pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
-    let config = config.clone();
-    crate::on_disk("certificates", limit, move || all(&config)).await
-}
-
-fn all(config: &Config) -> Vec<Finding> {
+pub(crate) fn check(config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     let host = https_host(config);
     if let Some(tls) = &config.http.tls {
@@ -51,24 +46,17 @@ fn all(config: &Config) -> Vec<Finding> {
             let more: Vec<_> = more.map(|it| (&*it.certificate, &*it.key)).collect();
             findings.extend(server.check(tls, &more, listeners::gateway_tls(gateway).err()));
         }
-        let identity = gateway
-            .upstream_tls
-            .as_ref()
-            .and_then(|it| it.identity.as_ref());
+        let identity = gateway.upstream_tls.iter().flat_map(|it| &it.identity);
         findings.extend(identity.map(|(chain, key)| own("gateway.upstreamtls", chain, key)));
     }
-    let credentials = config
-        .cluster
-        .as_ref()
-        .and_then(|it| it.credentials.as_ref());
-    if let Some(ClusterCredentials::Tls(tls)) = credentials {
+    if let Some(cluster) = &config.cluster
+        && let Some(ClusterCredentials::Tls(tls)) = &cluster.credentials
+    {
         findings.push(own("cluster.tls", &tls.certificate, &tls.key));
     }
-    let redis = config
-        .redis
-        .as_ref()
-        .and_then(|it| it.tls.as_ref()?.identity.as_ref());
-    findings.extend(redis.map(|(chain, key)| own("redis.tls", chain, key)));
+    let redis = config.redis.as_ref().and_then(|it| it.tls.as_ref());
+    let identity = redis.and_then(|it| it.identity.as_ref());
+    findings.extend(identity.map(|(chain, key)| own("redis.tls", chain, key)));
     findings
 }
 
@@ -81,10 +69,9 @@ fn https_host(config: &Config) -> Option<String> {
 
 /// A certificate that this process shows to other servers.
 fn own(setting: &str, chain: &Path, key: &Path) -> Finding {
-    match Pair::read(chain, key) {
-        Ok(pair) => validity(setting, chain, &pair),
-        Err(error) => Finding::failed(format!("{setting}: certificate"), error.to_string(), FILES),
-    }
+    let pair = Pair::read(chain, key).or_else(|error| failed(error, FILES));
+    let valid = pair.and_then(|pair| validity(chain, &pair));
+    Finding::of(format!("{setting}: certificate"), valid)
 }
 
 /// A port with TLS.
@@ -104,14 +91,10 @@ impl TlsServer<'_> {
         more: &[(&Path, &Path)],
         refusal: Option<anyhow::Error>,
     ) -> Vec<Finding> {
-        let setting = self.setting;
+        let finding = |part, checked| Finding::of(format!("{}: {part}", self.setting), checked);
         if let Some(error) = refusal {
             let detail = roadstead_util::error_chain(error.as_ref());
-            return vec![Finding::failed(
-                format!("{setting}: certificate"),
-                detail,
-                FILES,
-            )];
+            return vec![finding("certificate", failed(detail, FILES))];
         }
         let (first, mut names) = match &tls.identity {
             CertificateSource::Files(files) => {
@@ -125,39 +108,33 @@ impl TlsServer<'_> {
         let mut findings = Vec::new();
         for (file, key) in first.into_iter().chain(more.iter().copied()) {
             let Ok(pair) = Pair::read(file, key) else {
-                findings.push(own(setting, file, key));
+                findings.push(own(self.setting, file, key));
                 continue;
             };
-            let valid = validity(setting, file, &pair);
+            let valid = finding("certificate", validity(file, &pair));
             let is_valid = valid.outcome != Outcome::Failed;
             findings.push(valid);
             if is_valid {
-                findings.push(chain(setting, &pair));
+                findings.push(finding("chain", chain(&pair)));
             }
             names.extend(pair.chain.first().into_iter().flat_map(names_of));
             is_covered |= self.host.is_some_and(|host| covers(&pair, host));
         }
-        findings.push(
-            self.names(&names, is_covered)
-                .excused_if(self.is_behind_proxy),
-        );
+        let named = finding("name", self.names(&names, is_covered));
+        findings.push(named.excused_if(self.is_behind_proxy));
         findings
     }
 
-    fn names(&self, names: &[String], is_covered: bool) -> Finding {
-        let (name, all) = (format!("{}: name", self.setting), names.join(", "));
+    fn names(&self, names: &[String], is_covered: bool) -> Checked {
+        let all = names.join(", ");
         match self.host {
-            _ if names.is_empty() => Finding::failed(
-                name,
+            _ if names.is_empty() => failed(
                 "the certificate has no subjectAltName, and clients ignore its CN",
                 "use a certificate with the registry's name as subjectAltName",
             ),
-            None => Finding::passed(name, format!("valid for {all}")),
-            Some(host) if is_covered => {
-                Finding::passed(name, format!("valid for {host} of http.host"))
-            }
-            Some(host) => Finding::failed(
-                name,
+            None => Ok(format!("valid for {all}")),
+            Some(host) if is_covered => Ok(format!("valid for {host} of http.host")),
+            Some(host) => failed(
                 format!("valid for {all}, not for {host} of http.host"),
                 format!(
                     "use a certificate for {host}, or correct http.host; a proxy that has that certificate needs no change"
@@ -171,43 +148,33 @@ fn parsed<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     Some(X509Certificate::from_der(der).ok()?.1)
 }
 
-fn validity(setting: &str, file: &Path, pair: &Pair) -> Finding {
-    let (name, file) = (format!("{setting}: certificate"), file.display());
+fn validity(file: &Path, pair: &Pair) -> Checked {
+    let file = file.display();
     let Some(leaf) = pair.chain.first().and_then(parsed) else {
-        return Finding::failed(name, format!("{file} has no certificate"), FILES);
+        return failed(format!("{file} has no certificate"), FILES);
     };
-    let (now, valid) = (
-        since_epoch(system_clock()()).as_secs().cast_signed(),
-        leaf.validity(),
-    );
-    let (from, until) = (
-        valid.not_before.to_datetime(),
-        valid.not_after.to_datetime(),
-    );
+    let now = since_epoch(system_clock()()).as_secs().cast_signed();
+    let (from, until) = (leaf.validity().not_before, leaf.validity().not_after);
+    let until = until.to_datetime();
     let left = time::Duration::seconds(until.unix_timestamp() - now);
     if left.is_negative() {
-        return Finding::failed(
-            name,
-            format!("{file} expired on {}", until.date()),
-            "renew it",
-        );
+        return failed(format!("{file} expired on {}", until.date()), "renew it");
     }
-    if from.unix_timestamp() > now {
-        let detail = format!("{file} is not valid before {}", valid.not_before);
-        return Finding::failed(name, detail, "check the clock of this machine");
+    if from.timestamp() > now {
+        let detail = format!("{file} is not valid before {from}");
+        return failed(detail, "check the clock of this machine");
     }
     let detail = format!("{file} matches its key, and expires on {}", until.date());
     if left.whole_days() < SOON_DAYS {
-        return Finding::warning(name, detail, "renew it soon");
+        return warning(detail, "renew it soon");
     }
-    Finding::passed(name, detail)
+    Ok(detail)
 }
 
-/// Only clients know their authorities: an unknown one is a warning.
-fn chain(setting: &str, pair: &Pair) -> Finding {
+/// An authority that this machine does not trust is only a warning, since clients may trust it.
+fn chain(pair: &Pair) -> Checked {
     const INSTALL: &str =
         "clients need the authority's certificate, for docker as /etc/docker/certs.d/HOST/ca.crt";
-    let name = format!("{setting}: chain");
     let all: Vec<_> = pair.chain.iter().filter_map(parsed).collect();
     let mut top = all.first();
     for next in all.iter().skip(1) {
@@ -218,31 +185,25 @@ fn chain(setting: &str, pair: &Pair) -> Finding {
     let issuer = top.map(|it| it.issuer().to_string()).unwrap_or_default();
     let is_complete = top.is_some_and(|it| it.issuer() == it.subject());
     match trusted(&pair.chain) {
-        Ok(()) => Finding::passed(
-            name,
-            format!("leads to {issuer}, which this machine trusts"),
-        ),
+        Ok(()) => Ok(format!("leads to {issuer}, which this machine trusts")),
         Err(rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
-        )) => Finding::failed(
-            name,
+        )) => failed(
             "a certificate of the chain has expired",
             "replace the intermediate certificates in the file by the authority's current ones",
         ),
         Err(rustls::Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
-        )) => Finding::failed(
-            name,
+        )) => failed(
             "the certificate is not for servers",
             "use a certificate with the extended key usage serverAuth",
         ),
         Err(_) if is_complete => {
             let detail =
                 format!("ends with the self-signed {issuer}, which this machine does not trust");
-            Finding::warning(name, detail, INSTALL)
+            warning(detail, INSTALL)
         }
-        Err(_) => Finding::warning(
-            name,
+        Err(_) => warning(
             format!("the issuer {issuer} is neither in the file nor trusted by this machine"),
             format!(
                 "append the intermediate certificates to the file (fullchain.pem); with a private authority, {INSTALL}"
@@ -286,9 +247,8 @@ fn names_of(der: &CertificateDer<'_>) -> Vec<String> {
     let text = |name: &GeneralName<'_>| match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(*bytes).map(std::net::IpAddr::from);
-            let address =
-                v4.or_else(|_other| <[u8; 16]>::try_from(*bytes).map(std::net::IpAddr::from));
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_other| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
             address.ok().map(|it| it.to_string())
         }
         _ => None,

@@ -9,12 +9,10 @@ use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUT
 use roadstead_server::machine;
 use roadstead_server::wiring::metadata::{self, is_cluster};
 
-use crate::finding::Finding;
+use crate::finding::{Checked, Finding, failed, skipped, warning};
 use crate::within;
 
-const QUORUM: &str = "quorum";
 const MACHINE: &str = "this machine";
-const NODES: &str = "gateway: nodes";
 
 pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     let (mut findings, mut view) = (Vec::new(), None);
@@ -25,11 +23,7 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     }
     findings.extend(own.map(|own| match own {
         Ok(own) => Finding::passed(MACHINE, format!("is {own} of cluster.machines")),
-        Err(error) => Finding::failed(
-            MACHINE,
-            error.to_string(),
-            "run the check on a listed machine",
-        ),
+        Err(error) => Finding::failed(MACHINE, error, "run the check on a listed machine"),
     }));
     if let Some(settings) = &config.gateway {
         findings.extend(Box::pin(nodes(config, settings, view.as_ref(), limit)).await);
@@ -46,11 +40,7 @@ async fn members(
     let remote = match metadata::client(config, limit) {
         Ok(remote) => remote,
         Err(error) => {
-            let failed = Finding::failed(
-                "members",
-                format!("{error:#}"),
-                "correct the section cluster",
-            );
+            let failed = Finding::failed("members", error, "correct the section cluster");
             return (vec![failed], None);
         }
     };
@@ -71,57 +61,44 @@ async fn members(
         Some(_) => within(limit, remote.cluster_view()).await.ok(),
         None => None,
     };
-    findings.push(match &view {
-        Some(view) => {
-            let nodes = view.nodes.len();
-            Finding::passed(QUORUM, format!("{answering} of {all} members answer, and have a leader; nodes that have joined: {nodes}"))
-        }
-        None => Finding::failed(
-            QUORUM,
-            format!("{answering} of {all} members answer, and no majority confirms a leader: nodes refuse pushes"),
+    let counted = format!("{answering} of {all} members answer");
+    let quorum = match view.as_ref().map(|view| view.nodes.len()) {
+        Some(nodes) => Ok(format!(
+            "{counted}, and have a leader; nodes that have joined: {nodes}"
+        )),
+        None => failed(
+            format!("{counted}, and no majority confirms a leader: nodes refuse pushes"),
             "start a majority of the members, or for a new service all of them; `roadstead cluster status` has more",
-        )
-        .excused_if(is_before_start),
-    });
+        ),
+    };
+    findings.push(Finding::of("quorum", quorum).excused_if(is_before_start));
     (findings, view)
 }
 
 fn member((address, answer): &MemberAnswer, is_before_start: bool) -> Finding {
     let name = format!("member {address}");
-    match answer {
-        Ok(status) if !status.failure.is_empty() => Finding::failed(
-            name,
+    let checked = match answer {
+        Ok(status) if !status.failure.is_empty() => failed(
             format!("has stopped: {}", status.failure),
             "mend its disk, and start it again",
         ),
         Ok(status) => {
-            let role = if status.leader == Some(status.id) {
-                ", the leader"
-            } else {
-                ""
-            };
-            Finding::passed(
-                name,
-                format!(
-                    "accepts the credentials of the cluster; id {}{role}",
-                    status.id
-                ),
-            )
+            let (id, leads) = (status.id, status.leader == Some(status.id));
+            let role = if leads { ", the leader" } else { "" };
+            Ok(format!(
+                "accepts the credentials of the cluster; id {id}{role}"
+            ))
         }
         Err(error) if error.0.contains("cluster.secret") || error.0.contains("cluster.tls") => {
-            Finding::failed(
-                name,
-                error.to_string(),
-                "give all processes the same cluster.secret, or certificates of one authority in cluster.tls",
-            )
+            let remedy = "give all processes the same cluster.secret, or certificates of one authority in cluster.tls";
+            failed(error, remedy)
         }
-        Err(error) => Finding::failed(
-            name,
-            error.to_string(),
-            "start the member, or correct its address, or open the firewall",
-        )
-        .excused_if(is_before_start),
-    }
+        Err(error) => {
+            let remedy = "start the member, or correct its address, or open the firewall";
+            return Finding::failed(&name, error, remedy).excused_if(is_before_start);
+        }
+    };
+    Finding::of(name, checked)
 }
 
 async fn nodes(
@@ -133,23 +110,18 @@ async fn nodes(
     let connector = match UpstreamConnector::load(config, settings) {
         Ok(connector) => connector,
         Err(error) => {
-            return vec![Finding::failed(
-                "gateway.upstreamtls",
-                error.to_string(),
-                "name readable PEM files",
-            )];
+            let remedy = "name readable PEM files";
+            return vec![Finding::failed("gateway.upstreamtls", error, remedy)];
         }
     };
     let (nodes, mut findings) = discover(settings, view).await;
     if nodes.is_empty() && findings.is_empty() {
-        return vec![match view {
-            Some(_) => Finding::warning(
-                NODES,
-                "no node has joined the cluster",
-                "start one with `roadstead registry`",
-            ),
-            None => Finding::skipped(NODES, "the members cannot list them"),
-        }];
+        let remedy = "start one with `roadstead registry`";
+        let checked = match view {
+            Some(_) => warning("no node has joined the cluster", remedy),
+            None => skipped("the members cannot list them"),
+        };
+        return vec![Finding::of("gateway: nodes", checked)];
     }
     let is_open = view.is_some_and(|view| view.authentication.as_deref() == Some(NO_AUTH));
     let may_be_open = settings
@@ -163,12 +135,8 @@ async fn nodes(
     let answers = join_all(trials).await;
     let is_mixed = may_be_protected && answers.contains(&Ok(true));
     for (node, answer) in nodes.iter().zip(answers) {
-        findings.push(judged(
-            node,
-            answer,
-            may_be_open && !is_mixed,
-            may_be_protected,
-        ));
+        let checked = judged(answer, may_be_open && !is_mixed, may_be_protected);
+        findings.push(Finding::of(format!("node {}", node.name), checked));
     }
     findings
 }
@@ -187,10 +155,8 @@ async fn discover(
         match found {
             Ok(found) if !found.is_empty() => nodes.extend(found),
             other => findings.push(Finding::failed(
-                format!("upstream {upstream}"),
-                other
-                    .err()
-                    .unwrap_or_else(|| "the name has no address".to_owned()),
+                &format!("upstream {upstream}"),
+                other.err().as_deref().unwrap_or("the name has no address"),
                 "correct the name, or its DNS records",
             )),
         }
@@ -201,28 +167,19 @@ async fn discover(
 }
 
 /// `answer` tells whether the node asks for a login.
-fn judged(
-    node: &NodeInfo,
-    answer: Result<bool, String>,
-    may_be_open: bool,
-    may_be_protected: bool,
-) -> Finding {
-    let name = format!("node {}", node.name);
+fn judged(answer: Result<bool, String>, may_be_open: bool, may_be_protected: bool) -> Checked {
     match answer {
-        Ok(true) if may_be_protected => Finding::passed(name, "answers, and asks for a login"),
-        Ok(false) if may_be_open => Finding::passed(name, "answers, without a login"),
-        Ok(true) => Finding::failed(
-            name,
+        Ok(true) if may_be_protected => Ok("answers, and asks for a login".to_owned()),
+        Ok(false) if may_be_open => Ok("answers, without a login".to_owned()),
+        Ok(true) => failed(
             "asks for a login, but gateway.health.expect is 200: it gets no traffic",
             "remove gateway.health.expect",
         ),
-        Ok(false) => Finding::failed(
-            name,
+        Ok(false) => failed(
             "accepts requests without credentials: it gets no traffic",
             "configure its auth; or, if this registry is meant to be public, set gateway.health.expect to 200",
         ),
-        Err(error) => Finding::failed(
-            name,
+        Err(error) => failed(
             error,
             "start the node, or correct its address; gateway.upstreamtls and http.prefix must match its settings",
         ),

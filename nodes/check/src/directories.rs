@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use roadstead_config::{Config, DiskCacheSettings};
 use roadstead_server::machine;
@@ -11,24 +10,16 @@ use roadstead_util::format_size;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
-use crate::finding::{Finding, Outcome};
+use crate::finding::{Checked, Finding, failed, warning};
 
-pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
-    let config = config.clone();
-    crate::on_disk("directories", limit, move || all(&config)).await
-}
-
-fn all(config: &Config) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    findings.extend(config.storage.disk_cache.as_ref().map(disk_cache));
+pub(crate) fn check(config: &Config) -> Vec<Finding> {
+    let cache = config.storage.disk_cache.as_ref().map(disk_cache);
+    let mut findings = Vec::from_iter(cache.map(|it| Finding::of("disk cache", it)));
     let of_machine = config.machines().map(|_| machine::directory(config));
     let member = config.metadata.as_ref().map(|member| &member.dir);
-    findings.extend(
-        member
-            .or(of_machine.as_ref())
-            .or(config.metadata_dir.as_ref())
-            .map(|dir| writable("metadata.dir", dir)),
-    );
+    let of_registry = of_machine.as_ref().or(config.metadata_dir.as_ref());
+    let checked = member.or(of_registry).map(|dir| writable(dir));
+    findings.extend(checked.map(|it| Finding::of("metadata.dir", it)));
     for (setting, acme) in crate::servers::acme_sections(config) {
         if !roadstead_server::wiring::metadata::is_cluster(config)
             && let Some(path) = &acme.cache
@@ -36,7 +27,7 @@ fn all(config: &Config) -> Vec<Finding> {
             let name = format!("{setting}: ACME cache");
             // The file of the CNCF registry is replaced in its directory.
             let directory = path.parent().filter(|_| path.is_file());
-            findings.push(writable(&name, directory.unwrap_or(path)));
+            findings.push(Finding::of(name, writable(directory.unwrap_or(path))));
         }
     }
     findings
@@ -69,7 +60,7 @@ pub(crate) fn is_refused(path: &Path) -> bool {
             Err(Errno::ACCESS | Errno::PERM | Errno::ROFS)
         )
     };
-    // The dot needs the permission to enter a directory.
+    // `DIRECTORY/.` also tests the permission to enter the directory.
     refuses(path) || refuses(&path.join("."))
 }
 
@@ -78,57 +69,43 @@ fn nearest_writable(directory: &Path) -> Result<PathBuf, String> {
     let absolute =
         std::path::absolute(Path::new(".").join(directory)).map_err(|error| error.to_string())?;
     for nearest in absolute.ancestors() {
-        // With the dot, a file is refused as no directory.
+        // `PATH/.` fails if the path is a file.
         match access(nearest.join("."), Access::WRITE_OK | Access::EXEC_OK) {
             Ok(()) => return Ok(nearest.to_owned()),
             Err(Errno::NOENT) => {}
             Err(errno) => {
-                return Err(format!(
-                    "{} cannot be written: {}",
-                    nearest.display(),
-                    io::Error::from(errno)
-                ));
+                let error = io::Error::from(errno);
+                return Err(format!("{} cannot be written: {error}", nearest.display()));
             }
         }
     }
     Err(format!("{} cannot be created", directory.display()))
 }
 
-pub(crate) fn writable(name: &str, directory: &Path) -> Finding {
+pub(crate) fn writable(directory: &Path) -> Checked {
     if let Some(link) = directory.ancestors().find_map(dangling_link) {
-        return Finding::failed(name, link, MOUNT);
+        return failed(link, MOUNT);
     }
-    let shown = directory.display();
-    match nearest_writable(directory) {
-        Err(error) => Finding::failed(name, error, allow_writing()),
-        Ok(_) if directory.is_dir() => Finding::passed(name, format!("{shown} is writable")),
-        Ok(_) => Finding::passed(
-            name,
-            format!("{shown} does not exist yet; the start can create it"),
-        ),
-    }
+    let state = match nearest_writable(directory) {
+        Err(error) => return failed(error, allow_writing()),
+        Ok(_) if directory.is_dir() => "is writable",
+        Ok(_) => "does not exist yet; the start can create it",
+    };
+    Ok(format!("{} {state}", directory.display()))
 }
 
-fn disk_cache(settings: &DiskCacheSettings) -> Finding {
-    const NAME: &str = "disk cache";
+fn disk_cache(settings: &DiskCacheSettings) -> Checked {
     let own = settings.dir.join("roadstead-cache");
     let directory = if own.is_dir() { &own } else { &settings.dir };
-    let finding = writable(NAME, directory);
-    let disk = nearest_writable(directory)
-        .ok()
-        .and_then(|it| DiskSpace::of(&it));
-    match disk.map(|disk| disk.size_bytes) {
-        Some(size) if finding.outcome == Outcome::Passed && size < settings.max_size => {
-            Finding::warning(
-                NAME,
-                format!(
-                    "the file system of {} has {}, less than maxsize",
-                    settings.dir.display(),
-                    format_size(size)
-                ),
-                "lower storage.cache.disk.maxsize, or use a larger disk",
-            )
-        }
-        _ => finding,
-    }
+    let detail = writable(directory)?;
+    let nearest = nearest_writable(directory).ok();
+    let disk = nearest.and_then(|it| DiskSpace::of(&it));
+    let Some(disk) = disk.filter(|it| it.size_bytes < settings.max_size) else {
+        return Ok(detail);
+    };
+    let (shown, size) = (settings.dir.display(), format_size(disk.size_bytes));
+    warning(
+        format!("the file system of {shown} has {size}, less than maxsize"),
+        "lower storage.cache.disk.maxsize, or use a larger disk",
+    )
 }

@@ -1,5 +1,7 @@
 //! The result of one check.
 
+use std::fmt::Display;
+
 /// What a check means for the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -20,44 +22,49 @@ pub struct Finding {
     pub(crate) remedy: Option<String>,
 }
 
+/// Why a check has not passed: its outcome, the detail and the remedy.
+pub(crate) struct Problem(Outcome, String, Option<String>);
+
+/// The result of a check before [`Finding::of`] names it. `Ok` has the detail of a check that has passed.
+pub(crate) type Checked<T = String> = Result<T, Problem>;
+
+pub(crate) fn failed<T>(detail: impl Display, remedy: impl Into<String>) -> Checked<T> {
+    let detail = format!("{detail:#}");
+    Err(Problem(Outcome::Failed, detail, Some(remedy.into())))
+}
+
+pub(crate) fn warning(detail: impl Display, remedy: impl Into<String>) -> Checked {
+    failed(detail, remedy).map_err(|it| Problem(Outcome::Warning, it.1, it.2))
+}
+
+pub(crate) fn skipped(reason: &str) -> Checked {
+    Err(Problem(Outcome::Skipped, reason.to_owned(), None))
+}
+
 impl Finding {
-    pub fn passed(name: impl Into<String>, detail: impl Into<String>) -> Self {
+    pub(crate) fn of(name: impl Into<String>, checked: Checked) -> Self {
+        let (outcome, detail, remedy) = match checked {
+            Ok(detail) => (Outcome::Passed, detail, None),
+            Err(Problem(outcome, detail, remedy)) => (outcome, detail, remedy),
+        };
         Self {
             name: name.into(),
-            outcome: Outcome::Passed,
-            detail: detail.into(),
-            remedy: None,
+            outcome,
+            detail,
+            remedy,
         }
     }
 
-    pub(crate) fn skipped(name: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self {
-            outcome: Outcome::Skipped,
-            ..Self::passed(name, reason)
-        }
+    pub fn passed(name: &str, detail: impl Into<String>) -> Self {
+        Self::of(name, Ok(detail.into()))
     }
 
-    pub fn warning(
-        name: impl Into<String>,
-        detail: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        Self {
-            outcome: Outcome::Warning,
-            ..Self::failed(name, detail, remedy)
-        }
+    pub fn warning(name: &str, detail: impl Display, remedy: impl Into<String>) -> Self {
+        Self::of(name, warning(detail, remedy))
     }
 
-    pub fn failed(
-        name: impl Into<String>,
-        detail: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        Self {
-            outcome: Outcome::Failed,
-            remedy: Some(remedy.into()),
-            ..Self::passed(name, detail)
-        }
+    pub fn failed(name: &str, detail: impl Display, remedy: impl Into<String>) -> Self {
+        Self::of(name, failed(detail, remedy))
     }
 
     /// Makes a failure a warning.
@@ -68,7 +75,7 @@ impl Finding {
         self
     }
 
-    /// The errors of other servers may repeat a secret, have several lines, or control a terminal.
+    /// Removes secrets and control characters, which the errors of other servers may contain.
     pub(crate) fn without(mut self, secrets: &[&str]) -> Self {
         if self.remedy.is_some() {
             for secret in secrets {

@@ -30,14 +30,19 @@ pub use verdict::Role;
 
 /// Runs all checks side by side. Each waits up to `limit` for an answer.
 pub async fn run(config: &Config, limit: Duration) -> Vec<Finding> {
-    let checks: [LocalBoxFuture<'_, Vec<Finding>>; 11] = [
-        certificates::check(config, limit).boxed_local(),
+    let local = |name: &'static str, check: fn(&Config) -> Vec<Finding>| {
+        let config = config.clone();
+        on_disk(name, limit, move || check(&config))
+    };
+    let checks: [LocalBoxFuture<'_, Vec<Finding>>; 12] = [
+        local("certificates", certificates::check).boxed_local(),
         servers::acme(config, limit).boxed_local(),
         storage::check(config, limit).boxed_local(),
-        directories::check(config, limit).boxed_local(),
+        local("directories", directories::check).boxed_local(),
         servers::redis(config, limit).boxed_local(),
         cluster::check(config, limit).boxed_local(),
         logins::check(config, limit).boxed_local(),
+        logins::key_sets(config, limit).boxed_local(),
         servers::mirrors(config, limit).boxed_local(),
         peers::check(config, limit).boxed_local(),
         servers::webhooks(config, limit).boxed_local(),

@@ -8,7 +8,7 @@ use roadstead_replication::{FEED_PATH, PullRules, TOKENS_PATH};
 use roadstead_upstream::{PullError, UpstreamRegistry, within};
 use serde_json::Value;
 
-use crate::finding::{Finding, Outcome};
+use crate::finding::{Checked, Finding, Outcome, failed, warning};
 use crate::servers::try_upstream;
 
 /// More than a page of changes has.
@@ -25,59 +25,46 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
 
 async fn peer(site: &ReplicationSettings, peer: &PeerSettings, limit: Duration) -> Vec<Finding> {
     let name = format!("peer {}", peer.name);
-    let login = try_upstream(name.clone(), "peer", &peer.remote, limit).await;
+    let login = Finding::of(&name, try_upstream("peer", &peer.remote, limit).await);
     let registry = match UpstreamRegistry::new(&peer.remote) {
         Ok(registry) if login.outcome != Outcome::Failed => registry,
         _ => return vec![login],
     };
-    let name = format!("{name}: changes");
     let page = within(limit, Box::pin(registry.document(FEED_PATH, PAGE_BYTES))).await;
     let page: Option<Value> = page.ok().and_then(|it| serde_json::from_slice(&it).ok());
     let changes = match page.as_ref().and_then(|page| page["site"].as_str()) {
-        Some(other) if other == site.site => Finding::failed(
-            name,
+        Some(other) if other == site.site => failed(
             format!("the peer is named {other}, like this site"),
             "write the other site's own address as remoteurl, and give each site its own replication.site",
         ),
-        Some(other) => Finding::passed(name, format!("the site {other} reports its changes")),
-        None if peer.tokens => Finding::failed(
-            name,
+        Some(other) => Ok(format!("the site {other} reports its changes")),
+        None if peer.tokens => failed(
             "tokens is set, but the peer does not respond as a Roadstead that replicates",
             "give the peer a section replication with this site as its peer, or remove tokens",
         ),
-        None => listing(name, peer, &registry, limit).await,
+        None => listing(peer, &registry, limit).await,
     };
+    let changes = Finding::of(format!("{name}: changes"), changes);
     let has_tokens = peer.tokens && changes.outcome != Outcome::Failed;
     let mut findings = vec![login, changes];
     if has_tokens {
-        findings.push(tokens(peer, &registry, limit).await);
+        let remedy = "set tokens: true at both sites, and log in as the account that the peer has for this site";
+        let read = within(limit, Box::pin(registry.document(TOKENS_PATH, PAGE_BYTES))).await;
+        let checked = match read {
+            Ok(_) => Ok("the peer gives them to this login".to_owned()),
+            Err(error) => failed(error, remedy),
+        };
+        findings.push(Finding::of(format!("{name}: access tokens"), checked));
     }
     findings
 }
 
-async fn tokens(peer: &PeerSettings, registry: &UpstreamRegistry, limit: Duration) -> Finding {
-    let name = format!("peer {}: access tokens", peer.name);
-    match within(limit, Box::pin(registry.document(TOKENS_PATH, PAGE_BYTES))).await {
-        Ok(_) => Finding::passed(name, "the peer gives them to this login"),
-        Err(error) => Finding::failed(
-            name,
-            error.to_string(),
-            "set tokens: true at both sites, and log in as the account that the peer has for this site",
-        ),
-    }
-}
-
-async fn listing(
-    name: String,
-    peer: &PeerSettings,
-    registry: &UpstreamRegistry,
-    limit: Duration,
-) -> Finding {
+async fn listing(peer: &PeerSettings, registry: &UpstreamRegistry, limit: Duration) -> Checked {
     const REMEDY: &str = "use a login that may read the catalog and pull, or write the repositories' names without stars";
     let rules = PullRules::new(peer, &[]);
     let listed = format!("listed every {} s", peer.listing_interval().as_secs());
     if !rules.needs_catalog() {
-        return Finding::passed(name, format!("{listed}; the rules need no catalog"));
+        return Ok(format!("{listed}; the rules need no catalog"));
     }
     let error = match within(limit, Box::pin(registry.catalog())).await {
         Ok(all) => {
@@ -87,19 +74,18 @@ async fn listing(
                 all.len()
             );
             return match selected {
-                0 => Finding::warning(name, detail, "check the rules, and the rights of the login"),
-                _ => Finding::passed(name, detail),
+                0 => warning(detail, "check the rules, and the rights of the login"),
+                _ => Ok(detail),
             };
         }
         Err(error) => error,
     };
     let detail = format!("the catalog cannot be read: {error}");
     match error {
-        PullError::Unavailable(_) | PullError::RateLimited { .. } => Finding::warning(
-            name,
+        PullError::Unavailable(_) | PullError::RateLimited { .. } => warning(
             detail,
             "try again later; a large catalog needs a longer --timeout",
         ),
-        _ => Finding::failed(name, detail, REMEDY),
+        _ => failed(detail, REMEDY),
     }
 }

@@ -8,12 +8,13 @@ use http::{HeaderMap, Method};
 use roadstead_cache::{RedisTimeLimits, RedisTrial};
 use roadstead_config::{
     CacheKind, CertificateSource, Config, Endpoint, LetsEncryptSettings, MirrorSettings,
+    RedisSettings,
 };
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust, reach};
 use roadstead_upstream::{LoginTrial, PullError, UpstreamRegistry};
 use serde_json::Value;
 
-use crate::finding::Finding;
+use crate::finding::{Checked, Finding, failed, skipped, warning};
 use crate::within;
 
 /// More than an ACME directory has.
@@ -48,58 +49,43 @@ pub(crate) fn remedy_for_connection(error: &str, setting: &str) -> String {
 }
 
 pub(crate) async fn redis(config: &Config, limit: Duration) -> Vec<Finding> {
-    const NAME: &str = "redis";
     let Some(settings) = &config.redis else {
         return Vec::new();
     };
+    let checked = try_redis(config, settings, limit).await;
+    vec![Finding::of("redis", checked)]
+}
+
+async fn try_redis(config: &Config, settings: &RedisSettings, limit: Duration) -> Checked {
     if config.storage.cache != Some(CacheKind::Redis) {
-        return vec![Finding::skipped(
-            NAME,
-            "not used: storage.cache.blobdescriptor is not redis",
-        )];
+        return skipped("not used: storage.cache.blobdescriptor is not redis");
     }
-    let mut options = match roadstead_server::wiring::redis::options(settings) {
-        Ok(options) => options,
-        Err(error) => {
-            return vec![Finding::failed(
-                NAME,
-                format!("{error:#}"),
-                "name readable PEM files in redis.tls",
-            )];
-        }
-    };
+    let mut options = roadstead_server::wiring::redis::options(settings)
+        .or_else(|error| failed(error, "name readable PEM files in redis.tls"))?;
     options.timeouts = RedisTimeLimits {
         dial: limit,
         read: limit,
         write: limit,
     };
     let servers = RedisTrial::describe(&settings.servers);
-    let connection = match within(limit, RedisTrial::connect(options)).await {
-        Ok(connection) => connection,
-        Err(error) => {
+    let connected = within(limit, RedisTrial::connect(options)).await;
+    let connection = connected.or_else(|error| {
             let lower = error.to_lowercase();
             let remedy = if lower.contains("auth") || lower.contains("wrongpass") {
                 "correct redis.password and redis.username"
             } else {
                 "start Redis, or correct its address, redis.db and redis.tls; until then the registry works without it"
             };
-            return vec![Finding::failed(NAME, format!("{servers}: {error}"), remedy)];
-        }
-    };
+            failed(format!("{servers}: {error}"), remedy) })?;
     let may_write = !config.storage.read_only;
-    vec![
-        match within(limit, connection.run(&crate::random_name(), may_write)).await {
-            Ok(()) if may_write => {
-                Finding::passed(NAME, format!("{servers} allows reads and writes"))
-            }
-            Ok(()) => Finding::passed(NAME, format!("{servers} allows reads")),
-            Err(error) => Finding::failed(
-                NAME,
-                format!("{servers} refuses {error}"),
-                "use a master with free memory, and allow its user this command for the keys blobs::*, repository::* and roadstead::*",
-            ),
-        },
-    ]
+    match within(limit, connection.run(&crate::random_name(), may_write)).await {
+        Ok(()) if may_write => Ok(format!("{servers} allows reads and writes")),
+        Ok(()) => Ok(format!("{servers} allows reads")),
+        Err(error) => failed(
+            format!("{servers} refuses {error}"),
+            "use a master with free memory, and allow its user this command for the keys blobs::*, repository::* and roadstead::*",
+        ),
+    }
 }
 
 pub(crate) async fn mirrors(config: &Config, limit: Duration) -> Vec<Finding> {
@@ -108,37 +94,29 @@ pub(crate) async fn mirrors(config: &Config, limit: Duration) -> Vec<Finding> {
 }
 
 async fn mirror(settings: &MirrorSettings, limit: Duration) -> Finding {
-    let name = settings
-        .prefix
-        .as_ref()
-        .map_or_else(|| "proxy".to_owned(), |it| format!("mirror {it}"));
-    try_upstream(name, "mirror", settings, limit).await
+    let name = settings.prefix.as_ref().map(|it| format!("mirror {it}"));
+    let checked = try_upstream("mirror", settings, limit).await;
+    Finding::of(name.as_deref().unwrap_or("proxy"), checked)
 }
 
 /// Tries the connection and the login of a mirror or a peer; `kind` is that word.
 pub(crate) async fn try_upstream(
-    name: String,
     kind: &str,
     settings: &MirrorSettings,
     limit: Duration,
-) -> Finding {
+) -> Checked {
     let url = &settings.remote_url;
-    let registry = match UpstreamRegistry::new(settings) {
-        Ok(registry) => registry,
-        Err(error) => return Finding::failed(name, error.to_string(), "correct that setting"),
+    let registry =
+        UpstreamRegistry::new(settings).or_else(|error| failed(error, "correct that setting"))?;
+    let login = Box::pin(registry.try_login(settings));
+    let error = match roadstead_upstream::within(limit, login).await {
+        Ok(trial) => return of_login(kind, settings, trial),
+        Err(PullError::NotFound) => {
+            let detail = format!("{url} has no registry: /v2/ answers 404");
+            return failed(detail, "correct remoteurl");
+        }
+        Err(error) => error,
     };
-    let error =
-        match roadstead_upstream::within(limit, Box::pin(registry.try_login(settings))).await {
-            Ok(trial) => return of_login(name, kind, settings, trial),
-            Err(PullError::NotFound) => {
-                return Finding::failed(
-                    name,
-                    format!("{url} has no registry: /v2/ answers 404"),
-                    "correct remoteurl",
-                );
-            }
-            Err(error) => error,
-        };
     let detail = format!("{url}: {error}");
     let remedy = match error {
         PullError::LoginRefused(_) => {
@@ -148,8 +126,7 @@ pub(crate) async fn try_upstream(
             format!("give this {kind} a username and a password that the registry accepts")
         }
         PullError::RateLimited { .. } => {
-            let remedy = "try again later; a login may have a higher limit";
-            return Finding::warning(name, detail, remedy);
+            return warning(detail, "try again later; a login may have a higher limit");
         }
         _ if detail.contains("UnknownIssuer") || detail.contains("CaUsedAsEndEntity") => {
             "name the certificate of its authority in cacert".to_owned()
@@ -159,52 +136,44 @@ pub(crate) async fn try_upstream(
         }
         _ => remedy_for_connection(&detail, "remoteurl"),
     };
-    Finding::failed(name, detail, remedy)
+    failed(detail, remedy)
 }
 
-fn of_login(name: String, kind: &str, settings: &MirrorSettings, trial: LoginTrial) -> Finding {
+fn of_login(kind: &str, settings: &MirrorSettings, trial: LoginTrial) -> Checked {
     let pull = format!("pull a private image through this {kind} to try the login");
     let url = &settings.remote_url;
     match trial {
-        LoginTrial::Accepted => Finding::passed(name, format!("{url} accepts the login")),
-        LoginTrial::NoLogin => {
-            Finding::passed(name, format!("{url} answers; no login is configured"))
-        }
-        LoginTrial::NotAsked => Finding::warning(
-            name,
+        LoginTrial::Accepted => Ok(format!("{url} accepts the login")),
+        LoginTrial::NoLogin => Ok(format!("{url} answers; no login is configured")),
+        LoginTrial::NotAsked => warning(
             format!("{url} answers without asking for the login, which was not tried"),
             pull,
         ),
-        LoginTrial::NeedsScope(reason) => Finding::warning(
-            name,
+        LoginTrial::NeedsScope(reason) => warning(
             format!(
                 "the login could not be tried: the token server of {url} refuses a request that names no repository ({reason})"
             ),
             pull,
         ),
-        LoginTrial::Undecided => Finding::warning(
-            name,
+        LoginTrial::Undecided => warning(
             format!(
                 "{url} gives a token with the login, but also without: this check cannot tell whether the login counts"
             ),
             pull,
         ),
-        LoginTrial::Ignored => Finding::failed(
-            name,
+        LoginTrial::Ignored => failed(
             format!(
                 "{url} answers the login with an anonymous token: only public images can be pulled"
             ),
             format!("correct the credentials of this {kind}; a token may have expired"),
         ),
-        LoginTrial::Redirected(server) => Finding::failed(
-            name,
+        LoginTrial::Redirected(server) => failed(
             format!(
                 "the token server of {url} redirects to {server}, which gets no login: only public images can be pulled"
             ),
             "let the registry name the final URL of its token server as its realm, or correct remoteurl",
         ),
-        LoginTrial::Website => Finding::failed(
-            name,
+        LoginTrial::Website => failed(
             format!("{url} has no registry: /v2/ answers with an HTML page"),
             "correct remoteurl: write the host of the images' names, not that of a website or a login page",
         ),
@@ -213,35 +182,34 @@ fn of_login(name: String, kind: &str, settings: &MirrorSettings, trial: LoginTri
 
 /// Only connects: a receiver may act on any request.
 pub(crate) async fn webhooks(config: &Config, limit: Duration) -> Vec<Finding> {
-    const SETTING: &str = "the endpoint's url";
     let options = &ClientOptions::new(TlsTrust::system());
-    let checks = config
-        .notifications
-        .endpoints
-        .iter()
-        .map(|endpoint| async move {
-            let name = format!("webhook {}", Endpoint::shown_name(&endpoint.name));
-            let url = match ServerUrl::parse(endpoint.url.as_str()) {
-                Ok(url) => url,
-                Err(reason) => return Finding::failed(name, reason, format!("correct {SETTING}")),
-            };
-            let server = origin(&url);
-            match within(limit, reach(options, url.uri())).await {
-                Ok(()) => Finding::passed(
-                    name,
-                    format!("{server} accepts connections; no request was sent"),
-                ),
-                Err(error) => Finding::failed(
-                    name,
-                    format!("{server}: {error}"),
-                    remedy_for_connection(&error, SETTING),
-                ),
-            }
-        });
+    let endpoints = config.notifications.endpoints.iter();
+    let checks = endpoints.map(|endpoint| async move {
+        let name = format!("webhook {}", Endpoint::shown_name(&endpoint.name));
+        Finding::of(name, webhook(endpoint, options, limit).await)
+    });
     join_all(checks).await
 }
 
+async fn webhook(endpoint: &Endpoint, options: &ClientOptions, limit: Duration) -> Checked {
+    const SETTING: &str = "the endpoint's url";
+    let url = parse_url(endpoint.url.as_str(), SETTING)?;
+    let (server, reached) = (origin(&url), within(limit, reach(options, url.uri())).await);
+    reached.or_else(|error| not_reached(&server, &error, SETTING))?;
+    Ok(format!("{server} accepts connections; no request was sent"))
+}
+
+fn parse_url(url: &str, setting: &str) -> Checked<ServerUrl> {
+    ServerUrl::parse(url).or_else(|reason| failed(reason, format!("correct {setting}")))
+}
+
+fn not_reached<T>(server: &impl std::fmt::Display, error: &str, setting: &str) -> Checked<T> {
+    let remedy = remedy_for_connection(error, setting);
+    failed(format!("{server}: {error}"), remedy)
+}
+
 pub(crate) async fn mail(config: &Config, limit: Duration) -> Vec<Finding> {
+    let remedy = "check smtp.addr in log.hooks, and that the server runs; a login needs the right password, and STARTTLS";
     let checks = config.log.hooks.iter().cloned().map(|hook| async move {
         let name = format!("mail {}:{}", hook.host, hook.port);
         let accepts = if hook.username.is_some() {
@@ -252,12 +220,8 @@ pub(crate) async fn mail(config: &Config, limit: Duration) -> Vec<Finding> {
         let trying =
             tokio::task::spawn_blocking(move || roadstead_telemetry::mail::try_server(&hook));
         match within(limit, trying).await.flatten() {
-            Ok(()) => Finding::passed(name, format!("accepts {accepts}; no mail was sent")),
-            Err(error) => Finding::failed(
-                name,
-                error,
-                "check smtp.addr in log.hooks, and that the server runs; a login needs the right password, and STARTTLS",
-            ),
+            Ok(()) => Finding::passed(&name, format!("accepts {accepts}; no mail was sent")),
+            Err(error) => Finding::failed(&name, error, remedy),
         }
     });
     join_all(checks).await
@@ -265,8 +229,9 @@ pub(crate) async fn mail(config: &Config, limit: Duration) -> Vec<Finding> {
 
 /// Reads the directories. No account is created, and no certificate is ordered.
 pub(crate) async fn acme(config: &Config, limit: Duration) -> Vec<Finding> {
-    let checks = acme_sections(config)
-        .map(|(setting, acme)| Box::pin(authority(format!("{setting}: ACME"), acme, limit)));
+    let checks = acme_sections(config).map(|(setting, acme)| async move {
+        Finding::of(format!("{setting}: ACME"), authority(acme, limit).await)
+    });
     join_all(checks).await
 }
 
@@ -281,51 +246,33 @@ pub(crate) fn acme_sections(config: &Config) -> impl Iterator<Item = (&str, &Let
     })
 }
 
-async fn authority(name: String, settings: &LetsEncryptSettings, limit: Duration) -> Finding {
+async fn authority(settings: &LetsEncryptSettings, limit: Duration) -> Checked {
     const SETTING: &str = "letsencrypt.directoryurl";
-    let trust = settings
-        .directory_ca
-        .as_deref()
-        .map_or_else(|| Ok(TlsTrust::system()), TlsTrust::bundle);
-    let (trust, url) = match (trust, ServerUrl::parse(&settings.directory_url)) {
-        (Ok(trust), Ok(url)) => (trust, url),
-        (Err(error), _) => {
-            return Finding::failed(
-                name,
-                error.to_string(),
-                "name a readable PEM file in letsencrypt.directoryca",
-            );
-        }
-        (_, Err(reason)) => return Finding::failed(name, reason, format!("correct {SETTING}")),
+    let remedy = "name a readable PEM file in letsencrypt.directoryca";
+    let trust = match &settings.directory_ca {
+        Some(file) => TlsTrust::bundle(file).or_else(|error| failed(error, remedy))?,
+        None => TlsTrust::system(),
     };
+    let url = parse_url(&settings.directory_url, SETTING)?;
     let client = Client::new(&ClientOptions {
         https_only: true,
         ..ClientOptions::new(trust)
     });
     let request = url.request(Method::GET, HeaderMap::new(), "");
-    let response = match Box::pin(client.fetch(request, limit, DIRECTORY_BYTES)).await {
-        Ok(response) => response,
-        Err(error) => {
-            let remedy = remedy_for_connection(&error.to_string(), SETTING);
-            return Finding::failed(name, format!("{url}: {error}"), remedy);
-        }
-    };
+    let response = Box::pin(client.fetch(request, limit, DIRECTORY_BYTES)).await;
+    let response = response.or_else(|error| not_reached(&url, &error.to_string(), SETTING))?;
     // RFC 8555, section 7.1.1.
     let directory: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     if !directory["newOrder"].is_string() {
-        let detail = format!(
-            "{url} answers {} without an ACME directory",
-            response.status()
-        );
-        return Finding::failed(name, detail, format!("correct {SETTING}"));
+        let status = response.status();
+        let detail = format!("{url} answers {status} without an ACME directory");
+        return failed(detail, format!("correct {SETTING}"));
     }
     if directory["meta"]["externalAccountRequired"] == true && settings.external_account.is_none() {
-        let detail = format!("{url} requires an external account binding");
-        return Finding::failed(
-            name,
-            detail,
+        return failed(
+            format!("{url} requires an external account binding"),
             "write the key id and the key from the authority in letsencrypt.eab",
         );
     }
-    Finding::passed(name, format!("{url} answers; no certificate was ordered"))
+    Ok(format!("{url} answers; no certificate was ordered"))
 }

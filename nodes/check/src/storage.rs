@@ -43,7 +43,7 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     }
 }
 
-/// Nothing passes here: only a node on another machine could show that names are not cached.
+/// Fails if the NFS mount caches file names. It never reports a pass, which only a second machine could prove.
 fn cached_names(root: &Path, may_ask: bool) -> Vec<Finding> {
     Vec::from_iter(caches_names(root, may_ask).then(|| Finding::failed(SHARED, EFFECT, REMEDY)))
 }

@@ -1,5 +1,5 @@
-//! The refusals that follow from the settings alone, and need a role or another crate's parser. Each server's start, the
-//! reload and `roadstead check` ask here. Reads no file, and connects to nothing.
+//! Decides whether a server of some role can start with a configuration, beyond what loading it has checked. Each start,
+//! the reload and `roadstead check` ask here. Reads no file, and connects to nothing.
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use roadstead_config::{
@@ -47,7 +47,7 @@ impl Role {
         roles.into_iter().flatten().collect()
     }
 
-    /// Fails if one of them cannot start. A configuration for no server is for `roadstead cluster`.
+    /// Fails if one of the servers of [`Self::all_of`] cannot start. Without any, the file is checked for `roadstead cluster`.
     pub fn all_accept(config: &Config) -> Result<()> {
         match &Self::all_of(config)[..] {
             [] => cluster(config),
@@ -94,9 +94,7 @@ fn registry(config: &Config, is_node: bool) -> Result<()> {
             bucket::NOT_SHARED
         );
     }
-    for (setting, url) in urls(config) {
-        ServerUrl::parse(url).map_err(|reason| anyhow!("{setting}: {reason}"))?;
-    }
+    urls(config)?;
     let (http, cluster) = (&config.http, config.cluster.as_ref().filter(|_| is_node));
     let challenges = acme::validate("http.tls.letsencrypt", http.tls.as_ref(), cluster)?;
     let addr = match &http.addr {
@@ -153,33 +151,30 @@ fn gateway(config: &Config) -> Result<()> {
     ])
 }
 
-/// The URLs for which a registry builds a client at its start, each with its setting.
-fn urls(config: &Config) -> Vec<(String, &str)> {
-    let mut urls = Vec::new();
+/// Parses the URLs for which a registry builds a client at its start.
+fn urls(config: &Config) -> Result<()> {
+    let parse = |setting: &str, url: &str| {
+        ServerUrl::parse(url).map_err(|reason| anyhow!("{setting}: {reason}"))
+    };
     for (index, it) in config.notifications.endpoints.iter().enumerate() {
-        urls.push((
-            format!("notifications.endpoints[{index}].url"),
-            it.url.as_str(),
-        ));
+        let setting = format!("notifications.endpoints[{index}].url");
+        parse(&setting, it.url.as_str())?;
     }
     for it in config.proxy.iter().chain(&config.mirrors) {
-        urls.push((
-            "proxy or mirrors: remoteurl".to_owned(),
-            it.remote_url.as_str(),
-        ));
+        parse("proxy or mirrors: remoteurl", it.remote_url.as_str())?;
     }
     for it in config.replication.iter().flat_map(|it| &it.peers) {
         let setting = format!("replication.peers.{}.remoteurl", it.name);
-        urls.push((setting, it.remote.remote_url.as_str()));
+        parse(&setting, it.remote.remote_url.as_str())?;
     }
     if let AuthSettings::Token(token) = &config.auth
         && let Some(Jwks::Url(url)) = &token.jwks
     {
-        urls.push(("auth.token.jwks".to_owned(), url.as_str()));
+        parse("auth.token.jwks", url.as_str())?;
     }
     if let Some(oidc) = &config.ui.oidc {
         let url = oidc.connection.discovery.as_ref().unwrap_or(&oidc.issuer);
-        urls.push(("ui.oidc: issuer or discovery".to_owned(), url.as_str()));
+        parse("ui.oidc: issuer or discovery", url.as_str())?;
     }
     let identities = config.access.iter().flat_map(|it| &it.identities);
     for (index, it) in identities.enumerate() {
@@ -188,12 +183,10 @@ fn urls(config: &Config) -> Vec<(String, &str)> {
             (Some(Jwks::Url(url)), _) => url.as_str(),
             (None, discovery) => discovery.map_or(&*it.issuer, HttpUrl::as_str),
         };
-        urls.push((
-            format!("access.identities[{index}]: the address of the keys"),
-            url,
-        ));
+        let setting = format!("access.identities[{index}]: the address of the keys");
+        parse(&setting, url)?;
     }
-    urls
+    Ok(())
 }
 
 /// One process cannot listen twice at an address.

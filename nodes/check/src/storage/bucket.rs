@@ -10,9 +10,11 @@ use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 use super::operation::{Operation, Refusal, RefusalKind};
 use super::trial::{self, BucketTrial, OF_PUSHES};
 use super::{READ_ONLY, redirect};
-use crate::finding::Finding;
+use crate::finding::{Finding, failed, skipped, warning};
 
 const LIST: &str = "storage: list";
+const OTHERS: &str = "storage: other operations";
+const SIGNED_URL: &str = "storage: signed URL";
 
 /// With one retry of each request, as for a client: further ones would hide the store's error behind the time limit.
 pub(super) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
@@ -41,23 +43,18 @@ async fn all(config: &Config, limit: Duration) -> Vec<Finding> {
         Err(error) => {
             let remedy =
                 format!("check the address, the credentials and the network path for {location}");
-            return vec![
-                Finding::failed(LIST, error, remedy),
-                Finding::skipped("storage: other operations", "the bucket cannot be listed"),
-            ];
+            let others = Finding::of(OTHERS, skipped("the bucket cannot be listed"));
+            return vec![Finding::failed(LIST, error, remedy), others];
         }
     };
     let mut findings = vec![Finding::passed(LIST, location)];
     let vetting = bucket::vet(config, &driver, Writers::Command);
     if let Ok(Err(error)) = tokio::time::timeout(limit, Box::pin(vetting)).await {
         let remedy = "the registry would not start: change that property, or use another bucket";
-        findings.push(Finding::failed(
-            "storage: properties",
-            format!("{error:#}"),
-            remedy,
-        ));
+        findings.push(Finding::failed("storage: properties", error, remedy));
     } else if config.storage.read_only {
-        findings.extend(Box::pin(only_read(config, &driver, limit)).await);
+        findings.extend(Box::pin(read_existing(config, &driver, limit)).await);
+        findings.push(Finding::of("storage: write", skipped(READ_ONLY)));
     } else {
         findings.extend(Box::pin(read_and_write(config, &driver, limit)).await);
     }
@@ -65,28 +62,21 @@ async fn all(config: &Config, limit: Duration) -> Vec<Finding> {
 }
 
 fn finding(operation: Operation, driver: &str, ended: Result<(), Refusal>) -> Finding {
-    let (name, purpose) = (
-        format!("storage: {}", operation.name()),
-        operation.purpose(),
-    );
+    let name = format!("storage: {}", operation.name());
+    let purpose = operation.purpose();
     let Err(refusal) = ended else {
-        return Finding::passed(name, purpose);
+        return Finding::passed(&name, purpose);
     };
     let detail = format!("{}; this operation {purpose}", refusal.error);
     if operation == Operation::ConditionalWrite
         && refusal.kind == RefusalKind::Unsupported
         && driver == "s3aws"
     {
-        return Finding::warning(
-            name,
-            detail,
-            "none is needed, the registry works without it; a newer release of the store may have it",
-        );
+        let remedy = "none is needed, the registry works without it; a newer release of the store may have it";
+        return Finding::of(name, warning(detail, remedy));
     }
-    Finding::failed(name, detail, refusal.remedy(operation, driver)).excused_if(matches!(
-        operation,
-        Operation::Abort | Operation::ListUploads
-    ))
+    let only_cleans = matches!(operation, Operation::Abort | Operation::ListUploads);
+    Finding::of(name, failed(detail, refusal.remedy(operation, driver))).excused_if(only_cleans)
 }
 
 async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration) -> Vec<Finding> {
@@ -98,10 +88,7 @@ async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration)
     if !is_written {
         let _most_likely_never_written = trial.run(Operation::Delete).await;
         findings.extend(Box::pin(read_existing(config, driver, limit)).await);
-        findings.push(Finding::skipped(
-            "storage: other operations",
-            "no object can be written",
-        ));
+        findings.push(Finding::of(OTHERS, skipped("no object can be written")));
         return findings;
     }
     let mut operations = OF_PUSHES.to_vec();
@@ -113,9 +100,10 @@ async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration)
     let (mut has_parts, mut is_silent) = (true, false);
     for operation in operations {
         if is_silent || (operation == Operation::Abort && !has_parts) {
-            findings.push(Finding::skipped(
+            let checked = skipped("an earlier operation has failed");
+            findings.push(Finding::of(
                 format!("storage: {}", operation.name()),
-                "an earlier operation has failed",
+                checked,
             ));
             continue;
         }
@@ -125,19 +113,14 @@ async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration)
         findings.push(finding(operation, name, ended));
     }
     let key = trial.key(Operation::Write);
-    findings.push(Box::pin(redirect::check(config, driver, Some(&key), limit)).await);
+    let redirected = Box::pin(redirect::check(config, driver, Some(&key), limit)).await;
+    findings.push(Finding::of(SIGNED_URL, redirected));
     let deleted = trial.run(Operation::Delete).await;
     let mut deleted = finding(Operation::Delete, name, deleted);
     if let Some(remedy) = &mut deleted.remedy {
         *remedy = format!("{remedy}; then remove the objects {}.*", trial.prefix);
     }
     findings.push(deleted);
-    findings
-}
-
-async fn only_read(config: &Config, driver: &ObjectDriver, limit: Duration) -> Vec<Finding> {
-    let mut findings = Box::pin(read_existing(config, driver, limit)).await;
-    findings.push(Finding::skipped("storage: write", READ_ONLY));
     findings
 }
 
@@ -159,12 +142,8 @@ async fn read_existing(config: &Config, driver: &ObjectDriver, limit: Duration) 
     };
     let read = trial::within(limit, Box::pin(reading)).await;
     let key = read.as_ref().ok().cloned().flatten();
-    vec![
-        finding(
-            Operation::Read,
-            service.bucket().profile.name,
-            read.map(drop),
-        ),
-        Box::pin(redirect::check(config, driver, key.as_deref(), limit)).await,
-    ]
+    let name = service.bucket().profile.name;
+    let read = finding(Operation::Read, name, read.map(drop));
+    let redirected = Box::pin(redirect::check(config, driver, key.as_deref(), limit)).await;
+    vec![read, Finding::of(SIGNED_URL, redirected)]
 }

@@ -17,7 +17,7 @@ use super::READ_ONLY;
 use super::survey::{MOST_ENTRIES, Survey, missing_disk, survey};
 use super::trial::CONTENT;
 use crate::directories::{MOUNT, allow_writing, is_refused, writable};
-use crate::finding::{Finding, Outcome};
+use crate::finding::{Checked, Finding, Outcome, failed, skipped, warning};
 use crate::{DISK_HANGS, on_disk, within};
 
 const LIST: &str = "storage: list";
@@ -30,17 +30,18 @@ const OWN: [&str; 5] = ["tmp", "uploads", "epochs", "sessions.redb", "events.red
 
 pub(super) async fn check(root: &Path, is_read_only: bool, limit: Duration) -> Vec<Finding> {
     let path = root.to_owned();
-    let mut findings = on_disk(LIST, limit, move || vec![listed(&path, is_read_only)]).await;
+    let listing = move || vec![Finding::of(LIST, listed(&path, is_read_only))];
+    let mut findings = on_disk(LIST, limit, listing).await;
     if findings.iter().any(|it| it.outcome != Outcome::Passed) {
         return findings;
     }
     if is_read_only {
-        findings.push(Finding::skipped(WRITE, READ_ONLY));
+        findings.push(Finding::of(WRITE, skipped(READ_ONLY)));
         return findings;
     }
     let path = root.to_owned();
     let looking = move || {
-        let mut found = vec![permissions(&path)];
+        let mut found = vec![Finding::of(PERMISSIONS, permissions(&path))];
         found.extend(records(&path));
         found
     };
@@ -59,37 +60,29 @@ pub(super) async fn check(root: &Path, is_read_only: bool, limit: Duration) -> V
     findings
 }
 
-fn listed(root: &Path, is_read_only: bool) -> Finding {
+fn listed(root: &Path, is_read_only: bool) -> Checked {
     if let Some(link) = missing_disk(root) {
-        return Finding::failed(LIST, link, MOUNT);
+        return failed(link, MOUNT);
     }
     let shown = root.display();
     if !is_read_only && root.try_exists().is_ok_and(|exists| !exists) {
-        let found = writable(LIST, root);
-        if found.outcome == Outcome::Failed {
-            return found;
-        }
-        return Finding::warning(
-            LIST,
-            found.detail,
-            "if it should have images, correct rootdirectory or mount the disk",
-        );
+        let remedy = "if it should have images, correct rootdirectory or mount the disk";
+        return warning(writable(root)?, remedy);
     }
     let layout = [layout::blobs(), layout::repositories()].map(|path| root.join(path.relative()));
     let absent = |error: &io::Error| error.kind() == ErrorKind::NotFound;
     let unreadable = |path: &Path| Some((path.to_owned(), std::fs::read_dir(path).err()?));
     let mut below = layout.iter().filter_map(|path| unreadable(path));
     match unreadable(root).or_else(|| below.find(|(_, error)| !absent(error))) {
-        None => Finding::passed(LIST, format!("the directory {shown}")),
-        Some((path, error)) => Finding::failed(
-            LIST,
+        None => Ok(format!("the directory {shown}")),
+        Some((path, error)) => failed(
             format!("{} cannot be read: {error}", path.display()),
             "correct storage.filesystem.rootdirectory, or let the server's user read the directory",
         ),
     }
 }
 
-fn permissions(root: &Path) -> Finding {
+fn permissions(root: &Path) -> Checked {
     let home = home_of_start(root);
     let own = OWN.into_iter().map(|name| home.join(name));
     let of_images = unwritable_directories(root)
@@ -101,30 +94,19 @@ fn permissions(root: &Path) -> Finding {
         .collect();
     if !refused.is_empty() {
         let detail = format!("pushes will fail: {} cannot be written", refused.join(", "));
-        return Finding::failed(PERMISSIONS, detail, allow_writing());
+        return failed(detail, allow_writing());
     }
+    let all_writable = "the directories of blobs, repositories and uploads are writable; those of single digests were not tried";
     match survey(root) {
-        Survey::Writable => Finding::passed(
-            PERMISSIONS,
-            "the directories of blobs, repositories and uploads are writable; those of single digests were not tried",
-        ),
-        Survey::Incomplete => Finding::passed(
-            PERMISSIONS,
-            format!(
-                "the directories of blobs and uploads, and the first {MOST_ENTRIES} entries below repositories, are writable; the others were not tried"
-            ),
-        ),
-        Survey::Refused(first) => Finding::failed(
-            PERMISSIONS,
+        Survey::Writable => Ok(all_writable.to_owned()),
+        Survey::Incomplete => Ok(format!(
+            "the directories of blobs and uploads, and the first {MOST_ENTRIES} entries below repositories, are writable; the others were not tried"
+        )),
+        Survey::Refused(first) => failed(
             format!("some pushes will fail: {first}; further directories were not tried"),
-            format!(
-                "{}; `chown -R` on the root also mends the others",
-                allow_writing()
-            ),
+            allow_writing() + "; `chown -R` on the root also mends the others",
         ),
-        Survey::Dangling(link) => {
-            Finding::failed(PERMISSIONS, format!("some pushes will fail: {link}"), MOUNT)
-        }
+        Survey::Dangling(link) => failed(format!("some pushes will fail: {link}"), MOUNT),
     }
 }
 
@@ -230,21 +212,20 @@ async fn operations(root: PathBuf, limit: Duration) -> Vec<Finding> {
             "make room on the disk; the file system must support fsync, renames and hard links",
         ),
     };
+    let written = within(limit, write(&driver)).await;
+    let linked = within(limit, link(&driver)).await;
+    let uploaded = within(limit, upload(&driver)).await;
     vec![
-        finding(
-            WRITE,
-            "stores and reads manifests",
-            within(limit, write(&driver)).await,
-        ),
+        finding(WRITE, "stores and reads manifests", written),
         finding(
             "storage: conditional write",
             "stores tags and links",
-            within(limit, link(&driver)).await,
+            linked,
         ),
         finding(
             "storage: upload",
             "appends to a layer, and moves it into place",
-            within(limit, upload(&driver)).await,
+            uploaded,
         ),
     ]
 }

@@ -11,11 +11,10 @@ use roadstead_redirects::Redirects;
 use roadstead_storage_driver::{StorePath, UrlMethod};
 use roadstead_util::system_clock;
 
-use crate::finding::Finding;
+use crate::finding::{Checked, failed, skipped, warning};
 use crate::servers::origin;
 use crate::within;
 
-const NAME: &str = "storage: signed URL";
 const DISABLE: &str = "or set storage.redirect.disable: true";
 
 /// `key` is that of an existing object.
@@ -24,85 +23,50 @@ pub(super) async fn check(
     driver: &ObjectDriver,
     key: Option<&str>,
     limit: Duration,
-) -> Finding {
-    let redirects = match within(limit, Redirects::start(&config.redirects, system_clock())).await {
-        Ok(redirects) => redirects,
-        Err(error) => {
-            return Finding::failed(
-                NAME,
-                error,
-                "check privatekey and iprangesurl of the middleware cloudfront",
-            );
-        }
-    };
+) -> Checked {
+    let redirects = within(limit, Redirects::start(&config.redirects, system_clock())).await;
+    let remedy = "check privatekey and iprangesurl of the middleware cloudfront";
+    let redirects = redirects.or_else(|error| failed(error, remedy))?;
     if config.storage.redirect_disabled {
-        return Finding::skipped(NAME, "redirects are disabled");
+        return skipped("redirects are disabled");
     }
     let root = driver.service().bucket().keys.directory(&StorePath::root());
-    let path = key.and_then(|key| {
-        format!("/{}", key.strip_prefix(&root)?)
-            .parse::<StorePath>()
-            .ok()
-    });
-    let Some(path) = path else {
-        return Finding::skipped(NAME, "there is no object to read");
+    let path = key.and_then(|key| key.strip_prefix(&root));
+    let Some(Ok(path)) = path.map(|path| format!("/{path}").parse::<StorePath>()) else {
+        return skipped("there is no object to read");
     };
     let url = match within(limit, redirects.url(driver, &path, UrlMethod::Get, None)).await {
         Ok(Some(url)) => url,
         Ok(None) => {
-            return Finding::warning(
-                NAME,
+            return warning(
                 "this login cannot sign URLs that the store takes: the registry sends all blobs itself; at Azure and Google it collects garbage only while it is stopped",
                 format!(
                     "grant it Service Account Token Creator (Google), Storage Blob Delegator (Azure), or presigned requests and credentials for an hour (S3), {DISABLE}"
                 ),
             );
         }
-        Err(error) => {
-            return Finding::failed(
-                NAME,
-                error,
-                format!("let these credentials sign, {DISABLE}"),
-            );
-        }
+        Err(error) => return failed(error, format!("let these credentials sign, {DISABLE}")),
     };
-    match ServerUrl::parse(&url) {
-        Ok(url) => follow(config, driver, &url, limit).await,
-        Err(reason) => Finding::failed(
-            NAME,
-            format!("the URL of redirects: {reason}"),
-            "correct middleware.storage",
-        ),
-    }
-}
-
-async fn follow(
-    config: &Config,
-    driver: &ObjectDriver,
-    url: &ServerUrl,
-    limit: Duration,
-) -> Finding {
-    let server = origin(url);
+    let url = ServerUrl::parse(&url).map_err(|reason| format!("the URL of redirects: {reason}"));
+    let url = url.or_else(|detail| failed(detail, "correct middleware.storage"))?;
+    let server = origin(&url);
     let first_byte = HeaderMap::from_iter([(RANGE, HeaderValue::from_static("bytes=0-0"))]);
     let client = driver.service().connection().client();
     let response = within(limit, client.send(url.request(Method::GET, first_byte, ""))).await;
     match response.map(|it| it.status()) {
         // An empty blob has no first byte.
         Ok(status) if status.is_success() || status.as_u16() == 416 => {
-            Finding::passed(NAME, format!("clients read blobs at {server}"))
+            Ok(format!("clients read blobs at {server}"))
         }
-        Ok(status) if config.redirects == RedirectSettings::default() => Finding::failed(
-            NAME,
+        Ok(status) if config.redirects == RedirectSettings::default() => failed(
             format!("{server} answers {status}; clients are redirected there for blobs"),
             format!("allow signed reads, also through each proxy before the store, {DISABLE}"),
         ),
-        Ok(status) => Finding::warning(
-            NAME,
+        Ok(status) => warning(
             format!("{server} answers {status}; clients are redirected there for blobs"),
             "check middleware.storage with a pull; a CDN that serves only docker/ refuses this check",
         ),
-        Err(error) => Finding::warning(
-            NAME,
+        Err(error) => warning(
             format!("this machine cannot read at {server}: {error}"),
             format!(
                 "clients are redirected there for blobs: make sure that they reach it, {DISABLE}"

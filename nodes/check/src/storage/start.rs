@@ -20,7 +20,7 @@ use crate::directories::MOUNT;
 const ANSWER_WITHIN: Duration = Duration::from_mins(1);
 /// The pause after a trial that has not passed: a corrected permission is noticed without a restart.
 const AGAIN: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(5));
-/// The interval at which a server that may not write yet is asked again. That costs no request.
+/// How often the trial looks whether the server may write yet, as a node may once it has its lease. Costs no request.
 const WAITING: Duration = Duration::from_millis(200);
 /// How long a stopping server lets a trial finish, so that it leaves no object.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ pub struct PushTrial(Storage);
 
 #[derive(Debug)]
 enum Storage {
-    /// Opening it has written to Roadstead's directory, and has logged unwritable directories that every push needs.
+    /// The driver has tested writing when it opened the directory, so only permissions and links are left to check.
     Directory(PathBuf),
     Bucket(BucketTrial),
 }

@@ -21,7 +21,7 @@ pub(super) enum Survey {
     Dangling(String),
 }
 
-/// The first link to nothing on the way to the blobs or the repositories. Blocks.
+/// The first dangling symbolic link on the way to the blobs or the repositories. Blocks.
 pub(super) fn missing_disk(root: &Path) -> Option<String> {
     let blobs = root.join(layout::blobs().relative());
     let repositories = root.join(layout::repositories().relative());

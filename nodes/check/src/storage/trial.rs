@@ -8,8 +8,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use roadstead_objects::fence::FencedPutError;
 use roadstead_objects::{
-    Failure, LargeUpload, ObjectDriver, ObjectInfo, ObjectService, ObjectWrite, Part, PutCondition,
-    replace,
+    Failure, LargeUpload, ObjectDriver, ObjectService, ObjectWrite, Part, PutCondition, replace,
 };
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{FencingToken, PublishAttempt};
@@ -59,22 +58,25 @@ impl BucketTrial {
 
     pub(super) async fn run(&mut self, operation: Operation) -> Result<(), Refusal> {
         let key = self.key(operation);
-        let (step, writes): (BoxFuture<'_, Result<(), Refusal>>, bool) = match operation {
-            Operation::Write => (self.write(&key).boxed(), true),
-            Operation::Read => (self.read().boxed(), false),
-            Operation::SignedWrite => (self.signed_write(&key).boxed(), true),
-            Operation::Multipart => (self.multipart(&key).boxed(), true),
-            Operation::Copy => (self.join(&key, 1).boxed(), true),
-            Operation::Join => (self.join(&key, 2).boxed(), true),
-            Operation::ConditionalWrite => (self.conditional_write(&key).boxed(), true),
-            Operation::Abort => (self.abort(&key).boxed(), true),
-            Operation::ListUploads => (self.list_uploads().boxed(), false),
+        let step: BoxFuture<'_, Result<(), Refusal>> = match operation {
+            Operation::Write => self.write(&key).boxed(),
+            Operation::SignedWrite => self.signed_write(&key).boxed(),
+            Operation::Multipart => self.multipart(&key).boxed(),
+            Operation::Copy => self.join(&key, 1).boxed(),
+            Operation::Join => self.join(&key, 2).boxed(),
+            Operation::ConditionalWrite => self.conditional_write(&key).boxed(),
+            Operation::Abort => self.abort(&key).boxed(),
+            Operation::Read => return self.read().boxed().await,
+            Operation::ListUploads => {
+                let listing = self.service.incomplete(UNIX_EPOCH);
+                return self.within(listing).await.map(drop);
+            }
             Operation::Delete => return Box::pin(self.delete()).await,
         };
         let ended = step.await;
         // Credentials that may not write at all may not delete either.
         let is_refused = matches!(&ended, Err(refusal) if refusal.kind != RefusalKind::Unavailable);
-        if writes && !(is_refused && operation == Operation::Write) {
+        if !(is_refused && operation == Operation::Write) {
             self.written.push(key);
         }
         ended
@@ -90,11 +92,6 @@ impl BucketTrial {
     async fn write(&self, key: &str) -> Result<(), Refusal> {
         let put = self.service.put(key, CONTENT.into(), &PutCondition::None);
         self.within(put).await.map(drop)
-    }
-
-    async fn source(&self) -> Result<ObjectInfo, Refusal> {
-        self.within(self.service.head(&self.key(Operation::Write)))
-            .await
     }
 
     async fn read(&self) -> Result<(), Refusal> {
@@ -148,7 +145,8 @@ impl BucketTrial {
 
     /// Stores join a single source by a copy.
     async fn join(&self, key: &str, sources: usize) -> Result<(), Refusal> {
-        let sources = vec![self.source().await?; sources];
+        let source = self.key(Operation::Write);
+        let sources = vec![self.within(self.service.head(&source)).await?; sources];
         let joining = Arc::clone(&self.service).join(&sources, key, PublishAttempt::First);
         self.within(joining).await
     }
@@ -176,16 +174,10 @@ impl BucketTrial {
         let upload = self.within(self.service.begin_large(key)).await?;
         let aborted = self.within(self.service.abort(&upload)).await;
         if aborted.is_err() {
-            // As an object, it can be deleted.
+            // Completing the upload makes it an object, which the last step can delete.
             let _the_first_error_counts = self.complete(&upload).await;
         }
         aborted
-    }
-
-    async fn list_uploads(&self) -> Result<(), Refusal> {
-        self.within(self.service.incomplete(UNIX_EPOCH))
-            .await
-            .map(drop)
     }
 
     async fn delete(&mut self) -> Result<(), Refusal> {

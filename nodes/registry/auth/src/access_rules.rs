@@ -12,7 +12,7 @@ use crate::token::IdentityRules;
 #[derive(Debug, Clone)]
 pub struct AccessRules(Arc<RwLock<CurrentRules>>);
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 struct CurrentRules {
     rules: Option<Arc<RuleBook>>,
     identities: Arc<IdentityRules>,
@@ -21,44 +21,27 @@ struct CurrentRules {
     is_corrected: bool,
 }
 
-impl CurrentRules {
-    fn build(settings: &AccessSettings, earlier: &Self) -> Result<Self, Vec<RuleMistake>> {
-        let has_addresses = earlier.has_addresses;
-        Ok(Self {
-            rules: Some(Arc::new(
-                RuleBook::build(settings)?.with_addresses(has_addresses),
-            )),
-            identities: Arc::new(IdentityRules::build(
-                &settings.identities,
-                &earlier.identities,
-            )?),
-            has_addresses,
-            is_corrected: earlier.is_corrected,
-        })
-    }
-}
-
 impl AccessRules {
     /// Without settings, users may do everything.
     pub(crate) fn build(
         settings: Option<&AccessSettings>,
         has_addresses: bool,
     ) -> Result<Self, Vec<RuleMistake>> {
-        let none = CurrentRules {
-            has_addresses,
-            ..CurrentRules::default()
-        };
-        let current = settings
-            .map(|it| CurrentRules::build(it, &none))
-            .transpose()?;
-        Ok(Self(Arc::new(RwLock::new(current.unwrap_or(none)))))
+        let rules = Self(Arc::default());
+        rules.0.write().has_addresses = has_addresses;
+        if let Some(settings) = settings {
+            rules.replace(settings)?;
+        }
+        Ok(rules)
     }
 
     /// Applies other rules to all requests from now on. Invalid ones change nothing. The known keys of issuers stay.
     pub fn replace(&self, settings: &AccessSettings) -> Result<(), Vec<RuleMistake>> {
-        let earlier = self.0.read().clone();
-        let new = CurrentRules::build(settings, &earlier)?;
-        *self.0.write() = new;
+        let rules = RuleBook::build(settings)?;
+        let identities = IdentityRules::build(&settings.identities, &self.identities())?;
+        let mut current = self.0.write();
+        current.rules = Some(Arc::new(rules.with_addresses(current.has_addresses)));
+        current.identities = Arc::new(identities);
         Ok(())
     }
 

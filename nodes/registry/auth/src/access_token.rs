@@ -6,14 +6,22 @@
 //! Scanners for leaked secrets recognise the prefix, and the checksum rules out false alarms. A hash without salt and
 //! repetition is enough for a secret that cannot be guessed.
 
-mod scope;
-mod store;
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::SystemTime;
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use futures::future::BoxFuture;
+use lru::LruCache;
+use parking_lot::Mutex;
+use roadstead_config::AccessAction;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-pub(crate) use scope::TokenScopes;
-pub use store::{AccessToken, AccessTokenStore, TokenState, TokensUnavailable};
+use crate::htpasswd::{LoginRefusal, UserAccounts};
+use crate::request::AuthUnavailable;
+use crate::rules::RuleBook;
 
 const PREFIX: &str = "roadstead_";
 const RANDOM_LENGTH: usize = 43;
@@ -57,7 +65,7 @@ impl AccessTokenSecret {
         Sha256::digest(self.0.as_bytes()).into()
     }
 
-    /// For its owner, once.
+    /// The text itself, which its owner is shown once.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -68,8 +76,8 @@ pub fn access_token_id(hash: &[u8; 32]) -> [u8; 16] {
     hash.first_chunk().copied().unwrap_or_default()
 }
 
-/// The value by which the storage recognises the token with this id, from its hash or from that value itself. Unlike the
-/// hash, it does not help to sign bearer tokens.
+/// The *verifier* of a token: a hash of its hash. The storage holds only this, since the first hash helps to sign bearer
+/// tokens. A `hash` that does not begin with the id is a verifier already, and is returned unchanged.
 pub fn access_token_verifier(id: [u8; 16], hash: &[u8; 32]) -> [u8; 32] {
     if access_token_id(hash) != id {
         return *hash;
@@ -92,6 +100,113 @@ fn checksum(text: &str) -> String {
     });
     letters.reverse();
     letters.iter().collect()
+}
+
+/// An access token without its secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AccessToken {
+    pub id: [u8; 16],
+    pub name: String,
+    /// The user whose rights limit those of the token; absent for a robot.
+    pub owner: Option<String>,
+    /// The owner's groups at the OIDC provider when the token was created.
+    pub groups: Vec<String>,
+    /// SHA-256 of the secret, or its [verifier](access_token_verifier) if the token was read from the storage.
+    pub hash: [u8; 32],
+    /// Patterns, as in access rules.
+    pub repositories: Vec<String>,
+    pub actions: Vec<AccessAction>,
+    pub expires: Option<SystemTime>,
+    pub is_revoked: bool,
+}
+
+/// Whether a token can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenState {
+    Valid,
+    Expired,
+    Revoked,
+}
+
+impl AccessToken {
+    pub fn state(&self, now: SystemTime) -> TokenState {
+        if self.is_revoked {
+            TokenState::Revoked
+        } else if self.expires.is_some_and(|expires| expires <= now) {
+            TokenState::Expired
+        } else {
+            TokenState::Valid
+        }
+    }
+
+    /// Whether this is the token whose secret has that hash.
+    pub(crate) fn matches(&self, hash: &[u8; 32]) -> bool {
+        let [own, other] = [&self.hash, hash].map(|hash| access_token_verifier(self.id, hash));
+        access_token_id(hash) == self.id && verify_slices_are_equal(&own, &other).is_ok()
+    }
+
+    /// The hash of the secret, unless only its verifier is known.
+    pub(crate) fn secret_hash(&self) -> Option<&[u8; 32]> {
+        (access_token_id(&self.hash) == self.id).then_some(&self.hash)
+    }
+
+    /// The user in logs and events. No htpasswd user has a colon in the name.
+    pub(crate) fn user(&self) -> String {
+        match &self.owner {
+            Some(owner) => owner.clone(),
+            None => format!("robot:{}", self.name),
+        }
+    }
+}
+
+/// The tokens cannot be read now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the access tokens cannot be read now")]
+pub struct TokensUnavailable;
+
+impl From<TokensUnavailable> for LoginRefusal {
+    fn from(_unavailable: TokensUnavailable) -> Self {
+        Self::Unavailable(AuthUnavailable::NoAccessTokens)
+    }
+}
+
+/// The access tokens in the memory of this process. `roadstead-tokens` reads them from the storage and the metadata service.
+pub trait AccessTokenStore: Send + Sync + fmt::Debug {
+    /// The token with this id. Fails if this process has not heard of changes for too long.
+    fn get(&self, id: [u8; 16]) -> Result<Option<Arc<AccessToken>>, TokensUnavailable>;
+
+    /// Reads the tokens as they are now: one may have been created a moment ago at another node.
+    fn refresh(&self) -> BoxFuture<'_, Result<(), TokensUnavailable>>;
+
+    /// Whether the owner of the token is in the htpasswd file, and is not another user with the same name.
+    fn is_of_owner(&self, token: &AccessToken, accounts: &UserAccounts) -> bool;
+
+    /// Records that a token was used today.
+    fn record_use(&self, token: &AccessToken);
+}
+
+/// Compiled scopes that are kept: each takes some ten thousand bytes, and some ten microseconds to compile.
+const KEPT: usize = 1000;
+
+/// The scopes of recently used tokens. Each is one rule, compiled at the token's first use.
+#[derive(Debug)]
+pub(crate) struct TokenScopes(Mutex<LruCache<[u8; 16], Option<Arc<RuleBook>>>>);
+
+impl TokenScopes {
+    pub(crate) fn new() -> Self {
+        let size = NonZeroUsize::new(KEPT).unwrap_or(NonZeroUsize::MIN);
+        Self(Mutex::new(LruCache::new(size)))
+    }
+
+    /// The token's permissions. `None` allows nothing: a later release may have stored a scope unknown to this one.
+    pub(crate) fn of(&self, token: &AccessToken) -> Option<Arc<RuleBook>> {
+        let mut kept = self.0.lock();
+        let compiled = kept.get_or_insert(token.id, || {
+            // The rule applies to every user, since a token has only one.
+            RuleBook::of_scopes([("*".to_owned(), &*token.repositories, &*token.actions)]).ok()
+        });
+        compiled.clone()
+    }
 }
 
 #[cfg(test)]

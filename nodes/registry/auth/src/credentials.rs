@@ -12,7 +12,7 @@ use crate::access_token::{
 };
 use crate::basic::BasicCredentials;
 use crate::htpasswd::{HtpasswdUsers, LoginRefusal, User, shown_user};
-use crate::request::RefusedToken;
+use crate::request::{AuthUnavailable, RefusedToken};
 use crate::token::{ClaimsMistake, ExternalIdentity, IdentityRules, TokenRefusal};
 
 /// The value of the field `audit`.
@@ -81,7 +81,7 @@ impl CredentialVerifier {
     ) -> Result<Principal, LoginRefusal> {
         match identities.verify(token, as_of).await {
             Ok(identity) => Ok(Principal::External(identity)),
-            Err(TokenRefusal::NoKeys) => Err(LoginRefusal::NoKeys),
+            Err(TokenRefusal::NoKeys) => Err(LoginRefusal::Unavailable(AuthUnavailable::NoKeys)),
             Err(refused) => {
                 tracing::warn!(
                     audit = LOGIN_REFUSED,
@@ -99,8 +99,8 @@ impl CredentialVerifier {
         }
     }
 
-    /// The token with this id, which may have ended. Unknown ones are read from the metadata service, as often as wrong
-    /// passwords may be tried.
+    /// The token with this id, even if it is expired or revoked. An unknown id is looked up in the metadata service; these
+    /// lookups have the rate limit of wrong passwords.
     pub(crate) async fn access_token(
         &self,
         id: [u8; 16],
@@ -151,12 +151,6 @@ impl CredentialVerifier {
         let accounts = self.users.file.current().await;
         let tokens = self.tokens.as_ref();
         tokens.is_some_and(|tokens| tokens.is_of_owner(token, &accounts)) && accounts.lists(owner)
-    }
-
-    pub(crate) fn record_use(&self, token: &AccessToken) {
-        if let Some(tokens) = &self.tokens {
-            tokens.record_use(token);
-        }
     }
 }
 

@@ -45,20 +45,15 @@ impl Granted {
         }
     }
 
-    /// By an access token with this name.
-    pub(crate) fn by_token(self, name: String) -> Self {
-        Self {
-            token: Some(name),
-            ..self
-        }
+    /// Records that the client has used the access token with this name.
+    pub(crate) fn by_token(mut self, name: String) -> Self {
+        self.token = Some(name);
+        self
     }
 
-    pub(crate) fn of_provider(self, groups: Vec<String>, label: Option<String>) -> Self {
-        Self {
-            groups,
-            label,
-            ..self
-        }
+    pub(crate) fn of_provider(mut self, groups: Vec<String>, label: Option<String>) -> Self {
+        (self.groups, self.label) = (groups, label);
+        self
     }
 
     /// A readable name for a user whom the OIDC provider names by an id. It proves nothing.
@@ -106,7 +101,7 @@ impl Granted {
         self.may(&RequiredAccess::delete(name))
     }
 
-    /// By the permissions alone. Other crates ask [`may_read`](Self::may_read).
+    /// Ignores the restrictions of mirrors, which is why other crates have to ask [`may_read`](Self::may_read).
     pub(crate) fn may(&self, wanted: &RequiredAccess) -> bool {
         wanted
             .pairs()
@@ -128,7 +123,7 @@ impl Granted {
         visible
     }
 
-    /// The part of [`shown`](Self::shown) that the client sees by its login, and not only as every anonymous client.
+    /// The part of [`shown`](Self::shown) that the client's login grants, without rules that only admit anonymous clients.
     pub(crate) fn shown_by_login(&self) -> VisibleRepositories {
         match &self.permissions {
             _ if self.user.is_none() => VisibleRepositories::default(),
@@ -141,7 +136,7 @@ impl Granted {
         }
     }
 
-    /// Whether the client may pull from this repository by its login, and not only as every anonymous client.
+    /// Whether the client's login lets it pull from this repository. Rules that only admit anonymous clients do not count.
     pub(crate) fn may_pull_by_login(&self, name: &Name) -> bool {
         match &self.permissions {
             _ if self.user.is_none() => false,

@@ -110,8 +110,8 @@ impl TokenIssuer {
         Self { lifetime, ..self }
     }
 
-    /// Each session can be ended alone, so no two may be equal. A random earlier time takes the place of the time of issue:
-    /// nodes of 1.0.0 accept that, and no further field.
+    /// A logout ends one session, so two sessions of a user must differ even if they begin in the same second. They get a
+    /// random past time as their time of issue, since nodes of 1.0.0 would refuse a token with an additional field.
     pub(crate) fn for_sessions(self) -> Self {
         Self {
             is_unique: true,

@@ -24,10 +24,10 @@ use crate::htpasswd::{HtpasswdUsers, LoginRefusal, StoredHash, User};
 use crate::identity::{self, TokenIssuer, TokenSubject};
 use crate::oidc::{OidcClient, OidcLogin};
 use crate::options::{AuthOptions, TokenKey};
-use crate::request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};
+use crate::request::{AuthRequest, ChallengeReason, Denied};
 use crate::rules::RuleBook;
 
-/// The scope of an access token applies to all users, and so to this one.
+/// The user name with which an access token's scope is asked. Any would do: the scope is one rule for all users.
 const BEARER: &str = "bearer";
 
 /// Separates the keys of sessions from those of clients' tokens. No realm has a control character, so none is equal.
@@ -42,16 +42,8 @@ pub(crate) struct HtpasswdLogin {
     /// Signs the sessions of browsers.
     pub(crate) sessions: TokenIssuer,
     oidc: Option<OidcClient>,
-    /// Used while rules allow anonymous access.
+    /// Signs the bearer tokens of clients, while rules allow anonymous access.
     identities: TokenIssuer,
-}
-
-/// How a request authenticated.
-enum Authenticated {
-    Nothing,
-    Password(Principal),
-    /// A token of this registry; an anonymous one has no principal.
-    Token(Option<Principal>),
 }
 
 impl HtpasswdLogin {
@@ -61,10 +53,8 @@ impl HtpasswdLogin {
         options: AuthOptions,
         clock: Clock,
     ) -> Result<Self, AuthBuildError> {
-        let has_addresses = options
-            .oidc
-            .as_ref()
-            .is_some_and(OidcSettings::names_are_addresses);
+        let provider = options.oidc.as_ref();
+        let has_addresses = provider.is_some_and(OidcSettings::names_are_addresses);
         let rules = AccessRules::build(options.access.as_ref(), has_addresses);
         let rules = rules.map_err(AuthBuildError::Rules)?;
         let check = Arc::new(|password: &str, hash: &StoredHash| hash.fits(password));
@@ -99,10 +89,12 @@ impl HtpasswdLogin {
     }
 
     pub(crate) async fn authorize(&self, request: AuthRequest<'_>) -> Result<Granted, Denied> {
-        let (principal, has_token) = match self.authenticate(request).await? {
-            Authenticated::Nothing => (None, false),
-            Authenticated::Password(principal) => (Some(principal), false),
-            Authenticated::Token(principal) => (principal, true),
+        let bearer = self
+            .identities()
+            .zip(after_scheme(request.authorization, "bearer"));
+        let (principal, has_token) = match bearer {
+            Some((identities, token)) => (self.bearer(identities, token, request).await?, true),
+            None => (self.basic(request).await?, false),
         };
         let Some(granted) = self.granted(principal) else {
             return Err(self.challenge(request, ChallengeReason::Missing));
@@ -129,7 +121,7 @@ impl HtpasswdLogin {
         })
     }
 
-    /// Clients get tokens where rules allow anonymous access.
+    /// The issuer of bearer tokens. `None` unless rules allow anonymous access: only then do clients get such tokens.
     pub(crate) fn identities(&self) -> Option<&TokenIssuer> {
         let rules = self.rules.now()?;
         rules.allows_anonymous().then_some(&self.identities)
@@ -159,7 +151,9 @@ impl HtpasswdLogin {
     }
 
     fn granted_to_token(&self, token: &AccessToken, rules: Option<Arc<RuleBook>>) -> Granted {
-        self.verifier.record_use(token);
+        if let Some(tokens) = &self.verifier.tokens {
+            tokens.record_use(token);
+        }
         let permissions = Permissions::Limited(LimitedPermissions {
             rules,
             scope: self.scopes.of(token),
@@ -170,22 +164,16 @@ impl HtpasswdLogin {
         Granted::new(Some(token.user()), permissions).by_token(token.name.clone())
     }
 
-    async fn authenticate(&self, request: AuthRequest<'_>) -> Result<Authenticated, Denied> {
-        if let Some(identities) = self.identities()
-            && let Some(token) = after_scheme(request.authorization, "bearer")
-        {
-            let principal = self.bearer(identities, token, request).await?;
-            return Ok(Authenticated::Token(principal));
-        }
+    /// The principal of Basic credentials, `None` for a request without them.
+    async fn basic(&self, request: AuthRequest<'_>) -> Result<Option<Principal>, Denied> {
         match basic::parse(request.authorization) {
-            BasicHeader::Nothing => Ok(Authenticated::Nothing),
+            BasicHeader::Nothing => Ok(None),
             BasicHeader::Malformed => Err(self.challenge(request, ChallengeReason::Malformed)),
             BasicHeader::Credentials(credentials) => {
                 let as_of = request.as_of(self.identities.now());
                 let checked = self.check(credentials, request.client, as_of).await;
                 let wrong = |reason| self.challenge(request, reason);
-                let principal = checked.map_err(|refused| denied(refused, wrong))?;
-                Ok(Authenticated::Password(principal))
+                checked.map(Some).map_err(|refused| denied(refused, wrong))
             }
         }
     }
@@ -318,9 +306,7 @@ pub(crate) fn denied(
         LoginRefusal::Wrong => challenge(ChallengeReason::WrongCredentials),
         LoginRefusal::Token(refused) => challenge(ChallengeReason::Token(refused)),
         LoginRefusal::TooOften { retry_after } => Denied::Throttled { retry_after },
-        LoginRefusal::Busy => Denied::Unavailable(AuthUnavailable::Busy),
-        LoginRefusal::NoKeys => Denied::Unavailable(AuthUnavailable::NoKeys),
-        LoginRefusal::NoAccessTokens => Denied::Unavailable(AuthUnavailable::NoAccessTokens),
+        LoginRefusal::Unavailable(reason) => Denied::Unavailable(reason),
     }
 }
 

@@ -29,7 +29,7 @@ use provider::{Provider, Tokens};
 pub use user::OidcUser;
 use user::UserClaims;
 
-/// Enough to find a password and a second factor.
+/// The time that a user has at the provider: enough to find a password and a second factor.
 const LOGIN_WITHIN: Duration = Duration::from_mins(15);
 
 /// Browsers drop cookies above 4096 bytes, and nginx refuses response headers above that in all.
@@ -67,7 +67,7 @@ pub struct OidcRedirect {
 pub struct FinishedLogin {
     /// With all groups that the provider sent.
     pub user: OidcUser,
-    /// As in [`OidcLogin::begin`].
+    /// The page to show next, as it was passed to [`OidcLogin::begin`].
     pub then: String,
     groups: GroupsAnswer,
 }
@@ -82,7 +82,7 @@ enum GroupsAnswer {
 }
 
 impl FinishedLogin {
-    /// Whether the user has left every group that the login lacks. A failure to read the groups does not prove that.
+    /// Whether the list of groups is complete, so that a missing group proves that the user has left it.
     pub fn has_all_groups(&self) -> bool {
         matches!(self.groups, GroupsAnswer::Known(_))
     }

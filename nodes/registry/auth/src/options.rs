@@ -10,12 +10,12 @@ use crate::access_token::AccessTokenStore;
 use crate::htpasswd::{GuessLimits, VerifyLimits};
 
 /// The sections `auth` and `access`, with limits that are not configurable.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct AuthOptions {
     pub auth: AuthSettings,
     /// Without rules, users of the htpasswd file may do everything, and anonymous requests nothing.
     pub access: Option<AccessSettings>,
-    /// The provider at which users of the page may log in.
+    /// The provider at which users of the web UI may log in.
     pub oidc: Option<OidcSettings>,
     /// Limits on the work of password verification.
     pub verify: VerifyLimits,
@@ -43,12 +43,7 @@ impl From<AuthSettings> for AuthOptions {
     fn from(auth: AuthSettings) -> Self {
         Self {
             auth,
-            access: None,
-            oidc: None,
-            verify: VerifyLimits::default(),
-            guesses: GuessLimits::default(),
-            token_keys: None,
-            access_tokens: None,
+            ..Self::default()
         }
     }
 }

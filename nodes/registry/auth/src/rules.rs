@@ -129,7 +129,7 @@ impl RuleBook {
         }
     }
 
-    /// With addresses, capitals do not count in the names of the OIDC provider's users.
+    /// If the OIDC provider names its users by email addresses, their names are compared without regard to case.
     pub(crate) fn with_addresses(mut self, has_addresses: bool) -> Self {
         if has_addresses {
             for rule in &mut self.rules {
@@ -139,7 +139,7 @@ impl RuleBook {
         self
     }
 
-    /// The rights of credentials that name their own: one rule for each user, with its repositories and actions.
+    /// Compiles the scopes of tokens. Each item is a made-up user name, repositories and actions, and becomes one rule.
     pub(crate) fn of_scopes<'a>(
         scopes: impl IntoIterator<Item = (String, &'a [String], &'a [AccessAction])>,
     ) -> Result<Arc<Self>, Vec<RuleMistake>> {

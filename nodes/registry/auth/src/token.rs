@@ -17,7 +17,7 @@ mod test_keys;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-pub use remote_key_set::trial::try_key_set;
+pub use remote_key_set::try_key_set;
 
 pub(crate) use claim_values::{find_claim, quoted_list};
 pub(crate) use id_token::IdTokenVerifier;
@@ -44,11 +44,7 @@ use serde_json::Value;
 /// Verifies tokens.
 #[derive(Debug)]
 pub(crate) struct TokenVerifier {
-    realm: String,
-    /// A path on the host that the client used. Replaces `realm` where the request has a host.
-    auto_redirect: Option<String>,
-    service: String,
-    issuer: String,
+    settings: TokenSettings,
     /// Empty: all are accepted.
     algorithms: Vec<SignatureAlgorithm>,
     bundle: Option<WatchedFile<Bundle>>,
@@ -113,18 +109,15 @@ impl TokenVerifier {
     pub(crate) fn build(settings: TokenSettings, clock: Clock) -> Result<Self, AuthBuildError> {
         check(&settings)?;
         let open = |path| WatchedFile::open(path, |content| Ok(Bundle::parse(content)?));
-        let bundle = settings.root_cert_bundle.map(open).transpose()?;
-        let jwks = match settings.jwks {
+        let bundle = settings.root_cert_bundle.clone().map(open).transpose()?;
+        let jwks = match settings.jwks.clone() {
             Some(Jwks::File(path)) => Some(KeySetSource::file(path)?),
             Some(Jwks::Url(url)) => Some(KeySetSource::Url(RemoteKeySet::new(url.as_str())?)),
             None => None,
         };
         Ok(Self {
-            realm: settings.realm,
-            auto_redirect: settings.auto_redirect,
             algorithms: algorithms(&settings.signing_algorithms)?,
-            service: settings.service,
-            issuer: settings.issuer,
+            settings,
             bundle,
             jwks,
             clock,
@@ -149,7 +142,6 @@ impl TokenVerifier {
             Ok(granted)
         } else {
             // 401 and not 403, so that the client requests a token with more scope and retries.
-
             Err(self.challenge(request, ChallengeReason::InsufficientScope))
         }
     }
@@ -177,7 +169,7 @@ impl TokenVerifier {
             }
         }
         let claims = Claims::<TokenAccess>::parse(compact.claims)?;
-        let verified = claims.verify(&self.issuer, &self.service, as_of);
+        let verified = claims.verify(&self.settings.issuer, &self.settings.service, as_of);
         verified.map_err(|mistake| TokenRefusal::naming_claim(mistake, &compact))
     }
 
@@ -221,16 +213,16 @@ impl TokenVerifier {
     }
 
     pub(crate) fn challenge(&self, request: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
-        let realm = match (&self.auto_redirect, request.host) {
+        let realm = match (&self.settings.auto_redirect, request.host) {
             (Some(path), Some(host))
                 if is_host(host) && matches!(request.scheme, "http" | "https") =>
             {
                 format!("{}://{host}{path}", request.scheme)
             }
-            _ => self.realm.clone(),
+            _ => self.settings.realm.clone(),
         };
         let scope = request.wanted.scope();
-        let header = challenge::bearer(&realm, &self.service, &scope, reason);
+        let header = challenge::bearer(&realm, &self.settings.service, &scope, reason);
         request.challenge(header, reason)
     }
 }

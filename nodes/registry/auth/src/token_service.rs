@@ -70,7 +70,7 @@ impl TokenService<'_> {
                     Principal::AccessToken(token, hash) => {
                         self.identities.issue_for_access_token(token, hash)
                     }
-                    // It proves itself, so it needs no other signature.
+                    // The identity token itself is the bearer token: each request verifies its issuer's signature.
                     Principal::External(identity) => IssuedToken {
                         token: identity.token.to_string(),
                         expires_in: identity.expires_in,

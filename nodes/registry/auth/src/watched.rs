@@ -26,13 +26,8 @@ pub enum WatchedFileError {
     #[error(transparent)]
     Read(#[from] roadstead_pem::FileError),
     /// Its content is invalid.
-    #[error("{}: {reason}", path.display())]
-    Invalid {
-        /// As it was configured.
-        path: PathBuf,
-        /// The cause.
-        reason: String,
-    },
+    #[error("{}: {}", .0.display(), .1)]
+    Invalid(PathBuf, String),
 }
 
 type Parse<T> = fn(&[u8]) -> Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -152,7 +147,7 @@ impl FileStamp {
         }
     }
 
-    /// This stamp, if every later change will have another one.
+    /// `None` if the file changed so recently that another change could leave the same stamp.
     fn settled(self, now: SystemTime) -> Option<Self> {
         let seconds = u64::try_from(self.changed.0).ok()?;
         let changed = from_unix_seconds(seconds)?;
@@ -165,10 +160,7 @@ impl FileStamp {
 }
 
 fn parsed<T>(path: &Path, parse: Parse<T>, content: &[u8]) -> Result<T, WatchedFileError> {
-    parse(content).map_err(|mistake| WatchedFileError::Invalid {
-        path: path.to_owned(),
-        reason: mistake.to_string(),
-    })
+    parse(content).map_err(|mistake| WatchedFileError::Invalid(path.into(), mistake.to_string()))
 }
 
 pub(crate) fn io_error(path: &Path, source: io::Error) -> WatchedFileError {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use roadstead_config::AccessAction;
-
 use roadstead_oci::Name;
 
 use super::VisibleRepositories;
@@ -16,7 +15,7 @@ pub(crate) struct LimitedPermissions {
     /// The access rules, if there are any.
     pub(crate) rules: Option<Arc<RuleBook>>,
     pub(crate) scope: Option<Arc<RuleBook>>,
-    /// The users of the scope that the client is.
+    /// The user names under which `scope` has the client's rights: for an identity token, one for each matching rule.
     pub(crate) bearers: Vec<String>,
     /// Absent for a robot, which only the scope limits.
     pub(crate) owner: Option<String>,

@@ -35,13 +35,8 @@ pub enum EditError {
     #[error(transparent)]
     Password(#[from] PasswordError),
     /// An error of the file system.
-    #[error("{}: {source}", path.display())]
-    File {
-        /// As it was given.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, #[source] io::Error),
     /// The file cannot be read.
     #[error(transparent)]
     Unreadable(FileError),
@@ -49,19 +44,11 @@ pub enum EditError {
     #[error(transparent)]
     NotText(FileError),
     /// The file changed after it was read.
-    #[error("{} was changed by another program meanwhile; nothing was written", path.display())]
-    Changed {
-        /// As it was given.
-        path: PathBuf,
-    },
+    #[error("{} was changed by another program meanwhile; nothing was written", .0.display())]
+    Changed(PathBuf),
     /// The new file would have another owner, who may not let the registry read it.
-    #[error("{} belongs to another user, and the owner cannot be kept: {source}", path.display())]
-    Owner {
-        /// As it was given.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    #[error("{} belongs to another user, and the owner cannot be kept: {}", .0.display(), .1)]
+    Owner(PathBuf, #[source] io::Error),
 }
 
 /// The content of an htpasswd file.
@@ -160,7 +147,7 @@ impl HtpasswdFile {
     /// Writes the file atomically and durably, and keeps its mode and owner. A symbolic link stays one. A new file is readable by
     /// its owner alone.
     pub fn save(&self, path: &Path) -> Result<(), EditError> {
-        let io_error = |source| io_error(path, source);
+        let io_error = |source| EditError::File(path.to_owned(), source);
         let target = match path.canonicalize() {
             Ok(target) => target,
             Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_owned(),
@@ -177,7 +164,12 @@ impl HtpasswdFile {
             Err(error) => return Err(io_error(error)),
         }
         new.as_file().sync_all().map_err(io_error)?;
-        self.still_the_same(path, &target)?;
+        // Two concurrent changes would lose one of them. This reduces the risk from minutes to a moment.
+        if let Some(original) = &self.original
+            && fs::read(&target).is_ok_and(|now| original.bytes() != now)
+        {
+            return Err(EditError::Changed(path.to_owned()));
+        }
         new.persist(&target)
             .map_err(|error| io_error(error.error))?;
         sync_directory(directory).map_err(io_error)
@@ -185,32 +177,13 @@ impl HtpasswdFile {
 
     /// Copies mode and owner of the old file to the new one.
     fn keep(path: &Path, old: &fs::Metadata, new: &fs::File) -> Result<(), EditError> {
-        let mine = new.metadata().map_err(|source| io_error(path, source))?;
+        let io_error = |source| EditError::File(path.to_owned(), source);
+        let mine = new.metadata().map_err(io_error)?;
         if (mine.uid(), mine.gid()) != (old.uid(), old.gid()) {
-            fchown(new, Some(old.uid()), Some(old.gid())).map_err(|source| EditError::Owner {
-                path: path.to_owned(),
-                source,
-            })?;
+            fchown(new, Some(old.uid()), Some(old.gid()))
+                .map_err(|source| EditError::Owner(path.to_owned(), source))?;
         }
-        new.set_permissions(old.permissions())
-            .map_err(|source| io_error(path, source))
-    }
-
-    /// Two concurrent changes would lose one of them. This reduces the risk from minutes to a moment.
-    fn still_the_same(&self, path: &Path, target: &Path) -> Result<(), EditError> {
-        match (&self.original, fs::read(target)) {
-            (Some(original), Ok(now)) if original.bytes() != now => Err(EditError::Changed {
-                path: path.to_owned(),
-            }),
-            _ => Ok(()),
-        }
-    }
-}
-
-fn io_error(path: &Path, source: io::Error) -> EditError {
-    EditError::File {
-        path: path.to_owned(),
-        source,
+        new.set_permissions(old.permissions()).map_err(io_error)
     }
 }
 

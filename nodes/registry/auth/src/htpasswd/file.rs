@@ -14,11 +14,11 @@ const NAMED: usize = 10;
 #[derive(Debug, Default)]
 pub(crate) struct UserFile {
     pub(super) users: HashMap<String, Hash>,
-    /// All hashes, in no particular order.
+    /// The bcrypt cost of each user's hash, in no particular order.
     costs: Vec<u32>,
     /// Users with a line, but no supported hash.
     pub(super) without_hash: HashSet<String>,
-    /// The notes of removals, by the digest of the name.
+    /// When `roadstead htpasswd -D` removed a user, by the digest of the name. It records that in a comment.
     pub(super) removed: HashMap<String, SystemTime>,
 }
 

@@ -3,12 +3,12 @@
 //! Each client has an allowance for all users and one for each user. Both refill with time. A robot that exhausts the one for
 //! its user does not lock out other people behind the same address.
 
-use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::limits::GuessLimits;
@@ -106,14 +106,14 @@ impl Limiter {
     }
 }
 
-/// An allowance, stored as the time at which it is complete again.
+/// A token bucket of wrong attempts, stored as the time at which it is full again.
 #[derive(Debug, Clone, Copy, Default)]
 struct Allowance {
     whole: Option<Instant>,
 }
 
 impl Allowance {
-    /// Takes one of `most`. Each takes `every` to come back. If there is none, returns the time to wait.
+    /// Uses one of `most` attempts; one is refilled after each `every`. If there is none, returns the time to wait.
     fn taken(self, now: Instant, most: u32, every: Duration) -> Result<Self, Duration> {
         let missing = self
             .whole

@@ -15,7 +15,7 @@ use super::password::Hash;
 use super::verifier::{FingerprintKey, PasswordCheck, Verification, VerificationOutcome, Verifier};
 use crate::basic::BasicCredentials;
 use crate::error::AuthBuildError;
-use crate::request::RefusedToken;
+use crate::request::{AuthUnavailable, RefusedToken};
 
 /// The users of an htpasswd file.
 #[derive(Debug)]
@@ -44,13 +44,11 @@ pub(crate) enum LoginRefusal {
     TooOften {
         retry_after: Duration,
     },
-    /// Too many passwords wait for verification.
-    Busy,
-    /// The access tokens cannot be read.
-    NoAccessTokens,
-    /// The keys that could verify an identity token are not known.
-    NoKeys,
+    Unavailable(AuthUnavailable),
 }
+
+/// Too many passwords wait for verification.
+pub(super) const BUSY: LoginRefusal = LoginRefusal::Unavailable(AuthUnavailable::Busy);
 
 impl HtpasswdUsers {
     pub(crate) fn open(
@@ -88,9 +86,7 @@ impl HtpasswdUsers {
                 repeat.map_err(too_often)?;
                 false
             }
-            VerificationOutcome::Pending(pending) => {
-                pending.wait().await.flatten().ok_or(LoginRefusal::Busy)?
-            }
+            VerificationOutcome::Pending(pending) => pending.wait().await.flatten().ok_or(BUSY)?,
         };
         if right {
             return Ok(User { name, hash });

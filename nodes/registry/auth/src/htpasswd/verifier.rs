@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::limiter::CredentialFingerprint;
 use super::limits::VerifyLimits;
 use super::password::Hash;
-use super::users::LoginRefusal;
+use super::users::{BUSY, LoginRefusal};
 use crate::basic::BasicCredentials;
 
 /// Whether a password matches a hash. The time depends on the hash's cost.
@@ -91,7 +91,8 @@ impl Verifier {
         task: Verification,
         admit: impl FnOnce() -> Result<(), LoginRefusal>,
     ) -> Result<VerificationOutcome, LoginRefusal> {
-        // Held to the end, and an outcome is remembered before its flight ends: equal credentials are verified once.
+        // The lock is held until the verification is registered, and its outcome is remembered before it is unregistered. So
+        // equal credentials are verified once.
         let mut memory = self.memory.lock();
         let fingerprint = task.fingerprint;
         if let Some(outcome) = memory.recall(&fingerprint, self.remembered_for) {
@@ -101,7 +102,7 @@ impl Verifier {
             return Ok(VerificationOutcome::Pending(pending));
         }
         let permit = Arc::clone(&self.queue).try_acquire_owned();
-        let permit = permit.map_err(|_all_taken| LoginRefusal::Busy)?;
+        let permit = permit.map_err(|_all_taken| BUSY)?;
         admit()?;
         let (check, threads) = (Arc::clone(&self.check), Arc::clone(&self.threads));
         let remembered = Arc::clone(&self.memory);

@@ -22,11 +22,11 @@ use super::{OidcCallback, OidcError, PendingLogin};
 use crate::error::AuthBuildError;
 use crate::token::{IssuerClient, authority_hint, discovery_url, other_issuer};
 
-/// A whole request. Those of one login must end before a proxy gives up on it.
+/// The time limit of one request. All requests of a login must end before a proxy gives up on it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of a response at most: enough for thousands of groups.
 const MAX_BYTES: usize = 512 << 10;
-/// Requests at a time, since visitors without a login cause them.
+/// Concurrent requests are limited, since visitors without a login cause them.
 const AT_ONCE: usize = 32;
 /// The metadata is fetched again as often as the keys are.
 const METADATA_FOR: Duration = Duration::from_mins(5);
@@ -51,7 +51,7 @@ pub(super) struct Provider {
     pub(super) settings: OidcSettings,
     pub(super) client: IssuerClient,
     pub(super) discovery: ServerUrl,
-    /// With the end of its use.
+    /// The last result of fetching the provider's metadata, and the time until which it is used.
     discovered: Mutex<Option<(Instant, Discovered)>>,
     requests: Semaphore,
 }

@@ -157,7 +157,10 @@ fn key_of(certificate: &X509Certificate<'_>) -> Result<(VerificationKey, Jwk), U
                 Some(oid) if oid == OID_NIST_EC_P521 => (EllipticCurve::P521, 66),
                 _ => return Err(UnusableKey::Kind),
             };
-            let point = uncompressed(point.data()).ok_or(UnusableKey::Malformed)?;
+            // 4 marks an uncompressed point (SEC 1 section 2.3.3).
+            let [4, point @ ..] = point.data() else {
+                return Err(UnusableKey::Malformed);
+            };
             let (x, y) = point.split_at_checked(size).ok_or(UnusableKey::Malformed)?;
             AlgorithmParameters::EllipticCurve(EllipticCurveKeyParameters {
                 curve,
@@ -183,11 +186,6 @@ fn key_of(certificate: &X509Certificate<'_>) -> Result<(VerificationKey, Jwk), U
 fn without_zeros(bytes: &[u8]) -> &[u8] {
     let zeros = bytes.iter().take_while(|b| **b == 0).count();
     bytes.get(zeros..).unwrap_or_default()
-}
-
-/// The coordinates of a point (SEC 1 section 2.3.3).
-fn uncompressed(point: &[u8]) -> Option<&[u8]> {
-    point.strip_prefix(&[4])
 }
 
 /// The key id of `registry:2`, and of token servers made for it: the first 240 bits of the key's SHA-256 in base 32, in

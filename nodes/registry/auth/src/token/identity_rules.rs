@@ -17,18 +17,17 @@ use super::algorithm::SignatureAlgorithm;
 use super::claim_values::{claim_texts, find_claim, quoted, quoted_list};
 use super::claims::{ClaimsMistake, IssuerClaims, all_claims};
 use super::header::{Compact, Header, KeySource, object};
-use super::issuer::{IssuerClient, discovery_url};
 use super::key::VerificationKey;
 use super::remote_key_set::RemoteKeySet;
 use super::{KeySetSource, TokenRefusal};
-use crate::error::TokenMistake;
+use crate::error::AuthBuildError;
 use crate::rules::{RuleBook, RuleMistake};
 
 /// The compiled section `access.identities`.
 #[derive(Debug, Default)]
 pub(crate) struct IdentityRules {
     rules: Vec<IdentityMatcher>,
-    /// The rights of each rule, for a user with its number as the name.
+    /// The rights of all rules. Those of one rule are granted to a made-up user, whose name is the rule's index.
     rights: Option<Arc<RuleBook>>,
 }
 
@@ -207,7 +206,7 @@ async fn verifying<'a>(
     for (checked, keys) in join_all(checks).await.into_iter().zip(candidates) {
         match checked {
             Ok(()) => signers.push(*keys),
-            // The token may be signed by the keys that are not known.
+            // A key set that could not be fetched may have signed the token, so that refusal (503) wins.
             Err(_other) if matches!(refusal, TokenRefusal::NoKeys) => {}
             Err(reason) => refusal = reason,
         }
@@ -229,7 +228,7 @@ impl IdentityMatcher {
                 issuer: issuer.to_owned(),
                 jwks: rule.jwks.clone(),
                 connection: rule.connection.clone(),
-                source: key_source(rule)?,
+                source: key_source(rule).map_err(|error| error.to_string())?,
             }),
         };
         let claims = rule.claims.iter().map(|(name, pattern)| {
@@ -299,24 +298,14 @@ fn parsed<'a, T: Deserialize<'a>>(claims: &'a [u8]) -> Result<T, TokenRefusal> {
     parsed.map_err(|_other| ClaimsMistake::Malformed.into())
 }
 
-fn key_source(rule: &IdentityRule) -> Result<KeySetSource, String> {
-    let client = || IssuerClient::new(&rule.connection).map_err(|error| error.to_string());
-    let remote = match &rule.jwks {
-        Some(Jwks::File(path)) => {
-            return KeySetSource::file(path.clone()).map_err(|error| error.to_string());
-        }
-        Some(Jwks::Url(url)) => {
-            let name = format!("access.identities[].jwks ({url})");
-            RemoteKeySet::at(url.as_str(), &name, client()?)
-        }
-        None => match discovery_url(&rule.issuer, &rule.connection) {
-            Ok(url) => Ok(RemoteKeySet::of_issuer(&rule.issuer, url, client()?)),
-            Err(reason) => Err(TokenMistake::Url(reason)),
-        },
+fn key_source(rule: &IdentityRule) -> Result<KeySetSource, AuthBuildError> {
+    let jwks = match &rule.jwks {
+        Some(Jwks::File(path)) => return Ok(KeySetSource::file(path.clone())?),
+        Some(Jwks::Url(url)) => Some(url),
+        None => None,
     };
-    remote
-        .map(KeySetSource::Url)
-        .map_err(|error| error.to_string())
+    let remote = RemoteKeySet::configured(&rule.issuer, &rule.connection, jwks)?;
+    Ok(KeySetSource::Url(remote))
 }
 
 #[cfg(test)]

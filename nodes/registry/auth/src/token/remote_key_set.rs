@@ -1,8 +1,6 @@
 //! A key set (JWKS) that is fetched from a URL: when a token first needs it and again every few minutes, so that keys
 //! rotate without a restart. While it cannot be fetched, the last valid one is used.
 
-pub(crate) mod trial;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +8,13 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;
-use roadstead_config::IssuerConnection;
+use roadstead_config::{HttpUrl, IssuerConnection};
 use roadstead_http_client::{RequestError, ServerUrl};
 use roadstead_util::Flight;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::issuer::{IssuerClient, authority_hint, other_issuer};
+use super::issuer::{IssuerClient, authority_hint, discovery_url, other_issuer};
 use super::jwks::{self, JwksMistake};
 use super::key::{KeySet, VerificationKey};
 use crate::error::TokenMistake;
@@ -25,9 +23,9 @@ use crate::error::TokenMistake;
 const REFRESH_AFTER: Duration = Duration::from_mins(5);
 /// After this time requests wait for a new set: after a quiet night, the old one may hold keys that were withdrawn.
 const WAIT_AFTER: Duration = Duration::from_mins(15);
-/// Between two attempts at least, even for tokens with unknown key ids or bad signatures.
+/// The shortest time between two fetches, even for tokens with unknown key ids or bad signatures.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
-/// A whole fetch.
+/// The time limit of one request, including its body.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of a set at most.
 const MAX_BYTES: usize = 1 << 20;
@@ -85,14 +83,28 @@ impl RemoteKeySet {
             );
         }
         let client = IssuerClient::new(&IssuerConnection::default())?;
-        Self::at(url, "auth.token.jwks", client)
+        Ok(Self::at(parsed, "auth.token.jwks", client))
     }
 
-    /// With a name for the log.
-    pub(crate) fn at(url: &str, name: &str, client: IssuerClient) -> Result<Self, TokenMistake> {
-        let url = ServerUrl::parse(url).map_err(TokenMistake::Url)?;
+    /// The key set at the URL `jwks`, or else the one that the issuer names in its metadata. Blocks.
+    pub(crate) fn configured(
+        issuer: &str,
+        connection: &IssuerConnection,
+        jwks: Option<&HttpUrl>,
+    ) -> Result<Self, TokenMistake> {
+        let client = IssuerClient::new(connection)?;
+        let Some(jwks) = jwks else {
+            let url = discovery_url(issuer, connection).map_err(TokenMistake::Url)?;
+            return Ok(Self::of_issuer(issuer, url, client));
+        };
+        let url = ServerUrl::parse(jwks.as_str()).map_err(TokenMistake::Url)?;
+        let name = format!("access.identities[].jwks ({jwks})");
+        Ok(Self::at(url, &name, client))
+    }
+
+    fn at(url: ServerUrl, name: &str, client: IssuerClient) -> Self {
         let fetch = move || fetch(client.clone(), url.clone()).boxed();
-        Ok(Self::with(name, Arc::new(fetch)))
+        Self::with(name, Arc::new(fetch))
     }
 
     /// The keys that an issuer names in its metadata at `url` (OIDC Discovery 1.0, section 4).
@@ -180,6 +192,17 @@ impl KeySetState {
             }
         }
     }
+}
+
+/// Fetches and parses a key set once, for `roadstead check --connect`: the one at `jwks`, or else the issuer's.
+pub async fn try_key_set(
+    issuer: &str,
+    connection: &IssuerConnection,
+    jwks: Option<&HttpUrl>,
+) -> Result<(), String> {
+    let set = RemoteKeySet::configured(issuer, connection, jwks).map_err(|it| it.to_string())?;
+    let fetched = fetch_and_parse((set.fetch)()).await;
+    fetched.map(drop).map_err(|error| error.to_string())
 }
 
 async fn fetch_and_parse(

@@ -276,7 +276,7 @@ async fn verifications_beyond_the_limit_are_refused() {
         };
         let both_wait = tokio::time::timeout(DEADLINE, both_wait).await;
         both_wait.expect("two of bob's passwords wait");
-        assert_eq!(it.login("bob", "3").await, Err(LoginRefusal::Busy));
+        assert_eq!(it.login("bob", "3").await, Err(BUSY));
         // Known credentials need no verification.
         assert!(it.login("ann", "secret").await.is_ok());
         go.send(()).unwrap();
@@ -323,7 +323,7 @@ async fn a_panicking_verification_refuses_and_can_be_repeated() {
             hash.fits(password)
         },
     );
-    assert_eq!(it.login("ann", "secret").await, Err(LoginRefusal::Busy));
+    assert_eq!(it.login("ann", "secret").await, Err(BUSY));
     assert!(it.login("ann", "secret").await.is_ok());
     assert_eq!(tries.load(Ordering::SeqCst), 2);
 }
