@@ -30,6 +30,8 @@ pub enum ProxyFault {
     WritesHang,
     /// As a store whose disks are gone: it lists keys and knows the missing ones, but returns and takes no object.
     NoObjects,
+    /// Reads of objects with this text in their path get this status and error code. Listings and writes are forwarded.
+    Unreadable(&'static str, u16, &'static str),
     /// Another server answers all requests: with this status, content type and body.
     Foreign(u16, &'static str, &'static str),
     /// Requests get 503 `SlowDown` with a `Retry-After` of so many seconds.
@@ -163,6 +165,11 @@ fn is_unanswered(shared: &Shared, method: &str, target: &str) -> bool {
     is_lost
 }
 
+fn is_read_of(request_line: &str, text: &str) -> bool {
+    let is_read = request_line.starts_with("HEAD") || request_line.contains("x-id=GetObject");
+    is_read && request_line.contains(text)
+}
+
 fn is_refused_in_turn(shared: &Shared, request_line: &str) -> bool {
     let without_query = request_line.split('?').next().unwrap_or_default();
     let mut refused = lock(&shared.refused);
@@ -196,11 +203,11 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 denial(["", shown].contains(&only) && target.contains(text))
             }
             ProxyFault::DeniedFrom(text) => {
-                let is_denied = target.contains(text) && is_for_image(target);
-                if is_denied {
-                    *fault = ProxyFault::DeniedFrom("");
-                }
-                denial(is_denied)
+                let denied = denial(target.contains(text) && is_for_image(target));
+                denied.inspect(|_| *fault = ProxyFault::DeniedFrom(""))
+            }
+            ProxyFault::Unreadable(text, status, code) => {
+                is_read_of(first, text).then(|| refusal(status, code))
             }
             ProxyFault::Full => is_put.then(|| refusal(400, "QuotaExceeded")),
             ProxyFault::NoWrites | ProxyFault::NoObjects => is_put.then(|| refusal(503, "")),
@@ -221,8 +228,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             }),
         }
     };
-    let is_completion = method == "POST" && target.contains("uploadId=");
-    if is_completion && delay_completion(shared) && is_gone(&client)? {
+    if delay_completion(shared, method, target) && is_gone(&client)? {
         return Ok(());
     }
     if let Some(response) = refused {
@@ -232,10 +238,11 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     forward(client, shared, (&head, &rest), is_unanswered)
 }
 
-/// Returns whether the fault delays completions.
-fn delay_completion(shared: &Shared) -> bool {
+/// Returns whether this is a completion that the fault has delayed.
+fn delay_completion(shared: &Shared, method: &str, target: &str) -> bool {
     let fault = *lock(&shared.fault);
     match fault {
+        _ if method != "POST" || !target.contains("uploadId=") => return false,
         ProxyFault::SlowToComplete(time) => delay(ProxyFault::Late(time), "", shared),
         ProxyFault::CompletionsHeld => {
             crate::poll(Duration::MAX, || {

@@ -13,6 +13,8 @@ use roadstead_storage_driver::layout::{self, own};
 
 use crate::caller;
 
+const UNREADABLE: &str = "could not read the storage, through which this command reaches the registry; to ask a running one directly, name it with --server URL";
+
 pub(crate) enum Executor {
     Server(AdminClient),
     /// No registry serves the storage, and its lock or claim keeps one from starting.
@@ -21,23 +23,34 @@ pub(crate) enum Executor {
 
 /// For a command that changes the storage, of which the disk cache's notes would know nothing.
 pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor> {
-    let executor = executor_of_dry_run(config, instance).await?;
+    let executor = find_executor(config, Box::pin(storage::open(config, instance))).await?;
     if matches!(executor, Executor::ThisProcess(_)) {
         roadstead_last_known::discard_saved_links(config);
     }
     Ok(executor)
 }
 
-/// Tries the socket in the storage root, then the storage itself, then the mailbox in it.
 pub(crate) async fn executor_of_dry_run(config: &Config, instance: &str) -> Result<Executor> {
+    let opening = Box::pin(storage::open_for_dry_run(config, instance));
+    find_executor(config, opening).await
+}
+
+/// Tries the socket in the storage root, then the storage itself, then the mailbox in it.
+async fn find_executor(
+    config: &Config,
+    opening: impl Future<Output = Result<OpenStorage>>,
+) -> Result<Executor> {
     // If no registry answers, none serves this root, or the lock will report it.
     if let Ok(client) = socket(config).await {
         return Ok(Executor::Server(client));
     }
-    match Box::pin(storage::open(config, instance)).await {
+    match opening.await {
         Ok(opened) => Ok(Executor::ThisProcess(Box::new(opened))),
         Err(refused) if full::is_full(&refused) => Err(refused),
-        Err(refused) => Ok(Executor::Server(mailbox(config).await.ok_or(refused)?)),
+        Err(refused) => {
+            let client = mailbox(config).await.unwrap_or_default();
+            client.map(Executor::Server).ok_or(refused)
+        }
     }
 }
 
@@ -48,7 +61,7 @@ pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             Err(error).context("run this command as the user of the registry")
         }
-        Err(_no_single_registry) => Ok(mailbox(config).await),
+        Err(_no_single_registry) => mailbox(config).await.context(UNREADABLE),
     }
 }
 
@@ -76,11 +89,21 @@ async fn socket_of_full_bucket(config: &Config) -> Option<AdminClient> {
 }
 
 /// Reaches a registry or cluster that has claimed the storage, or had no room for its socket there.
-async fn mailbox(config: &Config) -> Option<AdminClient> {
-    let store = storage::open_unclaimed(config).await.ok()?;
-    if Claim::is_made(&*store).await.ok()? {
-        return Some(AdminClient::Store(store));
+async fn mailbox(config: &Config) -> Result<Option<AdminClient>> {
+    if matches!(
+        config.storage.driver,
+        DriverKind::InMemory | DriverKind::Unnamed
+    ) {
+        return Ok(None);
     }
+    let store = storage::open_unclaimed(config).await?;
+    if Claim::is_made(&*store).await? {
+        return Ok(Some(AdminClient::Store(store)));
+    }
+    Ok(socket_of_full_storage(config).await)
+}
+
+async fn socket_of_full_storage(config: &Config) -> Option<AdminClient> {
     // Any user may have created a socket of this name.
     let (path, home) = (full::socket(config)?, storage::log_directory(config)?);
     let owner = home.parent()?.metadata().ok()?.uid();

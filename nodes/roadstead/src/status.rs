@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
-use roadstead_admin::{AdminCommand, AdminReply};
+use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
 use roadstead_config::Config;
 use serde_json::Value;
 
@@ -22,6 +22,11 @@ async fn ask(config: &Config) -> Result<Value> {
     let server = server.context(
         "no registry serves this storage; start it, or name a running one with --server URL",
     )?;
+    // A registry in an outage does not read its mailbox.
+    if let AdminClient::Store(store) = &server {
+        let read = store.check_image_reads().await;
+        read.context("the storage does not return images; for the registry's own status, name it with --server URL")?;
+    }
     let mut status = String::new();
     let mut on_reply = |reply| {
         if let AdminReply::Status(document) = reply {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
+use roadstead_mock_http::{BucketOptions, MockBucket};
 use roadstead_tests::registry::command;
 use roadstead_tests::{
     FaultProxy, Image, MockUpstream, Options, Registry, Seaweed, scratch, seaweed, wait_for,
@@ -12,8 +13,11 @@ use tokio::time::Instant;
 
 use super::nodes::{Cluster, DEADLINE};
 
-/// The time in which requests are counted: three beats of a claim.
-const WINDOW: Duration = Duration::from_secs(30);
+/// The time in which requests are counted: three beats of an idle claim, and the interval of the routine checks of a busy server.
+const WINDOW: Duration = Duration::from_mins(1);
+
+/// The most listings of a server in an hour.
+const LISTINGS: u64 = 280;
 
 /// A new node polls for half a minute, and the first runs of its jobs follow.
 const IDLE_WITHIN: Duration = Duration::from_mins(4);
@@ -38,17 +42,23 @@ health: {{storagedriver: {{enabled: true, interval: 10s, threshold: 3}}}}
     )
 }
 
-/// Waits for a window with no more requests than this hourly rate allows.
+fn is_listing(request: &str) -> bool {
+    request.contains("list-type=")
+}
+
+/// Waits for a window with no more requests than this hourly rate allows, and no more listings than these servers may send.
 #[track_caller]
-fn wait_for_rate(proxy: &FaultProxy, hourly: u64) {
+fn wait_for_rate(proxy: &FaultProxy, hourly: u64, servers: u64) {
     let (began, mut recent) = (Instant::now(), VecDeque::new());
-    let allowed = hourly * WINDOW.as_secs() / 3600;
-    let sentence = format!("the store gets at most {allowed} requests in {WINDOW:?}");
+    let [allowed, listings] = [hourly, servers * LISTINGS].map(|it| it * WINDOW.as_secs() / 3600);
+    let sentence =
+        format!("the store gets at most {allowed} requests with {listings} listings in {WINDOW:?}");
     wait_for(&sentence, IDLE_WITHIN, || {
         let now = Instant::now();
-        recent.extend(proxy.seen().iter().map(|_| now));
-        recent.retain(|at| now - *at < WINDOW);
-        (now - began > WINDOW && recent.len() as u64 <= allowed).then_some(())
+        recent.extend(proxy.seen().iter().map(|it| (now, is_listing(it))));
+        recent.retain(|(at, _)| now - *at < WINDOW);
+        let listed = recent.iter().filter(|it| it.1).count() as u64;
+        (now - began > WINDOW && recent.len() as u64 <= allowed && listed <= listings).then_some(())
     });
 }
 
@@ -77,7 +87,7 @@ fn an_idle_cluster_sends_few_requests_and_still_takes_commands_and_nodes() {
     for _ in 0..3 {
         cluster.add_with(&keys, None);
     }
-    wait_for_rate(&proxy, 2000);
+    wait_for_rate(&proxy, 2000, 3);
     takes_commands(&cluster.node_with(&keys, None), &proxy);
     cluster.add_with(&keys, None);
 }
@@ -92,7 +102,7 @@ fn an_idle_registry_sends_few_requests_and_knows_new_damage_at_the_first_pull() 
     let (repository, image) = (registry.repository("app"), Image::new(91).build());
     repository.push("v1", &image);
     repository.assert_serves("v1", &image);
-    wait_for_rate(&proxy, 1100);
+    wait_for_rate(&proxy, 1100, 1);
 
     let layer = image.blobs()[1].clone();
     let hex = layer.digest.hex();
@@ -105,4 +115,46 @@ fn an_idle_registry_sends_few_requests_and_knows_new_damage_at_the_first_pull() 
     takes_commands(&registry.config(), &proxy);
     repository.push("v1", &image);
     repository.assert_serves("v1", &image);
+}
+
+#[test]
+fn five_hundred_pinned_repositories_are_listed_once() {
+    let (bucket, home) = (MockBucket::start(BucketOptions::default()), scratch());
+    let (image, layout) = (Image::new(1).build(), "idle/docker/registry/v2");
+    let (digest, hex) = (image.root().digest.as_str(), image.root().digest.hex());
+    let data = format!("{layout}/blobs/sha256/{}/{hex}/data", hex.split_at(2).0);
+    bucket.put(&data, &*image.root().bytes);
+    for n in 0..500 {
+        for link in [&format!("revisions/sha256/{hex}"), "tags/v1/current"] {
+            bucket.put(
+                &format!("{layout}/repositories/r{n}/_manifests/{link}/link"),
+                digest,
+            );
+        }
+    }
+    let (storage, directory) = (
+        seaweed::storage(&bucket.server.addr().to_string(), "idle"),
+        home.path().display(),
+    );
+    let cache =
+        format!("  cache: {{disk: {{dir: '{directory}', maxsize: 1GB, pinned: ['**']}}}}\n");
+    let _registry = Registry::roadstead(Options::default().storage(storage + &cache));
+    let notes = home.path().join("roadstead-cache/notes/last-known");
+    wait_for("all tags are known", IDLE_WITHIN, || {
+        let saved = std::fs::read_to_string(&notes).ok()?;
+        (saved.matches("tag v1").count() == 500).then_some(())
+    });
+    let before = bucket.server.log().len();
+    let since = roadstead_util::unix_seconds(roadstead_util::system_clock()());
+    wait_for("most tags are confirmed again", IDLE_WITHIN, || {
+        let saved = std::fs::read_to_string(&notes).ok()?;
+        let tags = saved.lines().filter(|it| it.ends_with("tag v1"));
+        let times = tags.filter_map(|it| it.split(' ').next()?.parse::<u64>().ok());
+        (times.filter(|it| *it > since).count() >= 400).then_some(())
+    });
+    let sent = bucket.server.log().split_off(before);
+    let listings = sent
+        .iter()
+        .filter(|it| is_listing(it) && it.contains("_manifests"));
+    assert_eq!(listings.count(), 0);
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use roadstead_mock_http::{MockServer, Response};
 use roadstead_tests::run::Run;
 use roadstead_tests::seaweed::ADMIN;
-use roadstead_tests::{Image, Options, Registry, Seaweed, registry, scratch, wait_until};
+use roadstead_tests::{
+    FaultProxy, Image, Options, ProxyFault, Registry, Seaweed, registry, scratch, wait_until,
+};
 use roadstead_util::{TimeFormat, system_clock};
 use serde_json::json;
 
@@ -116,5 +118,39 @@ fn container_credentials_are_used_and_no_redirect_ends_early_with_them() {
     seconds.store(3600, Ordering::SeqCst);
     wait_until("clients are redirected", super::SOON, || {
         get().status == 307
+    });
+}
+
+#[test]
+fn a_rotated_file_of_credentials_is_read_again() {
+    let (seaweed, home, image) = (Seaweed::start(), scratch(), Image::new(1).build());
+    let (file, proxy) = (
+        home.path().join("credentials"),
+        FaultProxy::to(seaweed.addr()),
+    );
+    let write = |(key, secret): (&str, &str)| {
+        let text =
+            format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = {secret}\n");
+        std::fs::write(&file, text).expect("a file");
+    };
+    write(ADMIN);
+    let storage = storage(&seaweed, "rotated").replace("disable: true", "disable: false");
+    let options = Options::default()
+        .storage(storage.replace(&seaweed.addr().to_string(), &proxy.addr().to_string()))
+        .env("AWS_SHARED_CREDENTIALS_FILE", &file.display().to_string())
+        .env("AWS_EC2_METADATA_DISABLED", "true");
+    let registry = Registry::roadstead(options);
+    let (app, blob) = (registry.repository("app"), image.config());
+    app.push_blob(&blob.bytes, &blob.digest).expect_status(201);
+    write(("readers-key", "another-secret-of-the-tests"));
+    proxy.set(ProxyFault::Refused(1, 400, "ExpiredToken"));
+    app.manifest("v1");
+    wait_until("redirects have the new key", super::SOON / 2, || {
+        let answer = app
+            .client()
+            .get(&app.path(&format!("blobs/{}", blob.digest)));
+        answer
+            .header("location")
+            .is_some_and(|it| it.contains("readers-key"))
     });
 }

@@ -1,7 +1,8 @@
 //! A bucket whose policy denies requests that are signed in their URL.
 
+use roadstead_mock_http::{BucketOptions, MockBucket};
 use roadstead_tests::{
-    FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, registry,
+    FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, registry, seaweed,
     shorten_protocol_times,
 };
 
@@ -49,4 +50,41 @@ pub(super) fn work_without_presigned_requests(store: &dyn ObjectStore) {
 fn nodes_push_and_a_running_registry_collects_without_presigned_requests() {
     shorten_protocol_times();
     work_without_presigned_requests(&Seaweed::start());
+}
+
+/// The mock ignores the date of a signature in a header.
+#[test]
+fn a_collection_without_any_fence_is_refused_with_cause_and_remedy() {
+    shorten_protocol_times();
+    let bucket = MockBucket::start(BucketOptions::default());
+    let proxy = FaultProxy::to(bucket.server.addr());
+    proxy.set(POLICY);
+    let storage = seaweed::storage(&proxy.addr().to_string(), "root");
+    let mut single = Registry::roadstead(
+        Options::default()
+            .storage(storage)
+            .yaml("history: {undo: 0s}"),
+    );
+    let (app, image, config) = (
+        single.repository("app"),
+        Image::new(1).build(),
+        single.config(),
+    );
+    app.push("v1", &image);
+    app.delete_manifest(image.root().digest.as_str())
+        .expect_status(202);
+    let collect = || {
+        let command = registry::command().args(["garbage-collect", "--now"]);
+        command.arg(&config).deadline(super::SOON)
+    };
+    let said = collect().fails().printed();
+    for words in [
+        "bucket's policy",
+        "late signature in a header",
+        "stop the registry",
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+    single.stop();
+    collect().ok();
 }

@@ -39,4 +39,8 @@ fn no_object_is_rewritten_periodically_in_a_versioned_bucket() {
         2,
         "two versions and a delete marker"
     );
+    registry.restart();
+    registry
+        .repository("app")
+        .push("v1", &Image::new(4).build());
 }

@@ -161,7 +161,7 @@ async fn find(
     };
     match &found {
         Ok(found) => known.found_blob(stamp, name, digest, found),
-        Err(RegistryError::BlobUnknown { .. }) => known.missed_blob(stamp, name, digest),
+        Err(RegistryError::BlobUnknown { .. }) => known.missed_blob(stamp, name, digest).await,
         Err(_) => {}
     }
     match found {

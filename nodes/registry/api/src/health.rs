@@ -40,7 +40,7 @@ pub struct HealthCheck {
     /// Failures in a row until the check fails; 0 counts as 1.
     pub threshold: u32,
     pub probe: HealthProbe,
-    /// For the check of a bucket: each listing that succeeds there counts as a probe that passes.
+    /// For the check of a bucket: each successful poll of the claim counts as a probe that passes.
     pub listings: Option<Wakeup>,
 }
 
@@ -158,12 +158,12 @@ fn check_name(store: &dyn Driver) -> String {
     format!("storagedriver_{}", store.name())
 }
 
-/// Waits until an interval has passed without a listing. Listings that have the same interval may end a little late.
+/// Waits until an interval has passed without a poll of the claim. Polls that have the same interval may end a little late.
 async fn wait_for_probe(interval: Duration, listings: Option<&Wakeup>) {
     let mut due = Instant::now() + interval;
     while due > Instant::now() {
         sleep_until(due).await;
-        if let Some(listed) = listings.and_then(Wakeup::last_listing) {
+        if let Some(listed) = listings.and_then(Wakeup::last_answer) {
             due = due.max(listed + interval + interval / 10);
         }
     }

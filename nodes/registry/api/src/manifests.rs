@@ -187,13 +187,13 @@ async fn find(
         if let Err(MirrorError::Registry(RegistryError::ManifestUnknown { .. })) = found
             && !stale::has_store_failed(api)
         {
-            known.missed_manifest(stamp, name, reference);
+            known.missed_manifest(stamp, name, reference).await;
         }
         found?
     } else {
         let found = api.registry.content.manifests.find(name, reference).await;
         if let Err(RegistryError::ManifestUnknown { .. }) = found {
-            known.missed_manifest(stamp, name, reference);
+            known.missed_manifest(stamp, name, reference).await;
         }
         match found {
             Ok(found) => found,

@@ -56,7 +56,10 @@ pub(crate) async fn answer<F: Future<Output = Option<Stale<HandlerResult>>>>(
     };
     // A mirror asks its upstream after a failure of the store, and reports what that says.
     let is_caused = request.mirrored.is_some() || error.status() == StatusCode::SERVICE_UNAVAILABLE;
-    if !(is_caused && has_store_failed(api)) {
+    // This request may have found that the store calls all objects missing.
+    let is_false_miss =
+        error.status() == StatusCode::NOT_FOUND && !is_asked && api.registry.last_known.is_outage();
+    if !((is_caused || is_false_miss) && has_store_failed(api)) {
         return Err(error);
     }
     if !is_asked && let Some(stale) = Box::pin(fallback()).await {

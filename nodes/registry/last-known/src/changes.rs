@@ -17,12 +17,14 @@ impl ChangeListener for LastKnownState {
             match change {
                 ContentChange::BlobLinked(name, digest) => self.linked_blob(name, digest),
                 ContentChange::RemovalsEnded => self.save().await,
-                // A node asks the metadata service for the moves that its file lacks.
-                ContentChange::Tags(..) if self.is_node() => {}
                 ContentChange::Tags(update, changes) => {
-                    let written = changes.iter().filter(|it| it.new.is_some());
-                    let tags: Vec<Tag> = written.filter_map(LinkChange::tag).collect();
-                    self.save_moves(update.name, &tags).await;
+                    self.pinned.announce(update.name);
+                    // A node asks the metadata service for the moves that its file lacks.
+                    if !self.is_node() {
+                        let written = changes.iter().filter(|it| it.new.is_some());
+                        let tags: Vec<Tag> = written.filter_map(LinkChange::tag).collect();
+                        self.save_moves(update.name, &tags).await;
+                    }
                 }
             }
         })
@@ -106,13 +108,8 @@ impl LastKnownState {
 
     /// An upload, a mount or a mirror has just written the link.
     fn linked_blob(&self, name: &Name, digest: &Digest) {
-        let found = Finding {
-            name,
-            link: &Link::Blob(digest.clone()),
-            target: None,
-            used: self.now(),
-        };
-        self.confirm(self.stamp(), found);
+        let link = Link::Blob(digest.clone());
+        self.confirm(self.stamp(), Finding::new(name, &link, None, self.now()));
         // Its layers come after its manifest.
         if self.backend().mirrored.contains(name) {
             self.pinned.announce(name);

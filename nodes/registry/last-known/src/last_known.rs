@@ -120,22 +120,13 @@ impl LastKnown {
     /// Records a push. Without a disk cache it does not count as a use: builds push more images than are pulled.
     pub fn pushed_manifest(&self, stamp: ReadStamp, name: &Name, digest: &Digest, tags: &[Tag]) {
         let Some(state) = &self.state else { return };
-        let manifest = Finding {
-            name,
-            link: &Link::Manifest(digest.clone()),
-            target: None,
-            used: if state.disk.is_enabled() { stamp.at } else { 0 },
-        };
-        state.confirm(stamp, manifest);
-        for tag in tags {
-            let found = Finding {
-                link: &Link::Tag(tag.clone()),
-                target: Some(digest),
-                ..manifest
-            };
+        let used = if state.disk.is_enabled() { stamp.at } else { 0 };
+        let manifest = Link::Manifest(digest.clone());
+        state.confirm(stamp, Finding::new(name, &manifest, None, used));
+        for tag in tags.iter().cloned().map(Link::Tag) {
+            let found = Finding::new(name, &tag, Some(digest), used);
             state.table.confirm_push(stamp, found);
         }
-        state.pinned.announce(name);
     }
 
     /// Records the answer to a request for a blob.
@@ -163,16 +154,16 @@ impl LastKnown {
     }
 
     /// Call it when the store lacks a manifest.
-    pub fn missed_manifest(&self, stamp: ReadStamp, name: &Name, reference: &Reference) {
+    pub async fn missed_manifest(&self, stamp: ReadStamp, name: &Name, reference: &Reference) {
         if let Some(state) = &self.state {
-            state.table.deny(stamp, name, &link_of(reference));
+            Box::pin(state.deny(stamp, name, &link_of(reference))).await;
         }
     }
 
     /// Call it when the store lacks a blob.
-    pub fn missed_blob(&self, stamp: ReadStamp, name: &Name, digest: &Digest) {
+    pub async fn missed_blob(&self, stamp: ReadStamp, name: &Name, digest: &Digest) {
         if let Some(state) = &self.state {
-            state.table.deny(stamp, name, &Link::Blob(digest.clone()));
+            Box::pin(state.deny(stamp, name, &Link::Blob(digest.clone()))).await;
         }
     }
 
@@ -305,14 +296,10 @@ fn remember(
     link: &Link,
     target: Option<&Digest>,
 ) {
-    let found = Finding {
-        name,
-        link,
-        target,
-        used: stamp.at,
-    };
-    if state.confirm(stamp, found) {
+    if state.confirm(stamp, Finding::new(name, link, target, stamp.at)) {
         state.metrics.set_notes(state.table.count());
+        // No survey has seen it: a mirror or another program has written it.
+        state.pinned.announce(name);
     }
 }
 

@@ -15,13 +15,19 @@ use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::walk::side_by_side;
 use roadstead_storage_driver::StoreError;
 use roadstead_util::FailureStreak;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use crate::state::LastKnownState;
 use survey::Survey;
 
-/// The interval of surveys of all pinned repositories: before their links are due one by one.
-const SURVEY_INTERVAL: Duration = Duration::from_mins(3);
+/// The interval of the check that the disk still has all content, which needs no request.
+const FILL_INTERVAL: Duration = Duration::from_mins(3);
+
+/// A survey of all repositories finds only the changes of other programs, so it may cost one listing in this many seconds.
+const SECONDS_PER_LISTING: usize = 5 * 60;
+/// A repository takes about this many listings, with the search for its name, and one more for so many links.
+const LISTINGS: usize = 6;
+const LINKS_PER_LISTING: usize = 500;
 
 /// The pause after a turn, and after one that has failed.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -36,7 +42,26 @@ const AT_ONCE: usize = 4;
 /// Nodes relay only tags that move. A change of this one tells them of any push.
 const PUSH_SIGNAL: &str = "_roadstead-pinned";
 
-type Surveys = HashMap<Name, Survey>;
+#[derive(Default)]
+struct Surveys {
+    by_name: HashMap<Name, Survey>,
+    /// Repositories that have changed, or whose survey has failed.
+    due: HashSet<Name>,
+    /// When the names of all repositories were listed; `None` if any may have changed since.
+    listed_at: Option<Instant>,
+}
+
+impl Surveys {
+    fn links(&self) -> usize {
+        self.by_name.values().map(|it| it.links).sum()
+    }
+
+    fn is_all_due(&self) -> bool {
+        let listings = LISTINGS * self.by_name.len().max(1) + self.links() / LINKS_PER_LISTING;
+        let interval = Duration::from_secs((listings * SECONDS_PER_LISTING) as u64);
+        self.listed_at.is_none_or(|at| at.elapsed() >= interval)
+    }
+}
 
 impl LastKnownState {
     /// Tells the other nodes of pushes to pinned repositories. Never ends.
@@ -61,60 +86,56 @@ impl LastKnownState {
             self.disk.set_pinned(HashMap::new());
             return;
         }
-        let (mut surveys, mut next_survey) = (Surveys::new(), Instant::now());
-        let (mut is_filling, failures) = (false, FailureStreak::default());
+        let (mut surveys, failures) = (Surveys::default(), FailureStreak::default());
+        let mut pause = Duration::ZERO;
         loop {
-            let changed = tokio::select! {
+            tokio::select! {
                 biased;
-                () = self.pinned.all_changed.notified() => None,
-                () = sleep_until(next_survey) => None,
-                names = self.pinned.changed.next() => Some(names),
-                () = ready(()), if is_filling => Some(HashSet::new()),
-            };
+                () = self.pinned.all_changed.notified() => surveys.listed_at = None,
+                names = self.pinned.changed.next() => surveys.due.extend(names),
+                () = sleep(pause) => {}
+            }
             self.health.until_working().await;
-            if changed.is_none() {
-                next_survey = Instant::now() + SURVEY_INTERVAL;
+            let turn = Box::pin(self.turn(&mut surveys)).await;
+            if !self.health.is_failing()
+                && let Some(error) = failures.first(&turn)
+            {
+                tracing::warn!(%error, "could not copy pinned repositories to the disk cache; trying again");
             }
-            let turn = Box::pin(self.turn(&mut surveys, changed)).await;
-            is_filling = matches!(turn, Ok(true));
-            if let Err(error) = &turn {
-                if !self.health.is_failing() && failures.begin() {
-                    tracing::warn!(%error, "could not copy pinned repositories to the disk cache; trying again");
-                }
-                next_survey = next_survey.min(Instant::now() + RETRY_PAUSE);
-            } else {
-                failures.end();
-            }
+            pause = match turn {
+                Ok(true) => Duration::ZERO,
+                Ok(false) => FILL_INTERVAL,
+                Err(_) => RETRY_PAUSE,
+            };
             sleep(PAUSE).await;
         }
     }
 
-    /// Surveys the changed repositories, or all, and downloads for a while. Returns whether downloads are left.
-    async fn turn(
-        &self,
-        surveys: &mut Surveys,
-        changed: Option<HashSet<Name>>,
-    ) -> Result<bool, RegistryError> {
-        let names = match changed {
-            Some(names) => names,
-            None => self.pinned_names(surveys).await?,
-        };
+    /// Surveys the repositories that are due, and downloads for a while. Returns whether downloads are left.
+    async fn turn(&self, surveys: &mut Surveys) -> Result<bool, RegistryError> {
         let mut surveyed = Ok(());
-        let links = &AtomicUsize::new(surveys.values().map(|it| it.links).sum());
-        let reads = names.into_iter().map(|name| {
-            let mut survey = surveys.remove(&name).unwrap_or_default();
+        if surveys.is_all_due() {
+            match self.list_pinned(surveys).await {
+                Err(error) if surveys.due.is_empty() => return Err(error),
+                listed => surveyed = listed,
+            }
+        }
+        let links = &AtomicUsize::new(surveys.links());
+        let reads = std::mem::take(&mut surveys.due).into_iter().map(|name| {
+            let mut survey = surveys.by_name.remove(&name).unwrap_or_default();
             async move { (self.survey(&name, &mut survey, links).await, name, survey) }
         });
         let read: Vec<_> = side_by_side(reads).collect().await;
         for (result, name, survey) in read {
+            surveys.due.extend(result.is_err().then(|| name.clone()));
             if survey.links > 0 || result.is_err() {
-                surveys.insert(name, survey);
+                surveys.by_name.insert(name, survey);
             }
             surveyed = surveyed.and(result);
         }
         self.metrics.set_notes(self.table.count());
         let mut wanted = HashMap::<Digest, u64>::new();
-        for survey in surveys.values() {
+        for survey in surveys.by_name.values() {
             wanted.extend(survey.blobs.clone());
             for (digest, (size, _)) in &survey.manifests {
                 wanted.insert(digest.clone(), *size);
@@ -128,21 +149,18 @@ impl LastKnownState {
         surveyed.and(filled)
     }
 
-    /// The pinned repositories of the store, and those that it had before.
-    async fn pinned_names(&self, surveys: &Surveys) -> Result<HashSet<Name>, RegistryError> {
-        let mut names = self.pinned.changed.take();
-        names.extend(surveys.keys().cloned());
-        names.extend(
-            self.table
-                .names()
-                .into_iter()
-                .filter(|it| self.pinned.contains(it)),
-        );
+    /// Makes the pinned repositories of the store due, and those that it had before.
+    async fn list_pinned(&self, surveys: &mut Surveys) -> Result<(), RegistryError> {
+        let mut names = self.table.names();
+        names.retain(|it| self.pinned.contains(it));
+        names.extend(surveys.by_name.keys().cloned());
         let mut listed = RepositoryNames::new(None, "");
         while let Some(name) = listed.next(&*self.backend().store, &self.pinned).await? {
-            names.insert(name);
+            names.push(name);
         }
-        Ok(names)
+        surveys.due.extend(names);
+        surveys.listed_at = Some(Instant::now());
+        Ok(())
     }
 
     /// Returns whether time has run out before all downloads began.
@@ -161,7 +179,7 @@ impl LastKnownState {
         let results: Vec<_> = downloads.filter_map(ready).collect().await;
         let left = missing().count();
         report(left);
-        // The disk cache reports its own failures, and the next survey tries again.
+        // The disk cache reports its own failures, and the next turn tries again.
         for result in &results {
             if let Err(FillError::Store(error)) = result
                 && !matches!(**error, StoreError::NotFound(_))

@@ -28,6 +28,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;
 
+/// The most recently used tags of pinned repositories that are rechecked. One costs 15 requests an hour.
+const PINNED_TAGS: usize = 100;
+
 impl LastKnownState {
     /// Never ends.
     pub(crate) async fn keep_confirmed(&self) {
@@ -59,6 +62,7 @@ impl LastKnownState {
         let is_all_due = self.is_all_due.swap(false, Ordering::SeqCst);
         let (names, now) = (self.table.names(), self.now());
         self.read_references(&names).await;
+        self.renew_pinned(&names);
         let kept = self.kept_images(&names, now);
         let due = self.select(&names, |_, entry| entry.needs_lookup);
         let is_due = |name: &Name, link: &Link| {
@@ -78,6 +82,30 @@ impl LastKnownState {
         self.look_up_all(due).await;
         for name in &names {
             self.tidy(name, kept.get(name).cloned().unwrap_or_default(), now);
+        }
+    }
+
+    /// Keeps the entries of pinned repositories current without a request, since each change through the registry invalidates
+    /// them. The most used tags are left to the pass, which also notices other programs.
+    fn renew_pinned(&self, names: &[Name]) {
+        let (worked, mut current) = (self.last_worked(), Vec::new());
+        let is_current =
+            |it: &KnownLink| !it.needs_lookup && worked.saturating_sub(it.confirmed) <= WINDOW;
+        for name in names.iter().filter(|it| self.pinned.contains(it)) {
+            let roots = self.table.read(name, |it| graph::roots(it, 0)).into_iter();
+            let images = roots.filter(|(_, link)| *link != Link::Public);
+            current.extend(
+                images.map(|(used, link)| (link.digest().is_some(), Reverse(used), name, link)),
+            );
+        }
+        current.sort_unstable();
+        let tags = current.partition_point(|(is_untagged, ..)| !is_untagged);
+        for (_, _, name, link) in current.into_iter().skip(tags.min(PINNED_TAGS)) {
+            self.table.edit(name, |entries| {
+                if let Some(entry) = entries.get_mut(&link).filter(|it| is_current(it)) {
+                    entry.confirmed = entry.confirmed.max(worked);
+                }
+            });
         }
     }
 
@@ -158,7 +186,11 @@ impl LastKnownState {
     fn tidy(&self, name: &Name, kept: Vec<Link>, now: u64) {
         // They are served for as long as the outage lasts.
         let is_failing = self.health.is_failing();
+        let future = self.now() + WINDOW;
         self.table.edit(name, |entries| {
+            // After the clock was set back, these would not be due, and never be too old.
+            let ahead = entries.values_mut().filter(|it| it.confirmed > future);
+            ahead.for_each(KnownLink::invalidate);
             graph::inherit(entries);
             let reached = graph::reachable(entries, kept);
             entries.retain(|link, entry| {
@@ -199,17 +231,11 @@ impl LastKnownState {
                 None,
             ),
         };
-        if !exists {
-            self.table.deny(stamp, name, link);
-            return Ok(());
+        if exists {
+            self.confirm(stamp, Finding::new(name, link, target.as_ref(), 0));
+        } else {
+            self.deny(stamp, name, link).await;
         }
-        let found = Finding {
-            name,
-            link,
-            target: target.as_ref(),
-            used: 0,
-        };
-        self.confirm(stamp, found);
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use roadstead_disk_cache::DiskCache;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::StoreHealth;
+use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::{Clock, system_clock, unix_seconds};
 use tokio::sync::Notify;
@@ -167,6 +168,18 @@ impl LastKnownState {
     /// Records a link that was read, unless the garbage collection may remove it. Returns whether it is news.
     pub(crate) fn confirm(&self, stamp: ReadStamp, found: Finding<'_>) -> bool {
         !self.is_condemned(found.name, found.link) && self.table.confirm(stamp, found)
+    }
+
+    /// Removes the entry of a link that a read has not found, unless the store calls all objects missing: a read of the claim
+    /// then begins an outage.
+    pub(crate) async fn deny(&self, stamp: ReadStamp, name: &Name, link: &Link) {
+        if self.servable(name, link).is_some() {
+            let read = Box::pin(Claim::is_made(&*self.backend().store)).await;
+            if read.is_err() && self.health.is_failing() {
+                return;
+            }
+        }
+        self.table.deny(stamp, name, link);
     }
 
     pub(crate) fn is_condemned(&self, name: &Name, link: &Link) -> bool {

@@ -87,6 +87,22 @@ impl Shard {
     }
 }
 
+impl<'a> Finding<'a> {
+    pub(crate) fn new(
+        name: &'a Name,
+        link: &'a Link,
+        target: Option<&'a Digest>,
+        used: u64,
+    ) -> Self {
+        Self {
+            name,
+            link,
+            target,
+            used,
+        }
+    }
+}
+
 impl KnownLink {
     pub(crate) fn invalidate(&mut self) {
         (self.confirmed, self.needs_lookup) = (0, true);

@@ -13,7 +13,6 @@ use http::header::{AUTHORIZATION, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use object_store::azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider};
 use object_store::client::HttpRequest;
-use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, PutCondition, escaped_path};
 
 use crate::call::{Call, bearer, no_credentials, value};
@@ -44,7 +43,6 @@ pub(crate) struct AzureService {
     url: String,
     credentials: AzureCredentialProvider,
     signer: sas::SasSigner,
-    signing: SigningRight,
 }
 
 fn condition_headers(condition: &PutCondition) -> HeaderMap {

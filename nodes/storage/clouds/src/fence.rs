@@ -6,7 +6,6 @@ use bytes::Bytes;
 use roadstead_objects::fence::{
     self, CLOCK_SKEW, LIFETIME, is_accepted, may_retry, send_for_proof, unfit,
 };
-use roadstead_objects::signing::UrlSigner;
 use roadstead_objects::{
     Failure, ObjectInfo, ObjectService, ObjectWrite, PutCondition, SignedRequest, all_ordered,
     all_unordered, list,
@@ -29,8 +28,8 @@ async fn sign(
 }
 
 /// Tests whether the store refuses what comes too late: expired writes, and removals of an earlier version.
-pub(crate) async fn prove(service: &impl UrlSigner, key: &str) -> Result<(), StoreError> {
-    service.signing().retry_now();
+pub(crate) async fn prove(service: &dyn ObjectService, key: &str) -> Result<(), StoreError> {
+    service.bucket().signing.retry_now();
     let mut versions = Vec::new();
     for content in ["in time", "newer"] {
         let in_time = || sign(service, key, content, LIFETIME);

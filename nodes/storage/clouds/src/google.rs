@@ -16,7 +16,6 @@ use http::header::AUTHORIZATION;
 use object_store::client::HttpRequest;
 use object_store::gcp::GoogleCloudStorage;
 use parking_lot::Mutex;
-use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, RunningMd5, escaped};
 
 use crate::call::{Call, bearer, no_credentials};
@@ -38,7 +37,6 @@ pub(crate) struct GoogleService {
     /// The credentials, and signatures.
     account: GoogleCloudStorage,
     rights: LoginRights,
-    signing: SigningRight,
     /// Of the unfinished objects, by key.
     checksums: Mutex<HashMap<String, RunningMd5>>,
 }

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use roadstead_objects::fence::{self, LIFETIME};
-use roadstead_objects::{Failure, FailureCause, ObjectDriver, PutCondition, probe_key};
+use roadstead_objects::{Failure, FailureCause, ObjectDriver, PutCondition, probe_key, signing};
 use roadstead_storage_driver::UrlMethod;
 
 use crate::CloudConnectError;
 
 async fn try_signature(driver: &ObjectDriver) -> Result<(), Failure> {
     let (service, key) = (driver.service(), probe_key(driver.service()));
-    let signed = service.sign_read(&key, UrlMethod::Get, LIFETIME).await;
+    let signed = signing::redirect(service, &key, UrlMethod::Get, LIFETIME).await;
     signed.map(drop)
 }
 

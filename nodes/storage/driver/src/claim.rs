@@ -13,9 +13,9 @@
 //! that began within [`HELD_FOR`] succeeded. So a server that was paused for longer writes nothing before it has checked its
 //! claim; one write that began before may end late.
 //!
-//! An idle server on a bucket skips reading the name in most beats: while it answers all probes in time, no server that
-//! sends probes can take over. In case another kind has, it reads the name before a write, and in the next beat after a
-//! cache was used.
+//! An idle server on a bucket beats half as often, unless it finds a [wake-up file](wakeup), and skips reading the name in
+//! most beats: while it answers all probes in time, no server that sends probes can take over. In case another kind has, it
+//! reads the name before a write, and in the next beat after a cache was used.
 
 mod guard;
 mod lease;
@@ -44,8 +44,11 @@ use crate::{Driver, Optional as _, StoreError, StorePath};
 
 /// From one beat to the next.
 const BEAT: Duration = Duration::from_secs(10);
-/// The same for the server that takes commands in a bucket: an operator waits.
+/// From one look for a wake-up file to the next, at the server that takes commands: an operator waits.
 const LEADER_BEAT: Duration = Duration::from_secs(5);
+/// From one beat to the next at an idle server in a bucket, where each beat is a listing. A beat that times out and its retry still begin
+/// within [`HELD_FOR`].
+const IDLE_BEAT: Duration = Duration::from_secs(20);
 /// Retry interval after a failed beat.
 const AGAIN: Duration = Duration::from_secs(2);
 /// Retry interval while a request waits to write: the store may be back.
@@ -255,7 +258,10 @@ impl Claim {
         let (state, mut named) = (&*self.lease.0, None);
         state.answers.store(self.record.answers, Ordering::Relaxed);
         loop {
-            self.lease.rest(wait).await;
+            tokio::select! {
+                () = self.lease.rest(wait) => {}
+                () = Box::pin(self.until_beat_needed()), if self.record.answers => {}
+            }
             let begun = Instant::now();
             let beaten = timeout(ANSWERED_WITHIN, self.beat(beat + 1, &mut named)).await;
             match beaten.unwrap_or_else(|_elapsed| Err(no_answer())) {
@@ -265,7 +271,7 @@ impl Claim {
                     }
                     self.lease.set(Some(begun));
                     // The lease counts from the begin of the beat, and so does the time until the next.
-                    let period = if self.leads() { LEADER_BEAT } else { BEAT };
+                    let period = if self.record.answers { IDLE_BEAT } else { BEAT };
                     let left = scaled(period).saturating_sub(begun.elapsed());
                     (beat, wait, failing) = (beat + 1, left, false);
                 }
@@ -281,6 +287,32 @@ impl Claim {
                 }
             }
         }
+    }
+
+    /// Ends when the server is in use, or has a wake-up file. A read of that file costs a twelfth of a listing.
+    async fn until_beat_needed(&self) {
+        for has_beat_passed in [false, true, false] {
+            sleep(scaled(LEADER_BEAT)).await;
+            if has_beat_passed && self.lease.0.is_used.load(Ordering::Relaxed) {
+                return;
+            }
+            let leader = self.leads().then_some(Addressee::Leader);
+            for addressee in leader
+                .into_iter()
+                .chain(has_beat_passed.then_some(Addressee::AnyServer))
+            {
+                let read = timeout(
+                    scaled(LEADER_BEAT),
+                    self.store.get(&addressee.path(), LIMIT),
+                )
+                .await;
+                if !matches!(read, Ok(Err(StoreError::NotFound(_)))) {
+                    return;
+                }
+                *self.lease.0.polled.lock() = Some(Instant::now());
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     fn leads(&self) -> bool {
@@ -302,7 +334,9 @@ impl Claim {
                 return Ok(());
             }
         }
-        state.is_used.store(false, Ordering::Relaxed);
+        if state.is_used.swap(false, Ordering::Relaxed) {
+            *state.last_use.lock() = Some(begun);
+        }
         self.keep_name(beat).await?;
         *state.unread_name.lock() = None;
         *named = Some(begun);

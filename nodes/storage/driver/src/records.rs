@@ -82,6 +82,25 @@ impl dyn Driver + '_ {
         Ok(paths.filter_map(Result::ok).collect())
     }
 
+    /// Reads the first link of the first repository in a bucket, which may fail for images and work for these records.
+    pub async fn check_image_reads(&self) -> Result<(), StoreError> {
+        let mut path = crate::layout::repositories();
+        while self.health().has_breaker()
+            && let Some(first) = self
+                .list(&path, None, 1)
+                .await
+                .optional()?
+                .and_then(|mut it| it.pop())
+            && let Ok(below) = path.join(&first.name)
+        {
+            if !first.is_directory {
+                return self.get_lenient(&below, 0).await.map(drop);
+            }
+            path = below;
+        }
+        Ok(())
+    }
+
     pub async fn put_one(&self, path: &StorePath, content: Bytes) -> Result<(), StoreError> {
         let path = path.clone();
         self.put(vec![Put { path, content }]).await

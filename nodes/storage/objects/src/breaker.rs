@@ -42,7 +42,7 @@ const TRIAL: Duration = Duration::from_millis(500);
 const TRIAL_EVERY: Duration = Duration::from_millis(250);
 const TRIALS_SAVED: Duration = Duration::from_secs(2);
 
-/// The circuit breaker of one store. It opens only while [`watch`](Self::watch) runs.
+/// The circuit breaker of one store. Failed requests open it only while [`watch`](Self::watch) runs.
 #[derive(Debug)]
 pub(crate) struct CircuitBreaker {
     pub(crate) health: StoreHealth,
@@ -158,6 +158,12 @@ impl CircuitBreaker {
     pub(crate) fn demand_object(&self) {
         self.record.lock().objects.is_owed = true;
         self.probe_wanted.notify_one();
+    }
+
+    /// Begins an outage that lasts until the store returns an object.
+    pub(crate) fn open(&self, cause: &str) {
+        self.demand_object();
+        self.health.begin_outage(cause);
     }
 
     pub(crate) fn owes_object(&self) -> bool {

@@ -9,6 +9,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::signing::SigningRight;
 use crate::{ObjectInfo, ObjectKeys, ObjectLocks};
 
 /// Concurrent requests of one call.
@@ -25,6 +26,8 @@ const UNIT: u64 = 1 << 20;
 pub struct ServiceProfile {
     /// The name under which configurations know the driver.
     pub name: &'static str,
+    /// The role that a login needs to sign URLs.
+    pub signing_role: &'static str,
     /// Bytes of an upload's part, except the last.
     pub part_size: usize,
     /// Parts of one upload that may be sent at a time.
@@ -43,6 +46,7 @@ pub struct ServiceProfile {
 pub struct Bucket {
     pub profile: ServiceProfile,
     pub keys: ObjectKeys,
+    pub signing: SigningRight,
     /// Objects that are being published or completed.
     pub locks: ObjectLocks,
     /// Staged objects that this process finished, by key.
@@ -59,6 +63,7 @@ impl Bucket {
         Self {
             profile,
             keys,
+            signing: SigningRight::new(profile.signing_role),
             locks: ObjectLocks::default(),
             finished: Mutex::new(LruCache::new(REMEMBERED)),
             requires_fences: AtomicBool::new(false),

@@ -38,6 +38,8 @@ pub struct StoreConnection {
     marks: Option<Arc<Mutex<StoreMarks>>>,
     /// The store keeps versions, and may list directories whose objects are all deleted, as `MinIO` does and Amazon does not.
     pub(crate) lists_deleted_directories: Arc<AtomicBool>,
+    /// Set by each answer that may be about outdated credentials.
+    pub has_refused: Arc<AtomicBool>,
     pub(crate) ledger: Arc<Mutex<RetryLedger>>,
     pub(crate) breaker: Arc<CircuitBreaker>,
     /// Held during a probe of the store.
@@ -77,6 +79,7 @@ impl StoreConnection {
             responded_at: Arc::default(),
             marks: Some(Arc::default()),
             lists_deleted_directories: Arc::default(),
+            has_refused: Arc::default(),
             ledger: RetryLedger::shared(),
             breaker: Arc::new(CircuitBreaker::new()),
             probing: Arc::default(),
@@ -126,6 +129,9 @@ impl StoreConnection {
                 .store(true, Ordering::Relaxed);
         }
         let (status, is_failing) = (response.status(), self.breaker.health.is_failing());
+        if self.marks.is_some() && matches!(status.as_u16(), 400..=403) {
+            self.has_refused.store(true, Ordering::Relaxed);
+        }
         if let Some(marks) = &self.marks
             && !marks
                 .lock()

@@ -9,9 +9,9 @@ use futures::TryFutureExt as _;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
-    FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
-    ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StoreHealth, StorePath,
-    UploadStore, UploadWriter, UrlMethod, budget,
+    FileVersion, OpenFile, Optional as _, PublishAttempt, PublishOutcome, Put, RemovalOutcome,
+    ScanContent, ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StoreHealth,
+    StorePath, UploadStore, UploadWriter, UrlMethod, budget,
 };
 use roadstead_util::spawn_worker;
 
@@ -21,7 +21,7 @@ use crate::retries::guarded;
 use crate::stage::ObjectStage;
 use crate::{
     Failure, FailureCause, ObjectInfo, ObjectKeys, ObjectService, PutCondition, all_ordered,
-    all_unordered, fence, list, publish, read, remove, replace, scan,
+    all_unordered, fence, list, publish, read, remove, replace, scan, signing,
 };
 
 /// A bucket or container of an object store.
@@ -63,7 +63,7 @@ impl ObjectDriver {
 
     /// See [`StoreHealth::postpone_start`]. The outage lasts until the store has returned an object.
     pub fn postpone_start(&self, cause: &str) {
-        self.service.connection().breaker.demand_object();
+        self.service.connection().breaker.open(cause);
         self.health().postpone_start(cause);
     }
 
@@ -74,6 +74,26 @@ impl ObjectDriver {
     ) -> Result<T, StoreError> {
         let read = guarded(self.service(), read).await;
         read.map_err(Failure::into_error)?
+    }
+
+    /// A store that has lost its objects may call them missing, and still list them. That is an outage, and no free claim.
+    async fn confirm_missing_claim(&self, limit: usize) -> Result<Bytes, StoreError> {
+        let key = self.keys().file(&own::SERVER);
+        let listed = list::first_key(self.service(), &key).map_err(Failure::into_error);
+        if self.read(listed).await?.as_ref() != Some(&key) {
+            return Err(StoreError::NotFound(own::SERVER));
+        }
+        // Another process may just have written it.
+        if let Some(claim) = read::whole(self.service(), &own::SERVER, limit)
+            .await
+            .optional()?
+        {
+            return Ok(claim);
+        }
+        let what = self.service.describe("get", &key);
+        let error = Failure::invalid(&what, "the store lists it, but answers 404").into_error();
+        self.service.connection().breaker.open(&error.to_string());
+        Err(error)
     }
 
     fn keys(&self) -> &ObjectKeys {
@@ -125,7 +145,11 @@ impl FileStore for ObjectDriver {
     }
 
     async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
-        self.read(read::whole(self.service(), path, limit)).await
+        let read = self.read(read::whole(self.service(), path, limit)).await;
+        if matches!(read, Err(StoreError::NotFound(_))) && *path == own::SERVER {
+            return Box::pin(self.confirm_missing_claim(limit)).await;
+        }
+        read
     }
 
     async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
@@ -181,11 +205,8 @@ impl FileStore for ObjectDriver {
     ) -> Result<Option<String>, StoreError> {
         let key = self.keys().file(path);
         // A client that is sent to a failing store would not come back.
-        let signed = guarded(
-            self.service(),
-            self.service.sign_read(&key, method, lifetime),
-        )
-        .await;
+        let signing = signing::redirect(self.service(), &key, method, lifetime);
+        let signed = guarded(self.service(), Box::pin(signing)).await;
         match signed.and_then(|signed| signed) {
             Ok(url) => Ok(Some(url)),
             Err(failure) if failure.cause == FailureCause::Unsigned => Ok(None),

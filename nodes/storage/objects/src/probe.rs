@@ -54,9 +54,10 @@ async fn read_any_object(service: &dyn ObjectService) {
         }
     }
     let has_none = match first_key(service, &keys.directory(&layout::repositories())).await {
-        Ok(Some(link)) => read::small(service, &link, PROBED_BYTES)
-            .await
-            .is_err_and(|it| it.is_answer()),
+        // Only its content counts: a store that has lost it may answer 404.
+        Ok(Some(link)) if !link.ends_with('/') => {
+            return drop(read::small(service, &link, PROBED_BYTES).await);
+        }
         listed => listed.is_ok(),
     };
     if has_none {

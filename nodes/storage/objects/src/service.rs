@@ -155,13 +155,23 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
 
     async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure>;
 
-    /// A URL with which a client reads the object.
-    async fn sign_read(
+    /// A URL that permits reading. [`redirect`](crate::signing::redirect) checks that such URLs work.
+    async fn read_url(
         &self,
         key: &str,
         method: UrlMethod,
-        lifetime: Duration,
+        valid: SignatureValidity,
     ) -> Result<String, Failure>;
+
+    /// Whether a URL would be valid for this time. In S3 it ends with the credentials that have signed it.
+    async fn login_outlasts(&self, _lifetime: Duration) -> bool {
+        true
+    }
+
+    /// Drops a key that the store has given, and may have revoked since. Returns whether there was one.
+    async fn forget_key(&self) -> bool {
+        false
+    }
 
     /// Deletes an object, or only this version of it.
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure>;

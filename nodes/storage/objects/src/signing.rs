@@ -5,10 +5,9 @@
 use std::io;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use roadstead_storage_driver::UrlMethod;
-use roadstead_util::system_clock;
+use roadstead_util::{FailureStreak, system_clock};
 use tokio::time::Instant;
 
 use crate::fence::{self, LIFETIME};
@@ -22,31 +21,13 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_SIZE: usize = 64 << 10;
 
-/// A store whose URLs can be signed.
-#[async_trait]
-pub trait UrlSigner: ObjectService + Sized {
-    fn signing(&self) -> &SigningRight;
-
-    /// A URL that permits reading, unchecked.
-    async fn read_url(
-        &self,
-        key: &str,
-        method: UrlMethod,
-        valid: SignatureValidity,
-    ) -> Result<String, Failure>;
-
-    /// Drops a key that the store has given, and may have revoked since. Returns whether there was one.
-    async fn forget_key(&self) -> bool {
-        false
-    }
-}
-
 /// Whether signatures work, as far as known.
 #[derive(Debug)]
 pub struct SigningRight {
     /// The role that a login without the right needs.
     role: &'static str,
     state: Mutex<SigningState>,
+    short_logins: FailureStreak,
 }
 
 #[derive(Debug, Default)]
@@ -57,10 +38,11 @@ struct SigningState {
 }
 
 impl SigningRight {
-    pub fn new(role: &'static str) -> Self {
+    pub(crate) fn new(role: &'static str) -> Self {
         Self {
             role,
             state: Mutex::default(),
+            short_logins: FailureStreak::default(),
         }
     }
 
@@ -133,17 +115,28 @@ pub fn unsigned(what: &str, message: String) -> Failure {
 
 /// The URL of a redirect. After [`FailureCause::Unsigned`], the registry sends the blob itself.
 pub async fn redirect(
-    service: &impl UrlSigner,
+    service: &dyn ObjectService,
     key: &str,
     method: UrlMethod,
     lifetime: Duration,
 ) -> Result<String, Failure> {
+    const TOO_SHORT: &str = "the temporary credentials of the storage end before a redirect would";
+    let short_logins = &service.bucket().signing.short_logins;
+    if !service.login_outlasts(lifetime).await {
+        if short_logins.begin() {
+            tracing::info!(
+                "{TOO_SHORT}: this process sends all blobs itself until their source gives longer ones"
+            );
+        }
+        return Err(unsigned(&service.describe("sign", key), TOO_SHORT.into()));
+    }
+    short_logins.end();
     let valid = validity(service, lifetime).await;
     optional(service, key, true, service.read_url(key, method, valid)).await
 }
 
 /// By the store's clock. If its responses have no date, this machine's clock has to do.
-async fn validity(service: &impl UrlSigner, lifetime: Duration) -> SignatureValidity {
+async fn validity(service: &dyn ObjectService, lifetime: Duration) -> SignatureValidity {
     let since = fence::store_time(service)
         .await
         .unwrap_or_else(|_| system_clock()());
@@ -152,7 +145,7 @@ async fn validity(service: &impl UrlSigner, lifetime: Duration) -> SignatureVali
 
 /// Signs the write of a link. After [`FailureCause::Unsigned`], a single registry writes it without a fence.
 pub async fn link<T>(
-    service: &impl UrlSigner,
+    service: &dyn ObjectService,
     key: &str,
     signing: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -163,12 +156,12 @@ pub async fn link<T>(
 }
 
 async fn optional<T>(
-    service: &impl UrlSigner,
+    service: &dyn ObjectService,
     key: &str,
     is_redirect: bool,
     signing: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let (what, right) = (service.describe("sign", key), service.signing());
+    let (what, right) = (service.describe("sign", key), &service.bucket().signing);
     let needs_check = right.begin(&what, is_redirect)?;
     let signed = async {
         if needs_check {
@@ -189,7 +182,7 @@ async fn optional<T>(
 }
 
 /// Reads an object that does not exist by a signed URL. Only a refusal counts: an outage says nothing about signatures.
-async fn check(service: &impl UrlSigner) -> Result<(), Failure> {
+async fn check(service: &dyn ObjectService) -> Result<(), Failure> {
     let (key, valid) = (probe_key(service), validity(service, LIFETIME).await);
     let url = service.read_url(&key, UrlMethod::Get, valid).await?;
     let what = service.describe("get", &key);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_config::{BehaviorVersion, Region, SdkConfig};
-use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider};
+use aws_credential_types::credential_fn::provide_credentials_fn;
+use aws_credential_types::provider::error::CredentialsError;
+use aws_credential_types::provider::{self, ProvideCredentials, SharedCredentialsProvider};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::{ReconnectMode, RetryConfig};
 use aws_sdk_s3::config::timeout::TimeoutConfig;
@@ -104,7 +106,8 @@ impl Clients {
         let agent = agent.map_err(|_invalid| S3ConnectError::UserAgent)?;
         let connection = StoreConnection::new(trust(secure, settings, ca_bundle)?, agent, IDLE);
         let (config, source) = config(settings, &connection).await;
-        let credentials = Arc::new(RenewedCredentials::new(source));
+        let has_refused = Arc::clone(&connection.has_refused);
+        let credentials = Arc::new(RenewedCredentials::new(source, has_refused));
         let provider: Arc<dyn ProvideCredentials> = Arc::<RenewedCredentials>::clone(&credentials);
         let config = config.credentials_provider(provider);
         let client = |attempt| {
@@ -130,7 +133,7 @@ impl Clients {
 async fn config(
     settings: &S3Settings,
     connection: &StoreConnection,
-) -> (Builder, Option<SharedCredentialsProvider>) {
+) -> (Builder, SharedCredentialsProvider) {
     let region = settings.region.clone();
     let region = Region::new(region.unwrap_or_else(|| "us-east-1".to_owned()));
     let mut endpoint = settings.endpoint.clone();
@@ -145,17 +148,21 @@ async fn config(
             "configuration",
         );
         let config = Builder::new().behavior_version(BehaviorVersion::latest());
-        (
-            config.region(region),
-            Some(SharedCredentialsProvider::new(given)),
-        )
+        (config.region(region), SharedCredentialsProvider::new(given))
     } else {
-        let found = aws_config::defaults(BehaviorVersion::latest())
-            .region(region)
-            .http_client(Http::new(connection.for_credentials()));
-        let found = found.load().await;
+        let http = Http::new(connection.for_credentials());
+        let load = move || {
+            let defaults = aws_config::defaults(BehaviorVersion::latest()).region(region.clone());
+            Box::pin(defaults.http_client(http.clone()).load())
+        };
+        let found = load().await;
         endpoint = endpoint.or_else(|| inherited_endpoint(&found, settings));
-        (Builder::from(&found), found.credentials_provider())
+        // A provider of the SDK reads its files only once, so each renewal gets a new one.
+        let source = provide_credentials_fn(move || credentials_of(load()));
+        (
+            Builder::from(&found),
+            SharedCredentialsProvider::new(source),
+        )
     };
     // The connection pool itself closes broken connections.
     let retries = RetryConfig::disabled().with_reconnect_mode(ReconnectMode::ReuseAllConnections);
@@ -181,6 +188,12 @@ async fn config(
         endpoint.as_deref().into_iter().fold(config, at_endpoint),
         source,
     )
+}
+
+async fn credentials_of(loading: impl Future<Output = SdkConfig>) -> provider::Result {
+    let source = loading.await.credentials_provider();
+    let source = source.ok_or_else(CredentialsError::not_loaded_no_source)?;
+    source.provide_credentials().await
 }
 
 /// The SDK refuses an endpoint beside a variant of Amazon's own.

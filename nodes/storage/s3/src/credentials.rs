@@ -1,5 +1,7 @@
 //! The credentials of all requests: renewed long before their end, since a signed URL ends with them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use aws_credential_types::Credentials;
@@ -9,13 +11,15 @@ use aws_credential_types::provider::{
 };
 use parking_lot::Mutex;
 use roadstead_util::system_clock;
+use tokio::time::Instant;
 
 /// Longer than a redirect is valid.
 const RENEWED_BEFORE: Duration = Duration::from_mins(25);
-/// A source may give the same credentials until shortly before their end. It is asked at least this often by then.
+/// A source may give the same credentials until shortly before their end, and those without an end may change in their file.
 const ASKED_EVERY: Duration = Duration::from_mins(1);
-/// The longest pause: credentials without an end may change in their file.
+/// The longest pause, and that after a refusal by the store.
 const READ_EVERY: Duration = Duration::from_mins(15);
+const AFTER_REFUSAL: Duration = Duration::from_secs(2);
 /// The time that a request may take to reach the store.
 const MARGIN: Duration = Duration::from_secs(5);
 /// Less than the timeout of the request that waits.
@@ -23,16 +27,19 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Debug)]
 pub(crate) struct RenewedCredentials {
-    source: Option<SharedCredentialsProvider>,
-    /// With the time of their renewal.
-    known: Mutex<Option<(Credentials, SystemTime)>>,
+    source: SharedCredentialsProvider,
+    /// Whether the store has refused a request since they were loaded.
+    are_refused: Arc<AtomicBool>,
+    /// With the time of their loading, and the pause until the next.
+    known: Mutex<Option<(Credentials, Instant, Duration)>>,
     loading: tokio::sync::Mutex<()>,
 }
 
 impl RenewedCredentials {
-    pub(crate) fn new(source: Option<SharedCredentialsProvider>) -> Self {
+    pub(crate) fn new(source: SharedCredentialsProvider, are_refused: Arc<AtomicBool>) -> Self {
         Self {
             source,
+            are_refused,
             known: Mutex::default(),
             loading: tokio::sync::Mutex::default(),
         }
@@ -47,28 +54,29 @@ impl RenewedCredentials {
                 .filter(|it| time_left(&it.0) > MARGIN)
         };
         let _one_at_a_time = match (usable(), self.loading.try_lock()) {
-            (Some((known, _)), Err(_busy)) => return Ok(known),
+            (Some((known, ..)), Err(_busy)) => return Ok(known),
             (None, Err(_busy)) => self.loading.lock().await,
             (_, Ok(turn)) => turn,
         };
         let known = usable();
-        if let Some((known, _)) = known.clone().filter(|it| system_clock()() < it.1) {
+        if let Some((known, loaded, pause)) = known.clone()
+            && loaded.elapsed() < pause
+            && (loaded.elapsed() < AFTER_REFUSAL || !self.are_refused.load(Ordering::Relaxed))
+        {
             return Ok(known);
         }
-        let source = self
-            .source
-            .as_ref()
-            .ok_or_else(CredentialsError::not_loaded_no_source)?;
-        let loaded = tokio::time::timeout(TIMEOUT, source.provide_credentials()).await;
+        self.are_refused.store(false, Ordering::Relaxed);
+        let loaded = tokio::time::timeout(TIMEOUT, self.source.provide_credentials()).await;
         let loaded =
             loaded.unwrap_or_else(|_late| Err(CredentialsError::provider_timed_out(TIMEOUT)));
         let current = loaded.and_then(|it| trimmed(&it));
         let current = current.or_else(|error| known.map(|it| it.0).ok_or(error))?;
         let left = time_left(&current);
-        let pause = left
-            .saturating_sub(RENEWED_BEFORE)
-            .max(ASKED_EVERY.min(left / 2));
-        *self.known.lock() = Some((current.clone(), system_clock()() + pause.min(READ_EVERY)));
+        let spare = current
+            .expiry()
+            .map(|_| left.saturating_sub(RENEWED_BEFORE));
+        let pause = spare.unwrap_or_default().max(ASKED_EVERY.min(left / 2));
+        *self.known.lock() = Some((current.clone(), Instant::now(), pause.min(READ_EVERY)));
         Ok(current)
     }
 }

@@ -203,12 +203,11 @@ pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError
     };
     let put = || signed(Some("in time"), Duration::ZERO);
     let sent = send_for_proof(store, key, Failure::is_transient, put).await;
-    let reason = "refuses requests that are signed in their URL";
     let contents: &[_] = match sent {
         Ok(()) => &[Some("too late"), None],
         // A full bucket can show only on removals that signatures expire.
         Err(failure) if failure.cause == FailureCause::Full => &[None],
-        Err(failure) => return Err(unfit(reason, Some(failure))),
+        Err(failure) => return Err(explain(store, "PUT", failure).await),
     };
     // From now on a collection may run, beside which no link may be written without an expiry.
     require(store);
@@ -219,7 +218,17 @@ pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError
         }
     }
     let delete = || signed(None, Duration::ZERO);
-    let sent = send_for_proof(store, key, Failure::is_transient, delete).await;
-    let reason = "refuses removals that are signed in their URL";
-    sent.map_err(|failure| unfit(reason, Some(failure)))
+    match send_for_proof(store, key, Failure::is_transient, delete).await {
+        Ok(()) => Ok(()),
+        Err(failure) => Err(explain(store, "DELETE", failure).await),
+    }
+}
+
+/// Says why neither form of signature fences a request.
+async fn explain(store: &S3Service, method: &str, failure: Failure) -> StoreError {
+    let mut reason = format!("refuses a presigned {method} (allow that in the bucket's policy)");
+    if matches!(Box::pin(headers_expire(store)).await, Ok(false)) {
+        reason += ", and does not refuse a late signature in a header for its age, so nothing can stop a late write";
+    }
+    unfit(&reason, Some(failure))
 }

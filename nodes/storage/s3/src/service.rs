@@ -11,7 +11,6 @@ use bytes::Bytes;
 use futures::stream;
 use parking_lot::Mutex;
 use roadstead_config::{S3Parts, S3Settings};
-use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{
     Bucket, CONTENT_TYPE, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectKeys,
     ObjectListing, ObjectService, ObjectWrite, Part, PutCondition, SentPart, ServiceProfile,
@@ -20,10 +19,10 @@ use roadstead_objects::{
 use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
 };
-use roadstead_util::FailureStreak;
 
 use crate::attempts::Pace;
 use crate::connect::Clients;
+use crate::credentials::time_left;
 use crate::discards::Discards;
 use crate::failure::{describe, invalid, is_ended_upload};
 use crate::objects::{ObjectAttributes, etag, length, with_attributes};
@@ -52,14 +51,13 @@ pub(crate) struct S3Service {
     pub(crate) lists_by_marker: AtomicBool,
     /// Whether the store takes fenced requests only with the signature in a header.
     pub(crate) signs_in_header: AtomicBool,
-    pub(crate) signing: SigningRight,
-    pub(crate) short_credentials: FailureStreak,
 }
 
 impl S3Service {
     pub(crate) fn new(clients: Clients, settings: &S3Settings) -> Self {
         let profile = ServiceProfile {
             name: "s3aws",
+            signing_role: "presigned requests",
             part_size: usize::try_from(settings.parts.chunk).unwrap_or(usize::MAX),
             parallel_parts: PARALLEL_PARTS,
             has_strict_conditions: false,
@@ -77,8 +75,6 @@ impl S3Service {
             copies_unconditionally: AtomicBool::new(false),
             lists_by_marker: AtomicBool::new(false),
             signs_in_header: AtomicBool::new(false),
-            signing: SigningRight::new("presigned requests"),
-            short_credentials: FailureStreak::default(),
         }
     }
 }
@@ -152,13 +148,18 @@ impl ObjectService for S3Service {
         listing::list(self, listing, next).await
     }
 
-    async fn sign_read(
+    async fn read_url(
         &self,
         key: &str,
         method: UrlMethod,
-        lifetime: Duration,
+        valid: SignatureValidity,
     ) -> Result<String, Failure> {
-        sign::redirect(self, key, method, lifetime).await
+        sign::read_url(self, key, method, valid).await
+    }
+
+    async fn login_outlasts(&self, lifetime: Duration) -> bool {
+        let credentials = self.clients.credentials.current().await;
+        credentials.is_ok_and(|it| time_left(&it) >= lifetime)
     }
 
     /// Removes an object, or only this version of it where the store supports that.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use aws_sdk_s3::presigning::PresigningConfig;
 use aws_sigv4::http_request::{
     PayloadChecksumKind, PercentEncodingMode, SignableBody, SignableRequest, SigningSettings,
@@ -11,14 +10,12 @@ use aws_sigv4::http_request::{
 use aws_sigv4::sign::v4::SigningParams;
 use aws_smithy_runtime_api::box_error::BoxError;
 use bytes::Bytes;
-use roadstead_objects::signing::{self, SigningRight, UrlSigner};
 use roadstead_objects::{
     Failure, FailureCause, ObjectWrite, SignatureValidity, SignedRequest, probe_key,
 };
 use roadstead_storage_driver::UrlMethod;
 
-use crate::credentials::time_left;
-use crate::failure::{describe, failed, invalid};
+use crate::failure::{failed, invalid};
 use crate::objects::put_request;
 use crate::service::S3Service;
 
@@ -100,61 +97,30 @@ pub(crate) async fn in_header(
     Ok(request)
 }
 
-/// A URL for a client that reads from the store directly. It would end with its credentials.
-pub(crate) async fn redirect(
+pub(crate) async fn read_url(
     store: &S3Service,
     key: &str,
     method: UrlMethod,
-    lifetime: Duration,
+    valid: SignatureValidity,
 ) -> Result<String, Failure> {
-    const TOO_SHORT: &str = "the temporary credentials of the storage end before a redirect would";
-    let credentials = store.clients.credentials.current().await;
-    if credentials.is_ok_and(|it| time_left(&it) >= lifetime) {
-        store.short_credentials.end();
-        return signing::redirect(store, key, method, lifetime).await;
-    }
-    if store.short_credentials.begin() {
-        tracing::info!(
-            "{TOO_SHORT}: this process sends all blobs itself until their source gives longer ones"
-        );
-    }
-    Err(signing::unsigned(
-        &describe(SIGN, key),
-        TOO_SHORT.to_owned(),
-    ))
-}
-
-#[async_trait]
-impl UrlSigner for S3Service {
-    fn signing(&self) -> &SigningRight {
-        &self.signing
-    }
-
-    async fn read_url(
-        &self,
-        key: &str,
-        method: UrlMethod,
-        valid: SignatureValidity,
-    ) -> Result<String, Failure> {
-        // The registry tries this URL itself, and may not reach the store at the address of its clients.
-        let is_own = key == probe_key(self);
-        let client = if is_own {
-            &self.clients.quick
-        } else {
-            &self.clients.signer
-        };
-        let signed = match method {
-            UrlMethod::Get => {
-                let get = client.get_object().bucket(&self.name).key(key);
-                let signed = get.presigned(config(key, valid)?).await;
-                signed.map_err(|error| failed(SIGN, key, &error))?
-            }
-            UrlMethod::Head => {
-                let head = client.head_object().bucket(&self.name).key(key);
-                let signed = head.presigned(config(key, valid)?).await;
-                signed.map_err(|error| failed(SIGN, key, &error))?
-            }
-        };
-        Ok(signed.uri().to_owned())
-    }
+    // The registry tries this URL itself, and may not reach the store at the address of its clients.
+    let is_own = key == probe_key(store);
+    let client = if is_own {
+        &store.clients.quick
+    } else {
+        &store.clients.signer
+    };
+    let signed = match method {
+        UrlMethod::Get => {
+            let get = client.get_object().bucket(&store.name).key(key);
+            let signed = get.presigned(config(key, valid)?).await;
+            signed.map_err(|error| failed(SIGN, key, &error))?
+        }
+        UrlMethod::Head => {
+            let head = client.head_object().bucket(&store.name).key(key);
+            let signed = head.presigned(config(key, valid)?).await;
+            signed.map_err(|error| failed(SIGN, key, &error))?
+        }
+    };
+    Ok(signed.uri().to_owned())
 }

@@ -181,3 +181,21 @@ fn an_index_that_is_blocked_during_an_outage_is_refused_with_its_platforms() {
     assert_blocked(site.app().manifest(platform));
     assert_blocked(site.app().manifest("v1"));
 }
+
+#[test]
+fn an_idle_registry_finds_a_revocation_that_another_machine_has_left_in_the_bucket() {
+    let (seaweed, home) = (Seaweed::start(), scratch());
+    let site = Site::start(&seaweed, None, &users(home.path()));
+    let login = login_by_token(&site.registry.config(), "leaked");
+    assert_eq!(status(&site, &login, ""), 200);
+    site.proxy.seen();
+    let revoke = token(&site.registry.config(), &["revoke", "leaked"]);
+    revoke
+        .env("REGISTRY_METADATA_DIR", home.path().as_os_str())
+        .ok();
+    let is_wakeup = |it: &String| it.starts_with("PUT") && it.contains("/for-the-leader");
+    assert!(site.proxy.seen().iter().any(is_wakeup));
+    wait_until("the token is refused", SOON, || {
+        status(&site, &login, "") == 401
+    });
+}

@@ -183,3 +183,91 @@ fn a_store_whose_writes_hang_is_in_an_outage() {
     proxy.set(ProxyFault::None);
     wait_for_pushes(&app, 2);
 }
+
+#[test]
+fn a_store_that_calls_all_objects_missing_is_in_an_outage_at_a_start_and_later() {
+    let (seaweed, image) = (Seaweed::start(), Image::new(1).build());
+    let mut site = Site::start(&seaweed, Some("pinned: [app]"), "");
+    site.app().push("v1", &image);
+    site.wait_until_cached(&image);
+    for is_restarted in [true, false] {
+        if is_restarted {
+            site.registry.stop();
+        }
+        site.proxy.set(ProxyFault::Unreadable("", 404, "NoSuchKey"));
+        if is_restarted {
+            site.registry.restart();
+        }
+        let app = site.app();
+        wait_until("the outage is noticed", SOON, || {
+            app.manifest("v1")
+                .expect_status(200)
+                .header(STALE)
+                .is_some()
+        });
+        app.assert_serves("v1", &image);
+        app.manifest("v2").expect_status(503);
+        site.proxy.set(ProxyFault::None);
+        wait_for_pushes(&app, 2);
+    }
+}
+
+#[test]
+fn status_names_a_store_that_returns_no_images_or_nothing() {
+    let seaweed = Seaweed::start();
+    let site = Site::start(&seaweed, None, "");
+    site.app().push("v1", &Image::new(1).build());
+    let status = || {
+        let command = registry::command().args(["status", "--config"]);
+        command.arg(site.registry.config()).deadline(SOON)
+    };
+    for (below, words) in [
+        ("/docker/", "does not return images"),
+        ("", "could not read the storage"),
+    ] {
+        site.proxy
+            .set(ProxyFault::Unreadable(below, 503, "ServiceUnavailable"));
+        let said = status().fails().printed();
+        assert!(said.contains(words) && said.contains("503"), "{said}");
+    }
+}
+
+#[test]
+fn the_status_page_names_a_store_that_returns_no_images() {
+    let seaweed = Seaweed::start();
+    let site = Site::start(&seaweed, None, "");
+    site.app().push("v1", &Image::new(1).build());
+    site.proxy.set(ProxyFault::Unreadable(
+        "/repositories/",
+        403,
+        "AccessDenied",
+    ));
+    let page = site
+        .registry
+        .client()
+        .get("/ui/-/status")
+        .expect_status(200)
+        .text();
+    assert!(page.contains("The storage does not answer"), "{page}");
+}
+
+#[test]
+fn a_dry_run_writes_nothing_after_a_stop_or_a_crash() {
+    let seaweed = Seaweed::start();
+    let mut site = Site::start(&seaweed, None, "");
+    site.app().push("v1", &Image::new(1).build());
+    site.registry.stop();
+    for is_killed in [false, true] {
+        if is_killed {
+            site.registry.restart();
+            site.app().manifest("v1").expect_status(200);
+            site.registry.kill();
+        }
+        site.proxy.seen();
+        let collect = registry::command().args(["garbage-collect", "--dry-run", "-m", "--now"]);
+        collect.arg(site.registry.config()).ok();
+        let mut writes = site.proxy.seen();
+        writes.retain(|it| !it.starts_with("GET") && !it.starts_with("HEAD"));
+        assert!(writes.is_empty(), "{writes:?}");
+    }
+}

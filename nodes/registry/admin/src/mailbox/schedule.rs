@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_content::Backend;
+use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_storage_driver::layout::own::COLLECT;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -11,9 +12,6 @@ use super::PREFIX;
 
 /// Commands for mirrors are frequent and short, so nodes with mirrors list a directory this often.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
-
-/// A wake-up may be lost, and clients give up after a minute.
-const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(45);
 
 /// Decides when a node checks the mailbox. In a directory, that is at each interval. In a bucket only the leader
 /// checks, and once the mailbox is empty, only after a wake-up or a long pause.
@@ -49,7 +47,7 @@ impl CheckSchedule {
                 None => None,
             };
             self.backend.wakeup.set_leading(leads);
-            let is_quiet = |at: &Instant| !is_woken && at.elapsed() < FALLBACK_POLL_INTERVAL;
+            let is_quiet = |at: &Instant| !is_woken && at.elapsed() < IDLE_CHECK_INTERVAL;
             let empty_at = self.empty_at.take();
             if leads == Some(true) {
                 self.empty_at = empty_at.filter(is_quiet);

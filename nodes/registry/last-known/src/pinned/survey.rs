@@ -12,7 +12,7 @@ use roadstead_storage_driver::{Optional as _, ScanContent, StoreError, layout};
 
 use crate::link::Link;
 use crate::state::LastKnownState;
-use crate::table::{Finding, ReadStamp};
+use crate::table::Finding;
 
 /// Manifests that are read at a time.
 const AT_ONCE: usize = 8;
@@ -27,6 +27,12 @@ pub(super) struct Survey {
     pub(super) links: usize,
 }
 
+impl Survey {
+    fn references(&self) -> impl Iterator<Item = &Link> {
+        self.manifests.values().flat_map(|(_, children)| children)
+    }
+}
+
 impl LastKnownState {
     /// Lists the links of a repository, and records them. `total` counts those of all pinned repositories.
     pub(super) async fn survey(
@@ -36,6 +42,7 @@ impl LastKnownState {
         total: &AtomicUsize,
     ) -> Result<(), RegistryError> {
         let stamp = self.stamp();
+        let known = self.select(std::slice::from_ref(name), |_, _| true);
         // The tags come first: a push writes them last.
         let tags = read_tags(&*self.backend().store, name).await?;
         let manifests = read_revisions(&*self.backend().store, name).await?;
@@ -66,47 +73,19 @@ impl LastKnownState {
         survey.links = links.len();
         let all = total.fetch_add(survey.links, Ordering::Relaxed) + survey.links;
         self.table.set_limit(self.limits.entries + all);
-        self.record_listed(stamp, name, &links, survey);
-        Ok(())
-    }
-
-    fn record_listed(
-        &self,
-        stamp: ReadStamp,
-        name: &Name,
-        links: &HashMap<Link, Option<Digest>>,
-        survey: &Survey,
-    ) {
-        for (link, target) in links {
-            let found = Finding {
-                name,
-                link,
-                target: target.as_ref(),
-                used: 0,
-            };
-            self.confirm(stamp, found);
+        for (link, target) in &links {
+            self.confirm(stamp, Finding::new(name, link, target.as_ref(), 0));
         }
-        // Other programs delete without a word. A link that came during the survey has a later entry.
-        let references = survey.manifests.values().flat_map(|(_, children)| children);
-        let referenced: HashSet<&Link> = references.collect();
-        let is_surveyed = |link: &Link| {
-            matches!(link, Link::Tag(_) | Link::Manifest(_)) || referenced.contains(link)
-        };
-        let unlisted: Vec<Link> = self.table.read(name, |entries| {
-            let unlisted = entries
-                .keys()
-                .filter(|it| is_surveyed(it) && !links.contains_key(*it));
-            unlisted.cloned().collect()
-        });
-        for link in unlisted {
-            if self
-                .table
-                .get(name, &link)
-                .is_some_and(|entry| entry.confirmed < stamp.at)
-            {
-                self.table.deny(stamp, name, &link);
+        // Other programs delete without a word.
+        let referenced: HashSet<&Link> = survey.references().collect();
+        for (_, link) in &known {
+            let is_surveyed =
+                matches!(link, Link::Tag(_) | Link::Manifest(_)) || referenced.contains(link);
+            if is_surveyed && !links.contains_key(link) {
+                self.deny(stamp, name, link).await;
             }
         }
+        Ok(())
     }
 
     /// A reference alone grants nothing: the repository must have the link.
@@ -115,8 +94,7 @@ impl LastKnownState {
         name: &Name,
         survey: &Survey,
     ) -> Result<HashMap<Digest, u64>, StoreError> {
-        let references = survey.manifests.values().flat_map(|(_, children)| children);
-        let blobs = references.filter(|it| matches!(it, Link::Blob(_)));
+        let blobs = survey.references().filter(|it| matches!(it, Link::Blob(_)));
         let referenced: HashSet<&Digest> = blobs.filter_map(Link::digest).collect();
         let mut linked = Vec::new();
         for algorithm in Algorithm::ALL {

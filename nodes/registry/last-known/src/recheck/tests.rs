@@ -126,3 +126,31 @@ async fn large_images_leave_room_for_the_links_of_a_new_one() {
     let is_served = |it| state.servable(&name(), &tag(it)).is_some();
     assert_eq!(["new", "v0", "v4"].map(is_served), [true, true, false]);
 }
+
+#[tokio::test]
+async fn only_the_most_used_pinned_tags_and_outdated_ones_are_looked_up() {
+    let (mut state, image) = (state().await, digest("image"));
+    state.pinned = crate::pins::PinnedRepositories::new(&["app".to_owned()]);
+    // The store has none of them, so a lookup removes the entry.
+    for n in 0..PINNED_TAGS {
+        remember(&state, &tag(&format!("v{n}")), Some(&image), DUE, 0);
+    }
+    remember(&state, &tag("unused"), Some(&image), DUE, WINDOW);
+    remember(&state, &tag("outdated"), Some(&image), 2 * WINDOW, WINDOW);
+    remember(&state, &Link::Public, None, DUE, WINDOW);
+    state.pass().await;
+    let renewed = state.servable(&name(), &tag("unused")).unwrap();
+    assert_eq!(
+        (renewed.confirmed, state.table.count()),
+        (state.last_worked(), 1)
+    );
+}
+
+#[tokio::test]
+async fn an_entry_from_before_the_clock_was_set_back_is_not_served() {
+    let (state, link) = (state().await, Link::Manifest(digest("image")));
+    let stamp = state.table.stamp(state.now() + 2 * WINDOW);
+    state.confirm(stamp, Finding::new(&name(), &link, None, 0));
+    state.pass().await;
+    assert_eq!(state.servable(&name(), &link), None);
+}

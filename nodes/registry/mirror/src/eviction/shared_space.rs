@@ -66,14 +66,19 @@ impl Evictor {
             INTERVAL
         };
         let (mut own, mut exchanged) = (OwnReports::default(), Instant::now());
+        let mut checked = exchanged;
         while let Some(()) = cancelled.run_until_cancelled(sleep(SHORT_INTERVAL)).await {
             // A node that has not joined yet may not write to the storage.
-            if backend.lease.last_renewal().is_none() || exchanged.elapsed() < interval {
+            if backend.lease.last_renewal().is_none() || checked.elapsed() < interval {
                 continue;
             }
-            // A node that stores nothing needs no sizes, unless it evicts.
-            if backend.wakeup.may_leave_to_leader(exchanged)
+            checked = Instant::now();
+            // A node that stores nothing needs no sizes, unless it evicts and another has replaced its report.
+            let others = own.others.as_deref().unwrap_or_default();
+            if backend.wakeup.may_skip_check(exchanged)
                 && !self.caches.has_new_traffic(&own.reports)
+                && (backend.wakeup.may_leave_to_leader(exchanged)
+                    || backend.store.settle(others).await.is_ok())
             {
                 continue;
             }

@@ -269,7 +269,11 @@ impl AccessTokenAdmin {
                 list.revoke(*id, revocation);
             }
         }
-        Ok(files.save(&list, &[]).await?)
+        files.save(&list, &[]).await?;
+        if !self.has_registry {
+            files.wake_server().await;
+        }
+        Ok(())
     }
 
     /// Returns whether the storage has the revocations.

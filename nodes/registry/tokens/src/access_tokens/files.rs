@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::RwLock;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Revocation, Timestamp};
+use roadstead_storage_driver::claim::{Addressee, Wakeup};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_util::Clock;
@@ -67,7 +68,7 @@ pub(super) struct StoredTokens {
 /// The files of one token.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TokenEntry {
-    /// The ends of their names.
+    /// The part of each name after the id: `json`, `revoked`, `absent` and so on.
     pub(super) facts: Vec<String>,
     pub(super) record: Option<AccessTokenRecord>,
     revocation: Option<Revocation>,
@@ -115,12 +116,17 @@ impl TokenFiles {
         Some(last.paths.iter().map(|it| it.name().to_owned()).collect())
     }
 
-    /// Takes the names of an earlier process for a load that has read no file, unless there has been a load.
+    /// For a start while the storage fails: uses the file names that an earlier process saw, until a load succeeds.
     pub(super) fn assume(&self, names: &[String]) {
         let paths = names.iter().filter_map(|name| own::TOKENS.join(name).ok());
         let mut stored = StoredTokens::listed(paths.collect());
         stored.failure = Some("it has failed since this registry started".to_owned());
         self.0.last.write().get_or_insert_with(|| Arc::new(stored));
+    }
+
+    /// Lets an idle server list the files: it may run without the log of this process.
+    pub(super) async fn wake_server(&self) {
+        Wakeup::send(&*self.0.store, Addressee::Leader).await;
     }
 
     /// Lists the files, and reads the new ones.
@@ -205,10 +211,10 @@ impl TokenFiles {
                 revocations.push((path_of(id, REVOKED)?, content));
             }
             let found = list.entry(id).and_then(|entry| entry.record.as_ref());
-            if !is_over(token.end(), now)
-                && !found.is_some_and(|found| record::is_same(id, found, token))
-            {
-                records.push((path_of(id, RECORD)?, record::encode(id, token)));
+            let content = record::encode(id, token);
+            let is_stored = found.is_some_and(|found| record::encode(id, found) == content);
+            if !is_stored && !is_over(token.end(), now) {
+                records.push((path_of(id, RECORD)?, content));
             }
         }
         if revocations.is_empty() && records.is_empty() && !stored.is_copy {
@@ -221,7 +227,7 @@ impl TokenFiles {
             }
             origin::renew(store).await?;
         }
-        // No reader finds a revoked token without its revocation.
+        // Revocations are written first, so that no reader finds a revoked token without its revocation.
         if !revocations.is_empty() {
             self.put(revocations).await?;
             origin::renew(store).await?;

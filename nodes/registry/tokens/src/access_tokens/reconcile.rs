@@ -42,6 +42,8 @@ impl AccessTokenCache {
     pub(super) async fn keep(&self, users: &AccountSource, begun: oneshot::Sender<()>) {
         let (mut begun, failures) = (Some(begun), FailureStreak::default());
         loop {
+            let wakeup = self.0.wakeup.get().cloned().unwrap_or_default();
+            let mut wakeups = wakeup.subscribe();
             let kept = self.keep_once(users).await;
             drop(begun.take());
             let pause = match &kept {
@@ -53,11 +55,16 @@ impl AccessTokenCache {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
             let checked = Instant::now();
-            let is_left = |wakeup: &Wakeup| wakeup.may_leave_to_leader(checked);
-            while timeout(pause, self.0.changed.notified()).await.is_err()
-                && pause == CHECK_INTERVAL
-                && self.0.wakeup.get().is_some_and(is_left)
-            {}
+            let due = async {
+                while timeout(pause, wakeups.changed()).await.is_err()
+                    && pause == CHECK_INTERVAL
+                    && wakeup.may_skip_check(checked)
+                {}
+            };
+            tokio::select! {
+                () = self.0.changed.notified() => {}
+                () = due => {}
+            }
         }
     }
 

@@ -12,7 +12,6 @@ use object_store::azure::{
 };
 use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables};
 use roadstead_http_client::TlsTrust;
-use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, ObjectDriver, ObjectKeys, ServiceProfile};
 use roadstead_storage_driver::StorePath;
 use tokio::sync::Mutex;
@@ -24,6 +23,7 @@ use crate::connect::{CloudConnectError, has_objects, unanswered};
 
 const PROFILE: ServiceProfile = ServiceProfile {
     name: "azure",
+    signing_role: "the role Storage Blob Delegator on the storage account",
     // Up to 50,000 parts make an object: 488 GiB.
     part_size: 10 << 20,
     parallel_parts: 2,
@@ -135,7 +135,6 @@ fn connect(
         url: settings.service_url.clone(),
         credentials,
         signer,
-        signing: SigningRight::new("the role Storage Blob Delegator on the storage account"),
     })
 }
 

@@ -2,13 +2,12 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{IF_MATCH, RANGE};
 use http::{HeaderValue, Method};
-use roadstead_objects::signing::{self, UrlSigner as _};
+use roadstead_objects::signing;
 use roadstead_objects::{
     Bucket, Failure, FailureCause, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectListing,
     ObjectService, ObjectWrite, Part, PutCondition, SentPart, SignatureValidity, SignedRequest,
@@ -18,7 +17,7 @@ use roadstead_storage_driver::{
     FencingToken, PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
 };
 
-use super::sas::Permission;
+use super::sas::{Permission, SasSigner};
 use super::signed::header;
 use super::{
     AzureService, BLOB_CONTENT_TYPE, BLOB_TYPE, COPY_SOURCE, MS_VERSION, SOURCE_IF_MATCH, VERSION,
@@ -164,13 +163,20 @@ impl ObjectService for AzureService {
         call.signed(&self.describe("fenced put", write.key))
     }
 
-    async fn sign_read(
+    async fn read_url(
         &self,
         key: &str,
-        method: UrlMethod,
-        lifetime: Duration,
+        _method: UrlMethod,
+        valid: SignatureValidity,
     ) -> Result<String, Failure> {
-        signing::redirect(self, key, method, lifetime).await
+        self.signed(key, Permission::Read, valid).await
+    }
+
+    async fn forget_key(&self) -> bool {
+        match &self.signer {
+            SasSigner::Account(_) => false,
+            SasSigner::Delegated(known) => known.lock().await.take().is_some(),
+        }
     }
 
     async fn put_over_other_kind(

@@ -1,10 +1,7 @@
 //! URLs that permit one operation on an object for a limited time.
 
-use async_trait::async_trait;
 use http::{HeaderValue, Method};
-use roadstead_objects::signing::{SigningRight, UrlSigner};
 use roadstead_objects::{Failure, SignatureValidity};
-use roadstead_storage_driver::UrlMethod;
 use roadstead_util::TimeFormat;
 
 use super::AzureService;
@@ -56,7 +53,7 @@ impl AzureService {
         let call = Call::new(Method::POST, url).body(body.into());
         let answer = self.call(what.to_owned(), call).await;
         let answer = answer.map_err(|failure| match failure.status {
-            Some(403) => self.signing.missing(what, &failure.code),
+            Some(403) => self.bucket.signing.missing(what, &failure.code),
             _ => failure,
         })?;
         let key: Result<DelegationKey, _> =
@@ -65,29 +62,6 @@ impl AzureService {
             key.map_err(|_may_show_the_key| Failure::invalid(what, "the answer is not valid"))?;
         key.expires = expires;
         Ok(key)
-    }
-}
-
-#[async_trait]
-impl UrlSigner for AzureService {
-    fn signing(&self) -> &SigningRight {
-        &self.signing
-    }
-
-    async fn read_url(
-        &self,
-        key: &str,
-        _method: UrlMethod,
-        valid: SignatureValidity,
-    ) -> Result<String, Failure> {
-        self.signed(key, Permission::Read, valid).await
-    }
-
-    async fn forget_key(&self) -> bool {
-        match &self.signer {
-            SasSigner::Account(_) => false,
-            SasSigner::Delegated(known) => known.lock().await.take().is_some(),
-        }
     }
 }
 

@@ -10,7 +10,6 @@ use object_store::gcp::{GcpCredentialProvider, GcpSigningCredential, GoogleCloud
 use parking_lot::Mutex;
 use roadstead_config::{GcsCredentials, GcsSettings, GoogleVariables, Secret};
 use roadstead_http_client::TlsTrust;
-use roadstead_objects::signing::SigningRight;
 use roadstead_objects::{Bucket, Failure, ObjectDriver, ObjectKeys, ServiceProfile};
 use roadstead_storage_driver::StorePath;
 
@@ -47,6 +46,7 @@ pub fn connect_gcs_unchecked(
 fn bucket(settings: &GcsSettings) -> Bucket {
     let profile = ServiceProfile {
         name: "gcs",
+        signing_role: "its service account the role Service Account Token Creator on itself",
         part_size: usize::try_from(settings.chunk).unwrap_or(usize::MAX),
         // The store takes the bytes of an object in their order.
         parallel_parts: 1,
@@ -107,9 +107,6 @@ fn connect(
         name: settings.bucket.clone(),
         account: account.build().map_err(login)?,
         rights,
-        signing: SigningRight::new(
-            "its service account the role Service Account Token Creator on itself",
-        ),
         checksums: Mutex::default(),
     })
 }

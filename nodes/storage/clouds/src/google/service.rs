@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -127,13 +126,17 @@ impl ObjectService for GoogleService {
         call.checked_body(write.content.clone()).await.signed(&what)
     }
 
-    async fn sign_read(
+    async fn read_url(
         &self,
         key: &str,
         method: UrlMethod,
-        lifetime: Duration,
+        valid: SignatureValidity,
     ) -> Result<String, Failure> {
-        signing::redirect(self, key, method, lifetime).await
+        let method = match method {
+            UrlMethod::Get => Method::GET,
+            UrlMethod::Head => Method::HEAD,
+        };
+        self.signed(method, key, None, valid).await
     }
 
     async fn send_signed(&self, key: &str, request: SignedRequest) -> Result<(), Failure> {

@@ -3,13 +3,10 @@
 use std::io;
 use std::time::{Duration, SystemTime};
 
-use async_trait::async_trait;
 use http::{HeaderName, HeaderValue, Method};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
-use roadstead_objects::signing::{SigningRight, UrlSigner};
 use roadstead_objects::{Failure, SignatureValidity, escaped_path};
-use roadstead_storage_driver::UrlMethod;
 
 use super::{GoogleService, LoginRights};
 
@@ -37,7 +34,10 @@ impl GoogleService {
     ) -> Result<String, Failure> {
         let what = format!("gcs sign {key}");
         if self.rights != LoginRights::All {
-            return Err(self.signing.missing(&what, "it is no service account"));
+            return Err(self
+                .bucket
+                .signing
+                .missing(&what, "it is no service account"));
         }
         let ends = valid.since + valid.lifetime;
         let time = ends.duration_since(this_machines_time());
@@ -63,29 +63,9 @@ impl GoogleService {
             let details = error.to_string();
             // The library's error has no status.
             if details.contains("non-2xx status code: 40") {
-                return self.signing.missing(&what, &details);
+                return self.bucket.signing.missing(&what, &details);
             }
             Failure::lost(&what, io::ErrorKind::NotConnected, details)
         })
-    }
-}
-
-#[async_trait]
-impl UrlSigner for GoogleService {
-    fn signing(&self) -> &SigningRight {
-        &self.signing
-    }
-
-    async fn read_url(
-        &self,
-        key: &str,
-        method: UrlMethod,
-        valid: SignatureValidity,
-    ) -> Result<String, Failure> {
-        let method = match method {
-            UrlMethod::Get => Method::GET,
-            UrlMethod::Head => Method::HEAD,
-        };
-        self.signed(method, key, None, valid).await
     }
 }

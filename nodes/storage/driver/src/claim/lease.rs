@@ -26,6 +26,10 @@ pub(super) struct LeaseState {
     pub(super) unread_name: Mutex<Option<UnreadName>>,
     /// Whether a write or a cache has relied on the claim since its name was read.
     pub(super) is_used: AtomicBool,
+    /// When a beat last found it so.
+    pub(super) last_use: Mutex<Option<Instant>>,
+    /// When the store last answered that there is no wake-up file.
+    pub(super) polled: Mutex<Option<Instant>>,
     /// Notified when a write is refused.
     wanted: Notify,
     /// Whether beats list the liveness probes.

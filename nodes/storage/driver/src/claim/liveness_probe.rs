@@ -5,7 +5,7 @@
 
 use uuid::Uuid;
 
-use super::{Addressee, ClaimError, LIMIT};
+use super::{Addressee, ClaimError, LIMIT, Wakeup};
 use crate::driver::ScanContent;
 use crate::layout::own;
 use crate::{Driver, StoreError, StorePath};
@@ -14,15 +14,21 @@ use crate::{Driver, StoreError, StorePath};
 pub(super) struct LivenessProbe(StorePath);
 
 impl LivenessProbe {
-    /// Writes a probe that names this host.
+    /// Writes a probe that names this host, and wakes an idle owner.
     pub(super) async fn ask(store: &dyn Driver, host: &str) -> Result<Self, ClaimError> {
         let path = StorePath::of(format_args!("{}/{}", own::LIVENESS_PROBES, Uuid::new_v4()));
         let content = format!("asked by {host}\n").into();
         store.put_one(&path, content).await?;
+        for addressee in Addressee::ALL {
+            Wakeup::send(store, addressee).await;
+        }
         Ok(Self(path))
     }
 
     pub(super) async fn withdraw(self, store: &dyn Driver) -> Result<(), StoreError> {
+        for addressee in Addressee::ALL {
+            store.remove_if_exists(&addressee.path()).await?;
+        }
         store.remove_if_exists(&self.0).await
     }
 

@@ -1,7 +1,8 @@
 //! Wakes the servers of a bucket, so that they need not poll it for rare files.
 //!
 //! Each beat of a claim lists the [liveness probes](super::liveness_probe) anyway. A process that has left a file for the servers adds
-//! a wake-up file among them, and the server that removes it then looks for such files.
+//! a wake-up file among them, and the server that removes it then looks for such files. Between beats, servers read
+//! the wake-up files by name.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,6 +26,12 @@ pub enum Addressee {
 }
 
 impl Addressee {
+    pub(super) const ALL: [Self; 2] = [Self::Leader, Self::AnyServer];
+
+    pub(super) fn path(self) -> StorePath {
+        StorePath::of(format_args!("{}/{}", own::LIVENESS_PROBES, self.name()))
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Leader => "for-the-leader",
@@ -53,12 +60,7 @@ impl Wakeup {
         if store.name() == "filesystem" {
             return;
         }
-        let path = StorePath::of(format_args!(
-            "{}/{}",
-            own::LIVENESS_PROBES,
-            addressee.name()
-        ));
-        if let Err(error) = store.put(vec![Put::flag(path)]).await {
+        if let Err(error) = store.put(vec![Put::flag(addressee.path())]).await {
             tracing::debug!(%error, "could not wake the registry through the storage");
         }
     }
@@ -73,7 +75,7 @@ impl Wakeup {
         self.0.0.wakeups.subscribe()
     }
 
-    /// Records whether this process takes commands; `None` if that is not known. The leader beats twice as often.
+    /// Records whether this process takes commands; `None` if that is not known.
     pub fn set_leading(&self, leads: Option<bool>) {
         let before = std::mem::replace(&mut *self.0.0.leads.lock(), leads);
         if leads == Some(true) && before != leads {
@@ -86,8 +88,16 @@ impl Wakeup {
         *self.0.0.leads.lock() == Some(false) && checked.elapsed() < IDLE_CHECK_INTERVAL
     }
 
-    /// When the last successful listing of the bucket by a beat began.
-    pub fn last_listing(&self) -> Option<Instant> {
-        self.0.renewed().filter(|_| self.is_connected())
+    /// The same, or this server leads and has been idle since.
+    pub fn may_skip_check(&self, checked: Instant) -> bool {
+        let is_idle = *self.0.0.last_use.lock() < Some(checked);
+        let leads = *self.0.0.leads.lock();
+        leads.is_some_and(|leads| is_idle || !leads) && checked.elapsed() < IDLE_CHECK_INTERVAL
+    }
+
+    /// When the bucket last answered a beat, or a read of a wake-up file.
+    pub fn last_answer(&self) -> Option<Instant> {
+        let renewed = self.0.renewed().filter(|_| self.is_connected());
+        renewed.max(*self.0.0.polled.lock())
     }
 }

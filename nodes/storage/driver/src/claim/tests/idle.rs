@@ -70,3 +70,27 @@ async fn only_the_leader_takes_a_wakeup_for_the_leader() {
     sleep(BEAT + SOON).await;
     assert!(at_follower.has_changed().unwrap() || at_leader.has_changed().unwrap());
 }
+
+/// Release 1.0.0 adds no wake-up file to its probe.
+#[tokio::test(start_paused = true)]
+async fn an_idle_server_answers_a_probe_without_a_wakeup_before_its_lease_ends() {
+    let (store, probe) = (store(), own::LIVENESS_PROBES.join("old").unwrap());
+    let _idle = kept(&store, "a").await;
+    for _ in 0..20 {
+        store.put_one(&probe, "asked".into()).await.unwrap();
+        sleep(IDLE_BEAT + POLL_INTERVAL).await;
+        assert_eq!(store.stat_optional(&probe).await.unwrap(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_skips_routine_checks_only_while_it_is_idle() {
+    let ((wakeup, guarded, _), checked) = (kept(&store(), "a").await, Instant::now());
+    assert!(!wakeup.may_skip_check(checked), "there may be no quorum");
+    wakeup.set_leading(Some(true));
+    sleep(HELD_FOR).await;
+    assert!(wakeup.may_skip_check(checked));
+    guarded.put(put("by a client")).await.unwrap();
+    sleep(IDLE_BEAT).await;
+    assert!(!wakeup.may_skip_check(checked));
+}
