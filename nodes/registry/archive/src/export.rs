@@ -355,9 +355,14 @@ impl Export<'_, '_> {
                 return refuse(self.source.lacks(name, &format!("blob {}", part.digest)));
             }
         }
-        for root in image.roots() {
+        // containerd finds an image by digest only under a name with that digest, also if it has a tag or an index.
+        let mut pinned = self.source.options.selection.digests(name);
+        pinned.retain(|it| image.manifests().any(|part| part.digest == **it));
+        let pinned: Vec<_> = pinned.into_iter().cloned().map(Root::untagged).collect();
+        for root in image.roots().chain(&pinned) {
             let bytes = self.manifest(name, &root.digest).await?;
-            let added = self.index.add(name, root, &bytes, *root != image.root);
+            let is_attachment = *root != image.root && !pinned.contains(root);
+            let added = self.index.add(name, root, &bytes, is_attachment);
             if let Some((digest, bytes)) = added.map_err(RegistryError::from)?
                 && !self.writer.has(&digest)
             {

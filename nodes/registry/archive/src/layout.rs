@@ -68,6 +68,10 @@ impl Layout {
             manifests: Mutex::default(),
             blob_names: HashMap::new(),
         };
+        // Our own exports keep every digest.
+        if layout.absent.is_none() {
+            layout.correct_docker_manifests()?;
+        }
         // An interrupted export may have its list for docker already.
         let is_interrupted = marker.is_some() && index.is_none();
         if is_interrupted
@@ -91,6 +95,15 @@ impl Layout {
         let digest = Digest::of(Algorithm::CANONICAL, &bytes);
         self.manifests.lock().insert(digest.clone(), bytes);
         digest
+    }
+
+    /// Whether the image was saved by a digest that its manifest does not have: tools convert manifests, or drop them.
+    pub(crate) fn has_lost_digest(&self, entry: &IndexEntry, has_tag: bool) -> bool {
+        let names = entry.annotations.iter();
+        let names = names.flat_map(|it| it.image.iter().chain(&it.reference));
+        let mut pinned = names.filter_map(|it| it.split_once('@'));
+        pinned.any(|(_, digest)| digest != entry.digest.as_str())
+            || (!has_tag && self.manifests.lock().contains_key(&entry.digest))
     }
 
     /// Its bytes are not checked yet.

@@ -5,6 +5,7 @@
 //! ```
 //! An entry leaves a place only after it has reached the next one, and readers look in this order: so they miss none.
 
+pub(crate) mod activity;
 pub(crate) mod batches;
 pub(crate) mod entry;
 pub(crate) mod history;
@@ -25,6 +26,7 @@ use roadstead_oci::{Name, Tag};
 use roadstead_repository::StoreCopy;
 use roadstead_storage_driver::{Driver, StoreError};
 
+use activity::Activity;
 use batches::{PendingChange, changes_in};
 use history::History;
 
@@ -42,6 +44,7 @@ pub struct Journal {
     undo: Duration,
     refuses_writes: Arc<AtomicBool>,
     queue: writer::Queue,
+    pub activity: Activity,
     /// The batches of the last readings. They never change.
     known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
 }
@@ -58,6 +61,7 @@ impl Journal {
             undo: Duration::ZERO,
             refuses_writes: Arc::default(),
             queue: writer::Queue::default(),
+            activity: Activity::default(),
             known: Mutex::default(),
         }
     }

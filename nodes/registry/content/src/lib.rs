@@ -53,6 +53,7 @@ pub use content::Content;
 pub use error::{BlockedContent, RegistryError};
 pub use images::{ImageReader, RepositoryImages, UntaggedImage};
 pub use in_flight::{InFlightGuard, InFlightRequests};
+pub use journal::activity::{Activity, ActivityWatch};
 pub use journal::batches::{Batch, PendingAction, PendingChange, PendingEdit, changes_in};
 pub use journal::entry::{JournalEntry, as_text};
 pub use journal::history::History;

@@ -1,11 +1,14 @@
 //! Records pulls: in memory at once, in the store now and then.
 
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use lru::LruCache;
 use parking_lot::Mutex;
 use roadstead_auth::Granted;
 use roadstead_config::Config;
@@ -20,6 +23,7 @@ use roadstead_util::{Clock, FailureStreak, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::journal::activity::Activity;
 use crate::mirror_scope::hold_periods;
 
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
@@ -40,6 +44,14 @@ const NEWS_AFTER: Duration = Duration::from_hours(1);
 /// A store that hangs must not delay the end of the process. A mirror waits longer, since it saves no pull early.
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(2);
 
+/// A hundred manifests get most pulls.
+const HOT: NonZeroUsize = NonZeroUsize::new(128).expect("above zero");
+
+thread_local! {
+    /// A key is a SHA-256, which takes a sixth of a pull on a processor without instructions for it.
+    static KEYS: RefCell<LruCache<(Name, Digest), ManifestKey>> = RefCell::new(LruCache::new(HOT));
+}
+
 /// The pulls of this node in one [`PullFormat`].
 #[derive(Debug)]
 pub struct PullRecorder {
@@ -53,6 +65,8 @@ pub struct PullRecorder {
     ignored: Vec<String>,
     /// Other nodes or sites read the pulls.
     is_shared: bool,
+    /// Tells the leader of a replicating cluster of each save.
+    activity: Option<Activity>,
     /// The uses at other sites that are not saved yet.
     at_peers: Mutex<HashMap<ManifestKey, ManifestUse>>,
     unsaved: Mutex<HashMap<ManifestKey, RecentPull>>,
@@ -82,6 +96,7 @@ impl PullRecorder {
             period: None,
             ignored: Vec::new(),
             is_shared: false,
+            activity: None,
             at_peers: Mutex::default(),
             unsaved: Mutex::default(),
             local: OnceLock::new(),
@@ -92,13 +107,14 @@ impl PullRecorder {
 
     pub(crate) fn for_retention(store: Arc<dyn Driver>, config: &Config) -> Self {
         let (settings, cluster) = (config.retention.as_ref(), config.cluster.as_ref());
+        let is_node = cluster.is_some_and(|it| !it.metadata.is_empty());
         Self {
             rules: settings.map(|it| RetentionRules::new(&it.rules)),
             in_use: settings.map_or(Duration::ZERO, |it| it.in_use),
             period: settings.map_or(Some(Duration::ZERO), |_| hold_periods(config).in_use),
             ignored: settings.map_or_else(Vec::new, |it| it.ignore_pulls.clone()),
-            is_shared: config.replication.is_some()
-                || cluster.is_some_and(|it| !it.metadata.is_empty()),
+            is_shared: config.replication.is_some() || is_node,
+            activity: (is_node && config.replication.is_some()).then(Activity::default),
             ..Self::new(store, PullFormat::Manifests, system_clock())
         }
     }
@@ -148,7 +164,11 @@ impl PullRecorder {
             return;
         }
         let pins = matches!(reference, Reference::Digest(_));
-        self.record_key(ManifestKey::of(name, digest), pins);
+        let (manifest, hash) = ((name.clone(), digest.clone()), || {
+            ManifestKey::of(name, digest)
+        });
+        let key = KEYS.with_borrow_mut(|keys| *keys.get_or_insert(manifest, hash));
+        self.record_key(key, pins);
     }
 
     /// Counts a pull of a manifest or a layer in [`PullFormat::Mirror`]. Does no I/O.
@@ -157,13 +177,7 @@ impl PullRecorder {
     }
 
     /// Counts a use at another site like one here. Does no I/O.
-    pub fn record_at_peer(&self, key: ManifestKey, mut used: ManifestUse) {
-        // The peer may have a shorter `inuse`, or none.
-        if used.pinned_until >= used.pulled {
-            used.pinned_until = used
-                .pinned_until
-                .max(used.pulled.map(|it| it.plus(self.in_use)));
-        }
+    pub fn record_at_peer(&self, key: ManifestKey, used: ManifestUse) {
         let (known, mut unsaved) = (self.saved().find(key), self.at_peers.lock());
         if known.merged(used) != known && unsaved.len() < PullTimes::LIMIT {
             let earlier = unsaved.entry(key).or_default();
@@ -225,6 +239,9 @@ impl PullRecorder {
             .lock()
             .retain(|key, it| at_peers.get(key) != Some(it));
         self.update_local(true).await;
+        if let Some(activity) = &self.activity {
+            activity.announce(store).await;
+        }
         Ok(())
     }
 
@@ -334,9 +351,12 @@ impl PullRecorder {
             return true;
         }
         let now = Timestamp::from((self.clock)());
-        // The web UI of the other nodes would show no pull, or an old pull.
-        let is_news = |key: &ManifestKey| saved.find(*key).pulled < Some(now.minus(NEWS_AFTER));
-        if self.is_shared && since_last >= RELOAD_AFTER && unsaved.keys().any(is_news) {
+        // The web UI of the other nodes would show no pull, or an old pull; and peers would not keep the image.
+        let is_news = |(key, pull): (&ManifestKey, &RecentPull)| {
+            let (known, old) = (saved.find(*key), Some(now.minus(NEWS_AFTER)));
+            known.pulled < old || (pull.pins && known.pinned_until < old)
+        };
+        if self.is_shared && since_last >= RELOAD_AFTER && unsaved.iter().any(is_news) {
             return true;
         }
         let Some(rules) = &self.rules else {

@@ -32,8 +32,8 @@ pub enum CopyError {
         "the peer lacks {0}, an entry of the index; push it there, or allow incomplete indexes here by validation.manifests.indexes.platforms"
     )]
     Sparse(Digest),
-    #[error("could not store blob {0}; the log of this registry has the reason")]
-    NotStored(Digest),
+    #[error("could not store blob {0}; {why}", why = .1.as_deref().unwrap_or("the log of this registry has the reason"))]
+    NotStored(Digest, Option<String>),
     #[error("the image has more than 10,000 manifests, or more than 16 MiB of them")]
     TooLarge,
     #[error(transparent)]
@@ -67,6 +67,15 @@ pub struct CopiedImage {
     pub was_here: bool,
     /// The bytes of the blobs that the repository lacked.
     pub downloaded: u64,
+}
+
+impl CopiedImage {
+    /// Those that it refers to, and its own.
+    pub(crate) fn digests(&self) -> impl Iterator<Item = &Digest> {
+        let children = self.manifest.children().into_iter();
+        let children = children.map(|it| &it.descriptor().digest);
+        children.chain([&self.digest])
+    }
 }
 
 /// Copies images. One serves the whole process, so that copies and clients share downloads. Cheap to clone.

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_config::Config;
+use roadstead_content::ActivityWatch;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{ManifestKey, ManifestUse};
@@ -17,7 +18,7 @@ use crate::peer::Peer;
 use crate::record::{Key, Listed, Record, StoredUse, is_unused, now};
 use crate::records::Table;
 use crate::site::Replication;
-use crate::status::SourceKind;
+use crate::status::{PeerStatus, SourceKind};
 use crate::version::State;
 
 /// Below `/v2/`.
@@ -39,8 +40,8 @@ const EXAMINED: usize = 10_000;
 /// A command waits this long for a peer that still compares its links, or records pushes.
 const RECORDED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
-const STAY: Duration = Duration::from_hours(720);
+/// Where `retention.inuse` names no time, restored tags and the images that are pulled at a peer stay for its default.
+pub(crate) const STAY: Duration = Duration::from_hours(720);
 
 /// The time for which retention keeps a restored tag, at all sites.
 pub fn restoration_stay(config: &Config) -> Duration {
@@ -185,10 +186,17 @@ impl Peer {
         let cursor = cursor.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "");
         let path = format!("{PATH}?after={cursor}");
         let body = self.ask(Box::pin(self.registry.document(&path, PAGE_LIMIT)));
-        let page: FeedPage = serde_json::from_slice(&body.await?)?;
+        let mut page: FeedPage = serde_json::from_slice(&body.await?)?;
         if !page.changes.iter().all(FeedChange::is_plausible) {
             let why = "a change has an impossible time or version";
             return Err(FeedError::Malformed(serde::de::Error::custom(why)));
+        }
+        // The peer may have a shorter `inuse`, or none. Its last pull may also have been one by tag.
+        for FeedChange { used, .. } in &mut page.changes {
+            let extended = |time: Option<Timestamp>| time.map(|it| it.plus(self.in_use));
+            if extended(used.pinned_until) >= used.pulled {
+                used.pinned_until = used.pinned_until.max(extended(used.pulled));
+            }
         }
         Ok(page)
     }
@@ -203,9 +211,7 @@ impl Peer {
         &self,
         store: &dyn Driver,
     ) -> Result<Option<HashMap<Name, KeptImages>>, String> {
-        let source = SourceKind::saved(store, &self.name).await;
-        let source =
-            source.map_err(|it| format!("could not read the status of replication: {it}"))?;
+        let source = PeerStatus::saved(store, &self.name).await?.source;
         let (mut kept, mut cursor) = (HashMap::<Name, KeptImages>::new(), String::new());
         let (mut room, began) = (
             self.max_records.saturating_mul(2) + EXAMINED,
@@ -265,6 +271,19 @@ impl Replication {
         until.filter(|it| state.digest().is_some() && now() < *it)
     }
 
+    /// Makes the records current, and returns [`FeedPage::behind`].
+    async fn behind(&self, is_idle: bool) -> Result<u64, StoreError> {
+        let (store, mut watch) = (&*self.content.backend.store, self.feed_watch.lock().clone());
+        if is_idle && !watch.is_due(store, ActivityWatch::ROUTINE).await {
+            return Ok(0);
+        }
+        // In this order, each acknowledged push is pending or in the records.
+        let oldest = self.journal.oldest_batch().await?;
+        self.records.refresh().await?;
+        *self.feed_watch.lock() = oldest.map_or(watch, |_| ActivityWatch::default());
+        Ok(oldest.map_or(0, |it| now().0.saturating_sub(it.0)))
+    }
+
     /// The changes after a cursor, in the repositories that the caller may pull. Waits a few seconds for one.
     pub async fn feed(
         &self,
@@ -277,16 +296,13 @@ impl Replication {
             let table = self.records.table();
             after == cursor(&table, table.head.serial)
         };
-        self.records.refresh().await?;
+        self.records.follow().await?;
         while is_at_end() && began.elapsed() < LONGEST_WAIT && !is_stopping() {
             let _polled = timeout(POLL_INTERVAL, written.changed()).await;
-            self.records.refresh().await?;
+            self.records.follow().await?;
         }
         let waited = millis(began.elapsed());
-        // In this order, each acknowledged push is pending or in the records.
-        let oldest = self.journal.oldest_batch().await?;
-        self.records.refresh().await?;
-        let behind = oldest.map_or(0, |it| now().0.saturating_sub(it.0));
+        let behind = self.behind(is_at_end()).await?;
         let (pulls, table) = (self.content.pulls.saved(), self.records.table());
         let (mut last, mut changes) = (serial_in(after, &table), Vec::new());
         for line in table.after(last).take(EXAMINED) {

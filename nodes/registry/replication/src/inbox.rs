@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::deletion_limit::fingerprint;
 use crate::feed::FeedChange;
-use crate::peer::{Peer, PeerRepository};
+use crate::peer::Peer;
 use crate::record::{ImageKey, Key, Record, now};
 use crate::rules::TagChoice;
 use crate::site::Replication;
-use crate::status::PeerStatus;
+use crate::status::{PeerStatus, SourceKind};
 use crate::version::{Decision, Policy, State, Target};
 pub(crate) use offer::{Offer, Offered};
 pub(crate) use queue::{Queue, Stage, Work};
@@ -83,12 +83,9 @@ impl Inbox {
         deletion_limit.is_none_or(|it| it.rules != self.rules)
     }
 
-    pub(crate) fn source(&self, work: &Work) -> PeerRepository {
-        PeerRepository {
-            peer: Arc::clone(&self.peer),
-            remote: work.offer.remote.clone(),
-            local: work.image.0.clone(),
-        }
+    pub(crate) fn source(&self) -> SourceKind {
+        let known = self.site.status.update(&self.peer.name, |it| it.source);
+        known.unwrap_or_default()
     }
 
     /// Adds the peer's pulls and marks to those of this site, whatever becomes of the change itself. Costs no request.

@@ -7,12 +7,11 @@ mod fetch;
 mod report;
 
 use std::collections::{HashMap, HashSet};
+use std::iter::repeat;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_repository::read_tags;
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::subject_of;
 
@@ -25,11 +24,8 @@ use crate::version::Target;
 use crate::wanted;
 pub use arrival::{Arrival, WantedImage, arrival};
 use completeness::StoredImages;
-pub use fetch::fetch;
+pub use fetch::{Fetched, fetch};
 pub use report::{Difference, DifferenceKind, Report, RepositoryReport};
-
-/// Images that are looked up in the storage at a time.
-const AT_ONCE: usize = 16;
 
 /// The images that the rules select, and those among them that this site lacks.
 pub async fn preview(peer: &Arc<Peer>, store: &Arc<dyn Driver>) -> Report {
@@ -50,10 +46,8 @@ pub async fn verify(peer: &Arc<Peer>, store: &Arc<dyn Driver>) -> Report {
 async fn compare(peer: &Peer, store: &Arc<dyn Driver>, checks_parts: bool) -> Report {
     let mut report = Report {
         peer: peer.name.clone(),
-        repositories: Vec::new(),
-        failures: Vec::new(),
-        listed_only: false,
         lists_all: !checks_parts,
+        ..Report::default()
     };
     let comparing = Box::pin(fill(&mut report, peer, store, checks_parts));
     let ended = peer.unless_frozen(comparing).await;
@@ -94,18 +88,9 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
         let Some(selection) = peer.rules.of_remote(name) else {
             continue;
         };
-        let stored = StoredImages::new(&listing, &selection, store, checks_parts);
+        let stored = StoredImages::new(&listing, &selection, checks_parts);
         let (kept, failures) = (kept.remove(name).unwrap_or_default(), &mut report.failures);
-        match Box::pin(repository(
-            &listing,
-            &selection,
-            &stored,
-            Some(&records),
-            kept,
-            failures,
-        ))
-        .await
-        {
+        match Box::pin(repository(&stored, Some(&records), kept, failures)).await {
             Ok(compared) => report.repositories.push(compared),
             Err(failure) => report.failures.push(failure),
         }
@@ -113,6 +98,8 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
             break;
         }
     }
+    report.loss = first_loss(report, &records).await;
+    report.blocked = listing.blocked.into_inner();
     if report.is_complete() {
         report
             .failures
@@ -122,18 +109,17 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
 
 /// With `records`, it leaves out what was removed here and is not in use.
 async fn repository(
-    listing: &Listing<'_>,
-    selection: &Selection<'_>,
     stored: &StoredImages<'_>,
     records: Option<&Records>,
     kept: KeptImages,
     failures: &mut Vec<String>,
 ) -> Result<RepositoryReport, String> {
+    let (listing, selection) = (stored.listing, stored.selection);
     let (listed, images) = (listing.repository(selection).await?, Mutex::new(Vec::new()));
     failures.extend(listed.visit(&|image| images.lock().push(image)).await);
     let mut images: Vec<ListedImage> = images.into_inner();
     let local = &selection.local;
-    let here = local_tags(stored.store, local).await?;
+    let here = stored.tags().await?;
     let is_only_here = |tag: &&Tag| {
         selection.tag(tag) == TagChoice::Take && listed.tags.binary_search(tag).is_err()
     };
@@ -152,7 +138,10 @@ async fn repository(
     let is_in_use = |it: &Digest| kept.in_use.contains(it) || kept.wanted.contains(it);
     // A feed has the referrers of the others as manifests.
     for digest in untagged.iter().filter(|it| is_in_use(it)) {
-        images.extend(listed.attachments(digest).await?);
+        match listed.attachments(digest).await {
+            Ok(attached) => images.extend(attached),
+            Err(failure) => failures.push(failure),
+        }
     }
     images.extend(untagged.iter().map(|it| ListedImage::new(None, it)));
     if let Some(records) = records {
@@ -170,35 +159,25 @@ async fn repository(
         });
         images.retain(|it| it.tag.is_some() || !records.is_deleted(local, &it.key()));
     }
-    report.differences = differences(stored, images, &here, failures).await;
+    report.differences = stored.differences(images, &here, failures).await;
     for it in &mut report.differences {
         it.deleted_here = records.is_some_and(|records| records.is_deleted(local, &it.key));
     }
     Ok(report)
 }
 
-async fn differences(
-    stored: &StoredImages<'_>,
-    images: Vec<ListedImage>,
-    here: &HashMap<Tag, Digest>,
-    failures: &mut Vec<String>,
-) -> Vec<Difference> {
-    let checks = stream::iter(images).map(|image| {
-        let tagged = image.tag.as_ref().and_then(|tag| here.get(tag));
-        stored.difference(image, tagged)
-    });
-    let (mut checks, mut found) = (checks.buffer_unordered(AT_ONCE), Vec::new());
-    while let Some(checked) = checks.next().await {
-        match checked {
-            // A feed may still have a manifest that the peer has lost.
-            Ok(Some(it)) if it.key.tag().is_none() && stored.peer_lacks(&it.digest).await => {}
-            Ok(difference) => found.extend(difference),
-            Err(failure) => failures.push(failure),
-        }
-    }
-    found.sort_by(|a, b| a.image.cmp(&b.image));
-    found.dedup();
-    found
+/// The first difference of an image that had arrived, so that no copy is on its way. `records` are from before the
+/// comparison, and must say the same afterwards: images arrive and are deleted meanwhile.
+async fn first_loss(report: &Report, records: &Records) -> Option<String> {
+    let is_lost = |(name, it): &(&Name, &Difference)| {
+        !it.is_other_image() && records.get(name, &it.key).digest() == Some(&it.digest)
+    };
+    let all = report.repositories.iter();
+    let all = all.flat_map(|it| repeat(&it.local).zip(&it.differences));
+    let mut lost: Vec<_> = all.filter(is_lost).collect();
+    let _or_the_earlier_reading = records.refresh().await;
+    lost.retain(is_lost);
+    lost.first().map(|it| it.1.to_string())
 }
 
 /// Leaves out the removed images, and the attachments of no other image. Returns the number of the images' tags.
@@ -240,13 +219,4 @@ fn untagged(
         }
     }
     untagged
-}
-
-async fn local_tags(store: &dyn Driver, name: &Name) -> Result<HashMap<Tag, Digest>, String> {
-    let tags = read_tags(store, name).await;
-    let tags = tags.map_err(|error| format!("could not read the tags of {name} here: {error}"))?;
-    let tags = tags
-        .into_iter()
-        .filter_map(|entry| entry.tag().zip(entry.target));
-    Ok(tags.collect())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{ActivityWatch, RegistryError};
 use roadstead_metadata_client::Unavailable;
 use roadstead_util::{Backoff, FailureStreak};
 use tokio::task::JoinSet;
@@ -19,12 +19,15 @@ use crate::writer::{ReplicationWriter, Reviewed};
 const CLUSTER_POLL: Duration = Duration::from_millis(400);
 const SINGLE_POLL: Duration = Duration::from_secs(2);
 
+/// In a bucket it lists them this often without an announcement. The commands of release 1.0.0 make none.
+const UNANNOUNCED_POLL: Duration = Duration::from_secs(40);
+
 /// Intervals of the checks of the lead and of the log, and of the full comparison at a site without peers.
 const LEAD_CHECK: Duration = Duration::from_secs(1);
 const LOG_CHECK: Duration = Duration::from_secs(5);
 const COMPARISON_INTERVAL: Duration = Duration::from_hours(24);
 
-/// The pause after a review, in which the leader of a cluster lists the pull times. It grows with the review's duration.
+/// The pause after a review, in which the leader of a cluster looks for pull times. It grows with the review's duration.
 const SINGLE_REVIEW_PAUSE: Duration = Duration::from_millis(200);
 const CLUSTER_REVIEW_PAUSE: Duration = Duration::from_secs(1);
 const REVIEW_SHARE: u32 = 5;
@@ -69,7 +72,7 @@ impl Replication {
     }
 }
 
-fn log_first(failures: &FailureStreak, work: &str, result: &Result<(), RegistryError>) {
+fn log_first<T>(failures: &FailureStreak, work: &str, result: &Result<T, RegistryError>) {
     if let Some(error) = failures.first(result) {
         tracing::warn!(%error, "replication: could not {work}, and keeps trying");
     }
@@ -79,10 +82,15 @@ async fn follow_pending(writer: Arc<ReplicationWriter>) {
     let is_single = writer.backend().lease.is_unlimited();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
     let (mut saved, failures) = (writer.site.journal.watch(), FailureStreak::default());
+    let (store, mut watch) = (&*writer.backend().store, ActivityWatch::default());
+    let mut has_work = true;
     loop {
-        let result = Box::pin(writer.record_pending()).await;
-        log_first(&failures, "record pushes and deletions", &result);
-        let _polled = timeout(interval, saved.changed()).await;
+        if has_work || watch.is_due(store, UNANNOUNCED_POLL).await {
+            let result = Box::pin(writer.record_pending()).await;
+            log_first(&failures, "record pushes and deletions", &result);
+            has_work = !matches!(result, Ok(true));
+        }
+        has_work |= timeout(interval, saved.changed()).await.is_ok();
     }
 }
 
@@ -121,11 +129,14 @@ async fn keep_reviewing(writer: Arc<ReplicationWriter>) {
 }
 
 async fn maintain(writer: Arc<ReplicationWriter>) {
-    let failures = FailureStreak::default();
+    let (store, mut watch) = (&*writer.backend().store, ActivityWatch::default());
+    let (failures, mut result) = (FailureStreak::default(), Ok(()));
     loop {
         sleep(LOG_CHECK).await;
-        let result = Box::pin(writer.maintain()).await;
-        log_first(&failures, "check or shorten its records", &result);
+        if result.is_err() || watch.is_due(store, ActivityWatch::ROUTINE).await {
+            result = Box::pin(writer.maintain()).await;
+            log_first(&failures, "check or shorten its records", &result);
+        }
     }
 }
 
@@ -151,6 +162,12 @@ async fn watch_cluster(writer: &ReplicationWriter, epoch: u64) {
                 writer.compare_again.notify_one();
             }
             known = epochs;
+            // Nodes of earlier releases do not announce their changes.
+            let releases: BTreeSet<_> = view.nodes.values().map(|it| &it.version).collect();
+            if releases.len() > 1 {
+                let announcing = backend.journal.activity.announce(&*backend.store);
+                let _or_next_time = timeout(LEAD_CHECK, announcing).await;
+            }
         }
         if matches!(backend.collection.may_lead(epoch).await, Ok(false)) {
             return;

@@ -26,8 +26,8 @@ mod writer;
 pub use copy::{CopiedImage, Copier, CopyError, PeerRepairs, offer_repairs};
 pub use feed::{FeedPage, PATH as FEED_PATH, restoration_stay};
 pub use inspect::{
-    Arrival, Difference, DifferenceKind, Report, RepositoryReport, WantedImage, arrival, fetch,
-    preview, verify,
+    Arrival, Difference, DifferenceKind, Fetched, Report, RepositoryReport, WantedImage, arrival,
+    fetch, preview, verify,
 };
 pub use listing::PRODUCT;
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};
@@ -37,5 +37,7 @@ pub use records::{OriginalPush, Records};
 pub use report::{PeerReport, PeerState, SiteReport};
 pub use rules::{PullRules, Selection, TagChoice};
 pub use site::Replication;
-pub use status::{Conflict, FailedImage, PeerStatus, SiteStatus, SourceKind, StatusBoard};
+pub use status::{
+    Conflict, FailedImage, PeerStatus, SiteStatus, SourceKind, StatusBoard, loss_record,
+};
 pub use tokens::{PATH as TOKENS_PATH, TOKENS_WAIT, tokens_refusal};

@@ -3,7 +3,7 @@
 mod evidence;
 pub(crate) mod offers;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -38,12 +38,18 @@ const MOST_VISITED: usize = 1_000_000;
 /// The specification's limit for manifests.
 const INDEX_BYTES: usize = 4 << 20;
 
+/// Part of the message with which a Roadstead refuses a digest in `access.blocked`, and the images that a command names.
+const BLOCKED: &str = " is blocked in this registry";
+const NAMED_BLOCKED: usize = 100;
+
 /// One listing of a peer.
 #[derive(Debug)]
 pub(crate) struct Listing<'a> {
-    peer: &'a Peer,
-    store: &'a Arc<dyn Driver>,
-    reader: ManifestReader,
+    pub(crate) peer: &'a Peer,
+    pub(crate) store: &'a Arc<dyn Driver>,
+    /// The images that were left out since the peer blocks them.
+    pub(crate) blocked: Mutex<BTreeSet<String>>,
+    pub(crate) reader: ManifestReader,
     /// The peer as a whole does not respond, so the remaining requests would each wait in vain.
     outage: OnceLock<PullError>,
 }
@@ -117,6 +123,7 @@ impl<'a> Listing<'a> {
             store,
             reader: ManifestReader::uncached(Arc::clone(store)),
             outage: OnceLock::new(),
+            blocked: Mutex::default(),
         }
     }
 
@@ -186,6 +193,24 @@ impl<'a> Listing<'a> {
         match self.ask(resolve).await {
             Err(PullError::NotFound) => Ok(None),
             resolved => resolved.map(Some),
+        }
+    }
+
+    /// Also `None` for a blocked image, which no client can pull there. Any other refusal may be the login's fault.
+    pub(crate) async fn served(
+        &self,
+        name: &Name,
+        key: &Key,
+    ) -> Result<Option<ResolvedManifest>, PullError> {
+        match self.resolve(name, &key.reference()).await {
+            Err(PullError::Denied(why)) if why.contains(BLOCKED) => {
+                let mut blocked = self.blocked.lock();
+                if blocked.len() < NAMED_BLOCKED {
+                    blocked.insert(key.in_repository(name));
+                }
+                Ok(None)
+            }
+            resolved => resolved,
         }
     }
 
@@ -299,8 +324,8 @@ impl ListedRepository<'_> {
         tag: Tag,
         found: &(dyn Fn(ListedImage) + Sync),
     ) -> Result<(), String> {
-        let (name, reference) = (&self.selection.remote, Reference::Tag(tag.clone()));
-        let resolved = self.listing.resolve(name, &reference).await;
+        let (name, key) = (&self.selection.remote, Key::Tag(tag.clone()));
+        let resolved = self.listing.served(name, &key).await;
         let resolved = resolved.map_err(|error| format!("could not look up {name}:{tag}: {error}"));
         let Some(resolved) = resolved? else {
             return Ok(());
@@ -310,8 +335,7 @@ impl ListedRepository<'_> {
             .visit_related(Subject::resolved(&resolved), found)
             .await;
         found(ListedImage::new(Some(tag), &resolved.digest));
-        related
-            .map_err(|error| format!("could not list the referrers of {name}:{reference}: {error}"))
+        related.map_err(|error| format!("could not list the referrers of {name}:{key}: {error}"))
     }
 
     /// The signatures and referrers of an image that were not visited yet.
@@ -333,6 +357,10 @@ impl ListedRepository<'_> {
     ) -> Result<(), PullError> {
         let (listing, name) = (self.listing, &self.selection.remote);
         let (image, mut pending) = (root.digest.clone(), vec![root]);
+        let attach = |tag, digest| {
+            let image = image.clone();
+            found(ListedImage { tag, digest, image });
+        };
         for _ in 0..RELATED {
             let Some(subject) = pending.pop() else {
                 return Ok(());
@@ -349,24 +377,13 @@ impl ListedRepository<'_> {
             }
             for referrer in self.referrers(&subject.digest, &image).await? {
                 pending.push(Subject::described(&referrer));
-                let digest = referrer.digest;
-                found(ListedImage {
-                    tag: None,
-                    digest,
-                    image: image.clone(),
-                });
+                attach(None, referrer.digest);
             }
             let attached = self.attached.lock().remove(&subject.digest);
             for tag in attached.unwrap_or_default() {
-                let reference = Reference::Tag(tag.clone());
-                if let Some(resolved) = listing.resolve(name, &reference).await? {
+                if let Some(resolved) = listing.served(name, &Key::Tag(tag.clone())).await? {
                     pending.push(Subject::resolved(&resolved));
-                    let (tag, digest) = (Some(tag), resolved.digest);
-                    found(ListedImage {
-                        tag,
-                        digest,
-                        image: image.clone(),
-                    });
+                    attach(Some(tag), resolved.digest);
                 }
             }
             if subject.may_be_index {

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::Instrument as _;
 
+use crate::feed::STAY;
 use crate::rules::PullRules;
 
 /// Marks each request to a peer, and each event of a copy.
@@ -65,6 +66,8 @@ pub struct Peer {
     pub(crate) own_site: String,
     /// Its `maxrecords`.
     pub(crate) max_records: usize,
+    /// The time for which it keeps an image after a pull by digest at the peer.
+    pub(crate) in_use: Duration,
     /// Not limited by `bandwidth`.
     pub registry: UpstreamRegistry,
     /// For the blobs of background copies, if there is a `bandwidth`.
@@ -94,14 +97,14 @@ impl Peer {
         let Some(section) = &config.replication else {
             return Ok(Vec::new());
         };
-        let new = |settings| Self::new(settings, section, &config.mirrors).map(Arc::new);
+        let new = |settings| Self::new(settings, section, config).map(Arc::new);
         section.peers.iter().map(new).collect()
     }
 
     fn new(
         settings: &PeerSettings,
         section: &ReplicationSettings,
-        mirrors: &[MirrorSettings],
+        config: &Config,
     ) -> Result<Self, InvalidPeer> {
         let client = |bandwidth| {
             let remote = MirrorSettings {
@@ -117,7 +120,8 @@ impl Peer {
         Ok(Self {
             name: settings.name.clone(),
             settings: settings.clone(),
-            rules: PullRules::new(settings, mirrors),
+            rules: PullRules::new(settings, &config.mirrors),
+            in_use: config.retention.as_ref().map_or(STAY, |it| it.in_use),
             own_site: section.site.clone(),
             max_records: section.max_records,
             registry: client(None)?,
@@ -129,6 +133,14 @@ impl Peer {
             trials: Arc::new(Semaphore::new(TRIALS)),
             delivered: Mutex::new(LruCache::sparse(REMEMBERED_BLOBS)),
         })
+    }
+
+    pub(crate) fn repository(self: &Arc<Self>, remote: Name, local: Name) -> PeerRepository {
+        PeerRepository {
+            peer: Arc::clone(self),
+            remote,
+            local,
+        }
     }
 
     /// Sends a request of background work, once the pause after the peer's last 429 is over.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use roadstead_content::{Journal, PendingChange, as_text};
+use roadstead_content::{Activity, Journal, PendingChange, as_text};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::{REPLICATION_ANSWERS, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
@@ -71,6 +71,7 @@ pub(crate) fn answer_to(file: &str) -> Result<JsonRecord<Answer>, StoreError> {
 /// Has the leading node carry out a command, and returns its answer.
 pub async fn request(store: &dyn Driver, request: Request) -> Result<String, RequestError> {
     let name = Journal::save(store, &[PendingChange::Request(serde_json::json!(request))]).await?;
+    Activity::default().announce(store).await;
     let record = answer_to(&name)?;
     let waiting = async {
         loop {

@@ -93,8 +93,7 @@ async fn compare(inbox: &Inbox) {
             continue;
         };
         failures += 1;
-        let status = inbox.site.status.peer(&inbox.peer.name);
-        let pause = if error.means_no_feed(status.unwrap_or_default().source, failures <= PROBES) {
+        let pause = if error.means_no_feed(inbox.source(), failures <= PROBES) {
             inbox.pause(false);
             position = FeedPosition::new(inbox);
             if Box::pin(list(inbox)).await {
@@ -120,8 +119,7 @@ async fn compare(inbox: &Inbox) {
 
 /// A peer lacks its feed while it is read-only, or until it gets the section `replication`.
 async fn feed_appears(inbox: &Inbox, had_feed: bool) {
-    let status = inbox.site.status.peer(&inbox.peer.name);
-    let is_roadstead = had_feed || status.unwrap_or_default().source == SourceKind::ListedRoadstead;
+    let is_roadstead = had_feed || inbox.source() == SourceKind::ListedRoadstead;
     let pause = if is_roadstead {
         ROADSTEAD_PROBE
     } else {
@@ -278,12 +276,7 @@ async fn copy(inbox: &Arc<Inbox>, sender: mpsc::Sender<Prepared>) {
 async fn prepare(inbox: &Inbox, work: &Work) -> Result<Result<Prepared, Option<Stage>>, CopyError> {
     let (site, (name, key)) = (&inbox.site, &work.image);
     if let Some(subject) = &work.needs
-        && site
-            .content
-            .backend
-            .linked_manifest(name, subject)
-            .await?
-            .is_none()
+        && !site.has_manifest(name, subject).await?
     {
         return Ok(Err(Some(Stage::Parked)));
     }
@@ -293,7 +286,9 @@ async fn prepare(inbox: &Inbox, work: &Work) -> Result<Result<Prepared, Option<S
         image: None,
     };
     if let Some(digest) = work.offer.digest().filter(|_| work.needs_image(&decision)) {
-        let image = match site.copier.parts(&inbox.source(work), digest).await {
+        let remote = work.offer.remote.clone();
+        let from = inbox.peer.repository(remote, name.clone());
+        let image = match site.copier.parts(&from, digest).await {
             // The peer's garbage collection has removed it, and its next comparison records that.
             Err(CopyError::Peer(PullError::NotFound)) if key.tag().is_none() => {
                 return Ok(Err(None));

@@ -214,6 +214,15 @@ impl Records {
         reading.await.map_err(|it| unreadable(&it.to_string()))?
     }
 
+    /// Refreshes the table if the log has a next file. Otherwise it costs no listing.
+    pub(crate) async fn follow(&self) -> Result<(), StoreError> {
+        let next = self.table().number + 1;
+        if self.0.is_leading.load(Ordering::SeqCst) || self.read(next).await?.is_none() {
+            return Ok(());
+        }
+        self.refresh().await
+    }
+
     /// The numbers of the files from this one on.
     async fn numbers(&self, from: u64) -> Result<Vec<u64>, StoreError> {
         let after = from.checked_sub(1).map(file_name);

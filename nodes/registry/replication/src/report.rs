@@ -102,7 +102,7 @@ impl SiteReport {
             }
             // Without rules, the access tokens are all that arrives.
             if peer.pull.is_empty() {
-                status.complete = status.tokens_compared;
+                (status.complete, status.loss) = (status.tokens_compared, None);
             }
             PeerReport::new(peer, status, is_running, now)
         });
@@ -133,7 +133,7 @@ impl PeerReport {
             PeerState::Failing
         } else if status.held_deletions > 0 || count(true) > 0 {
             PeerState::NeedsDecision
-        } else if status.failing > 0 {
+        } else if status.failing > 0 || status.loss.is_some() {
             PeerState::ImagesFail
         } else if status.complete.is_none() {
             PeerState::FirstCopy
@@ -242,6 +242,9 @@ impl PeerReport {
                 counted(status.failing, "image", "images")
             ));
         }
+        problems.extend(status.loss.iter().map(|loss| {
+            format!("the last `roadstead replication verify` found a loss: {loss}; run `roadstead replication fetch` for each lost image, and verify again")
+        }));
         if self.state == PeerState::Behind {
             problems.push(match status.backlog {
                 0 => format!(

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_config::ReplicationSettings;
-use roadstead_content::{Content, Journal};
+use roadstead_content::{ActivityWatch, Content, Journal, RegistryError};
+use roadstead_oci::{Digest, Name};
 use roadstead_tag_rules::RetentionRules;
 use roadstead_tokens::AccessTokenCache;
 
@@ -26,6 +28,8 @@ pub struct Replication {
     pub(crate) journal: Arc<Journal>,
     pub(crate) status: Arc<StatusBoard>,
     pub(crate) retention: Option<RetentionRules>,
+    /// Is not due while an idle feed knows that no change is pending.
+    pub(crate) feed_watch: Mutex<ActivityWatch>,
 }
 
 impl Replication {
@@ -63,6 +67,16 @@ impl Replication {
             records,
             peers,
             journal,
+            feed_watch: Mutex::default(),
         }))
+    }
+
+    pub(crate) async fn has_manifest(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<bool, RegistryError> {
+        let linked = self.content.backend.linked_manifest(name, digest).await?;
+        Ok(linked.is_some())
     }
 }

@@ -14,7 +14,7 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::record::ImageKey;
+use crate::record::{ImageKey, now};
 use crate::wanted;
 
 /// Far more than the full lists of a hundred peers.
@@ -80,6 +80,9 @@ pub struct PeerStatus {
     pub tokens_without_owner: Vec<String>,
     /// Advice about the peer that is no failure.
     pub notice: Option<String>,
+    /// An image that had arrived, and that the last `verify` has found lost. That command saves it, not the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss: Option<String>,
 }
 
 /// The way in which a peer's changes are found.
@@ -96,15 +99,6 @@ pub enum SourceKind {
     #[default]
     #[serde(other)]
     Unknown,
-}
-
-impl SourceKind {
-    /// The kind of this peer, as the leader last saved it.
-    pub(crate) async fn saved(store: &dyn Driver, peer: &str) -> Result<Self, StoreError> {
-        let saved = RECORD.load_lenient(store).await?.unwrap_or_default();
-        let peer = saved.peers.iter().find(|it| it.name == peer);
-        Ok(peer.map_or(Self::Unknown, |it| it.source))
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,14 +131,47 @@ pub struct Conflict {
     pub restorable_until: Option<Timestamp>,
 }
 
+impl Conflict {
+    pub(crate) fn new(name: &Name, tag: &Tag, kept: &Digest, other: Option<&Digest>) -> Self {
+        Self {
+            repository: name.clone(),
+            tag: tag.clone(),
+            kept: kept.clone(),
+            other: other.cloned(),
+            at: now(),
+            waits: false,
+            is_reverted: false,
+            restorable_until: None,
+        }
+    }
+}
+
+/// The file of [`PeerStatus::loss`].
+pub fn loss_record(peer: &str) -> Result<JsonRecord<Option<String>>, StoreError> {
+    Ok(JsonRecord::new(own::REPLICATION_LOSSES.join(peer)?, LIMIT))
+}
+
 impl SiteStatus {
-    /// The saved status of exactly the configured peers. A digest that was read through counts before the leader knows of it.
-    pub async fn load(
+    /// The saved status of exactly the configured peers. It costs no listing.
+    pub async fn saved(
         settings: &ReplicationSettings,
         store: &dyn Driver,
     ) -> Result<Self, StoreError> {
         let saved = RECORD.load_lenient(store).await?.unwrap_or_default();
         let mut status = saved.of(&settings.site, settings.peers.iter().map(|it| &it.name));
+        for peer in &mut status.peers {
+            let loss = loss_record(&peer.name)?.load_lenient(store).await?;
+            peer.loss = loss.flatten();
+        }
+        Ok(status)
+    }
+
+    /// The same, but a digest that was read through counts before the leader knows of it.
+    pub async fn load(
+        settings: &ReplicationSettings,
+        store: &dyn Driver,
+    ) -> Result<Self, StoreError> {
+        let mut status = Self::saved(settings, store).await?;
         for (peer, settings) in status.peers.iter_mut().zip(&settings.peers) {
             if peer.backlog == 0 && !settings.pull.is_empty() {
                 peer.backlog = wanted::paths(store, &peer.name).await?.len() as u64;
@@ -182,6 +209,14 @@ impl SiteStatus {
 }
 
 impl PeerStatus {
+    /// As the leader last saved it.
+    pub(crate) async fn saved(store: &dyn Driver, peer: &str) -> Result<Self, String> {
+        let failed = |error| format!("could not read the status of replication: {error}");
+        let saved = RECORD.load_lenient(store).await.map_err(failed)?;
+        let mut peers = saved.unwrap_or_default().peers.into_iter();
+        Ok(peers.find(|it| it.name == peer).unwrap_or_default())
+    }
+
     /// The age of the peer's newest state that has arrived completely; before there is one, that of the first copy.
     pub fn lag(&self, now: Timestamp) -> Option<Duration> {
         let base = self.complete.or(self.since)?;
@@ -271,10 +306,6 @@ impl StatusBoard {
         let mut current = self.current.lock();
         let status = current.peers.iter_mut().find(|it| it.name == peer);
         status.map(change)
-    }
-
-    pub fn peer(&self, peer: &str) -> Option<PeerStatus> {
-        self.update(peer, |status| status.clone())
     }
 
     /// Writes the status if more than its times has changed, or if the last write is some seconds old.

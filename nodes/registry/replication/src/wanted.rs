@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use roadstead_content::Backend;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::layout::own::REPLICATION_WANTED;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
@@ -36,8 +37,8 @@ pub(crate) struct WantedDigests {
 }
 
 impl WantedDigests {
-    pub(crate) async fn add(&self, store: &Arc<dyn Driver>, file: Put) {
-        if let Ok(Ok(())) = timeout(SAVED_WITHIN, save(&**store, &file)).await {
+    pub(crate) async fn add(&self, backend: &Backend, file: Put) {
+        if let Ok(Ok(())) = timeout(SAVED_WITHIN, save(backend, &file)).await {
             self.added.send_replace(());
             return;
         }
@@ -45,9 +46,9 @@ impl WantedDigests {
         tracing::warn!(%image, "replication: could not queue the copy of an image that was read through; pull it again when the storage takes writes");
         let mut unsaved = self.unsaved.lock();
         if unsaved.len() < MOST_UNSAVED && unsaved.insert(file.path.clone()) {
-            let (unsaved, store) = (Arc::clone(&self.unsaved), Arc::clone(store));
+            let (unsaved, backend) = (Arc::clone(&self.unsaved), backend.clone());
             tokio::spawn(async move {
-                while save(&*store, &file).await.is_err() {
+                while save(&backend, &file).await.is_err() {
                     sleep(RETRY_PAUSE).await;
                 }
                 unsaved.lock().remove(&file.path);
@@ -57,11 +58,13 @@ impl WantedDigests {
 }
 
 /// Many clients pull one image at a time, and some buckets limit the writes to one object.
-async fn save(store: &dyn Driver, file: &Put) -> Result<(), StoreError> {
-    match store.stat_optional(&file.path).await? {
-        Some(_) => Ok(()),
-        None => store.put_one(&file.path, file.content.clone()).await,
+async fn save(backend: &Backend, file: &Put) -> Result<(), StoreError> {
+    let store = &*backend.store;
+    if store.stat_optional(&file.path).await?.is_none() {
+        store.put_one(&file.path, file.content.clone()).await?;
     }
+    backend.journal.activity.announce(store).await;
+    Ok(())
 }
 
 pub(crate) fn file(peer: &str, name: &Name, digest: &Digest) -> Result<Put, StoreError> {

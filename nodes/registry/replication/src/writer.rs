@@ -129,7 +129,10 @@ impl ReplicationWriter {
         Ok(links)
     }
 
-    async fn read_link(&self, (name, key): &ImageKey) -> Result<Option<Digest>, RegistryError> {
+    pub(crate) async fn read_link(
+        &self,
+        (name, key): &ImageKey,
+    ) -> Result<Option<Digest>, RegistryError> {
         let link = self.backend().read_link(&key.link(name)).await?;
         Ok(match key {
             Key::Manifest(digest) => link.map(|_| digest.clone()),
@@ -308,16 +311,10 @@ fn report_losers(site: &Replication) {
             continue;
         };
         let is_immutable = site.content.tags.is_immutable(&repository, &tag);
-        let restorable_until = (!is_immutable).then_some(loser.until);
         let conflict = Conflict {
-            repository,
-            tag,
-            kept: kept.clone(),
-            other: Some(loser.digest.clone()),
             at: record.written.unwrap_or_else(now),
-            waits: false,
-            is_reverted: false,
-            restorable_until,
+            restorable_until: (!is_immutable).then_some(loser.until),
+            ..Conflict::new(&repository, &tag, kept, Some(&loser.digest))
         };
         site.status.update(peer, |status| {
             let is_listed =
@@ -361,19 +358,9 @@ fn report_loss(
     );
     if let Some((tag, winner)) = key.tag().zip(winner) {
         let losers = site.records.get(name, key).losers;
-        let conflict = Conflict {
-            repository: name.clone(),
-            tag: tag.clone(),
-            kept: winner.clone(),
-            other: Some(loser.clone()),
-            at: now(),
-            waits: false,
-            is_reverted: false,
-            restorable_until: losers
-                .iter()
-                .find(|it| it.digest == *loser && !is_immutable)
-                .map(|it| it.until),
-        };
+        let kept = losers.iter().find(|it| it.digest == *loser);
+        let mut conflict = Conflict::new(name, tag, winner, Some(loser));
+        conflict.restorable_until = kept.filter(|_| !is_immutable).map(|it| it.until);
         site.status.update(peer, |it| it.add_conflict(conflict));
     }
 }

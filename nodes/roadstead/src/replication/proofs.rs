@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_mirror::ImageName;
-use roadstead_replication::{Arrival, Peer, Report, WantedImage, arrival};
+use roadstead_replication::{Arrival, Fetched, Peer, Report, WantedImage, arrival, loss_record};
 use roadstead_storage_driver::{Driver, MemoryDriver};
 use roadstead_util::{Backoff, counted};
 use serde_json::json;
@@ -60,9 +60,24 @@ pub(super) async fn verify(config: &Config, only: Option<&str>) -> Result<Outcom
     let mut reports = Vec::new();
     for peer in &peers {
         progress::step(&format!("comparing with {}", peer.name));
-        reports.push(roadstead_replication::verify(peer, &store).await);
+        let report = roadstead_replication::verify(peer, &store).await;
+        if let Err(error) = Box::pin(save_loss(config, &*store, &report)).await {
+            log::warn(&format!("the status will not show this result: {error}"));
+        }
+        reports.push(report);
     }
     Ok(outcome(&reports, PROBLEM))
+}
+
+/// The leader knows of no loss that came after a copy. Only a complete comparison takes one back.
+async fn save_loss(config: &Config, store: &dyn Driver, report: &Report) -> Result<()> {
+    let record = loss_record(&report.peer)?;
+    let saved = record.load_lenient(store).await?.flatten();
+    if saved != report.loss && (report.is_complete() || report.loss.is_some()) {
+        let writable = open_for_request(config).await?;
+        record.save(&*writable, &report.loss).await?;
+    }
+    Ok(())
 }
 
 /// `if_different` is the exit code of a complete comparison that has found differences.
@@ -83,37 +98,41 @@ fn outcome(reports: &[Report], if_different: u8) -> Outcome {
 
 /// From the first peer that has the image.
 pub(super) async fn fetch(config: &Config, image: &ImageName, limit: Duration) -> Result<Outcome> {
+    let deadline = (!limit.is_zero()).then(|| Instant::now() + limit);
     let (peers, store) = (peers(config, None)?, open_for_request(config).await?);
     let mut failure = None;
     for peer in &peers {
         progress::step(&format!("fetching {image} from {}", peer.name));
-        let (fetched, left) =
-            match Box::pin(roadstead_replication::fetch(peer, &store, image, limit)).await {
-                Ok(Some(outcome)) => outcome,
-                other => {
-                    failure = other
-                        .err()
-                        .map(|it| format!("peer {}: {it}", peer.name))
-                        .or(failure);
-                    continue;
-                }
-            };
-        let count = counted(fetched, "tag or manifest", "tags and manifests");
-        let mut lines: Vec<String> = left.iter().map(ToString::to_string).collect();
-        lines.push(match left.len() {
-            0 => format!("{image} is whole here; fetched {count} from {}", peer.name),
-            _ => format!("fetched {count} from {}. No tag is replaced, and `roadstead replication status` shows the copies that go on", peer.name),
-        });
-        return Ok(Outcome {
-            text: lines.join("\n"),
-            json: json!({"peer": peer.name, "fetched": fetched, "differences": left}),
-            code: if left.is_empty() { 0 } else { PROBLEM },
-        });
+        match Box::pin(roadstead_replication::fetch(peer, &store, image, deadline)).await {
+            Ok(Some(fetched)) => return Ok(outcome_of_fetch(image, &fetched)),
+            Ok(None) => {}
+            Err(error) => failure = Some(format!("peer {}: {error}", peer.name)),
+        }
     }
     bail!(failure.unwrap_or_else(|| format!(
         "no peer has {image}, or no pull rule selects it; write its name at this site, with the rule's prefix \
          (`roadstead replication preview` lists the names)"
     )))
+}
+
+fn outcome_of_fetch(image: &ImageName, fetched: &Fetched) -> Outcome {
+    let count = counted(fetched.count, "tag or manifest", "tags and manifests");
+    let (peer, left) = (&fetched.peer, &fetched.differences);
+    let mut lines: Vec<String> = left.iter().map(ToString::to_string).collect();
+    lines.extend(fetched.failures.iter().map(|it| format!("error: {it}")));
+    let is_whole = lines.is_empty();
+    let note = |it| format!("note: {it} is blocked at the peer, and was left out");
+    lines.extend(fetched.blocked.iter().map(note));
+    lines.push(if is_whole {
+        format!("{image} is whole here; fetched {count} from {peer}")
+    } else {
+        format!("fetched {count} from {peer}. No tag is replaced, and `roadstead replication status` shows the copies that go on")
+    });
+    Outcome {
+        text: lines.join("\n"),
+        json: json!(fetched),
+        code: if is_whole { 0 } else { PROBLEM },
+    }
 }
 
 pub(super) async fn wait(config: &Config, image: &WantedImage, limit: Duration) -> Result<Outcome> {

@@ -30,7 +30,7 @@ async fn watch(settings: ReplicationSettings, store: Arc<dyn Driver>, metrics: M
     let mut status = SiteStatus::default();
     loop {
         // While the storage fails, the last status ages. The storage's own checks report the failure.
-        let loading = tokio::time::timeout(INTERVAL, SiteStatus::load(&settings, &*store));
+        let loading = tokio::time::timeout(INTERVAL, SiteStatus::saved(&settings, &*store));
         if let Ok(Ok(loaded)) = loading.await {
             status = loaded;
         }
@@ -49,7 +49,7 @@ fn figures(peer: &PeerReport, running: Duration) -> PeerFigures {
         lag_seconds: peer.lag_seconds.unwrap_or(running.as_secs()),
         expected_lag_seconds: peer.expected_lag_seconds,
         backlog: peer.status.backlog,
-        failing: peer.status.failing,
+        failing: peer.status.failing + u64::from(peer.status.loss.is_some()),
         recent_conflicts: peer.recent_conflicts,
         waiting_conflicts: peer.waiting_conflicts,
         held_deletions: peer.status.held_deletions,

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use roadstead_tests::containerd::Containerd;
 use roadstead_tests::image::layout;
-use roadstead_tests::{Content, Docker, Family, Network, Options, Podman, Registry, Run, scratch};
+use roadstead_tests::{
+    Content, Docker, Document, Family, Network, Options, Podman, Registry, Run, scratch,
+};
 use serde_json::{Value, json};
 
 use super::{SignedImage, assert_fails, export, file_of, import, registry, results, small};
@@ -175,10 +177,11 @@ fn containerd_podman_and_docker_load_an_export_and_one_platform_returns() {
     source.repository("team/app").push("v2", &single);
     let [ours, theirs] =
         ["ours.tar", "theirs.tar"].map(|it| home.path().join(it).display().to_string());
+    let selected = format!("team/app:v1@{},team/app:v2", index.root().digest);
     export(
         &source.config(),
         Path::new(&ours),
-        &["--repositories", "team/app"],
+        &["--repositories", &selected],
     )
     .ok();
     let (docker, podman) = (Docker::start(), Podman::new());
@@ -197,7 +200,10 @@ fn containerd_podman_and_docker_load_an_export_and_one_platform_returns() {
     let host = network.join();
     let (containerd, name) = (Containerd::on(&host), "docker.io/team/app:v1");
     containerd.ctr(&["images", "import", "--all-platforms", "--no-unpack", &ours]);
-    assert_eq!(containerd.digest(name), index.root().digest.to_string());
+    let digest = index.root().digest.to_string();
+    for name in [name, &format!("docker.io/team/app@{digest}")] {
+        assert_eq!(containerd.digest(name), digest);
+    }
     let pinned = format!("docker.io/team/pinned@{}", single.root().digest);
     containerd.ctr(&["images", "tag", "docker.io/team/app:v2", &pinned]);
     containerd.ctr(&[
@@ -216,4 +222,79 @@ fn containerd_podman_and_docker_load_an_export_and_one_platform_returns() {
     target
         .repository("team/pinned")
         .assert_serves(single.root().digest.as_str(), &single);
+}
+
+#[test]
+fn the_list_of_docker_25_corrects_a_manifest_with_no_or_reordered_layers() {
+    let (target, home) = (registry(), scratch());
+    let (path, image) = (home.path(), small(7440).layers(2).build());
+    layout::write(path, "unused", &image);
+    let files = image
+        .blobs()
+        .iter()
+        .map(|it| format!("blobs/sha256/{}", it.digest.hex()));
+    let files: Vec<_> = files.collect();
+    let list = json!([{"Config": files[0], "RepoTags": ["app:v1"], "Layers": files[1..]}]);
+    std::fs::write(path.join("manifest.json"), list.to_string()).unwrap();
+    let mut manifest: Value = serde_json::from_slice(&image.root().bytes).unwrap();
+    let right = manifest["layers"].take();
+    for (tag, layers) in [
+        ("none", Value::Null),
+        ("reordered", json!([right[1], right[0]])),
+        ("right", right.clone()),
+    ] {
+        manifest["layers"] = layers;
+        manifest["annotations"] = json!({"kept": "yes"});
+        let saved = Document::new(
+            "application/vnd.oci.image.manifest.v1+json",
+            manifest.to_string(),
+        );
+        std::fs::write(file_of(path, &saved), &saved.bytes).unwrap();
+        let index = json!({"manifests": [saved.descriptor()]});
+        std::fs::write(path.join("index.json"), index.to_string()).unwrap();
+        import(&target.config(), path, &["--to", &format!("app:{tag}")]).ok();
+        let stored = target.repository("app").manifest(tag).json();
+        assert_eq!(stored["layers"], right, "{tag}");
+        assert_eq!(stored == manifest, tag == "right");
+    }
+}
+
+#[test]
+fn an_image_that_podman_saved_by_digest_warns_of_its_new_one() {
+    let (target, home, podman) = (registry(), scratch(), Podman::new());
+    let image = small(7441).family(Family::Docker).build();
+    target.repository("app").push("v1", &image);
+    let name = format!(
+        "{}/app@{}",
+        target.url().trim_start_matches("http://"),
+        image.root().digest
+    );
+    podman.run(&["pull", "--tls-verify=false", &name]);
+    for format in ["oci-archive", "docker-archive"] {
+        let file = home.path().join(format);
+        podman.run(&[
+            "save",
+            "--format",
+            format,
+            "--output",
+            file.to_str().unwrap(),
+            &name,
+        ]);
+        let warned = import(&target.config(), &file, &["--to", "copy"])
+            .ok()
+            .stderr;
+        assert!(warned.contains("has a new digest"), "{format}: {warned}");
+    }
+}
+
+#[test]
+fn a_file_may_be_packed_twice() {
+    let (target, home) = (registry(), scratch());
+    let path = home.path().join("layout");
+    layout::write(&path, "app:v1", &small(7442).build());
+    Run::new("tar")
+        .args(["-cf", "../a.tar", ".", "index.json"])
+        .dir(&path)
+        .ok();
+    import(&target.config(), &home.path().join("a.tar"), &[]).ok();
 }

@@ -93,7 +93,7 @@ impl Site {
                 State::found(image, writer, now, Some(earlier))
             }
             Some(image) => match self.origin {
-                Origin::Unknown => State::found(image, writer, now, Some(earlier)),
+                Origin::Unknown => State::suspect(image, writer, now, Some(earlier)),
                 Origin::Backup => {
                     self.link.shows = 1;
                     State::restored(image, writer, now)

@@ -143,14 +143,8 @@ pub(super) async fn assign(
                     tag,
                     digest: digest.clone(),
                 };
-                if is_selected
-                    && let Some(present) = source.present_platforms(&name, digest).await?
-                {
-                    observer.warning(&format!(
-                        "{} has only some of its platforms in the layout, so its digest becomes {present}; to keep {digest}, export all platforms, or allow partial indexes with validation.manifests.indexes.platforms",
-                        root.name_in(&name)
-                    ));
-                    root.digest = present;
+                if is_selected {
+                    settle_digest(source, entry, (&name, &mut root), observer).await?;
                 }
                 assigned.push((name, root, is_selected));
             }
@@ -178,6 +172,27 @@ pub(super) async fn assign(
         }
     }
     Ok(all)
+}
+
+/// Reduces an index to its present platforms. Warns of each digest that changes, since deployments may name it.
+async fn settle_digest(
+    source: &LayoutSource<'_>,
+    entry: &IndexEntry,
+    (name, root): (&Name, &mut Root),
+    observer: &mut dyn Observer,
+) -> Result<(), ArchiveError> {
+    let (image, digest) = (root.name_in(name), &entry.digest);
+    if let Some(present) = source.present_platforms(name, digest).await? {
+        observer.warning(&format!(
+            "{image} has only some of its platforms in the layout, so its digest becomes {present}; to keep {digest}, export all platforms, or allow partial indexes with validation.manifests.indexes.platforms"
+        ));
+        root.digest = present;
+    } else if source.layout.has_lost_digest(entry, root.tag.is_some()) {
+        observer.warning(&format!(
+            "{image} has a new digest, since the archive lacks the original manifest; to keep the digest, save the image with skopeo copy --all --preserve-digests"
+        ));
+    }
+    Ok(())
 }
 
 async fn repositories(

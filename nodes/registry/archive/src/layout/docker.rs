@@ -3,7 +3,9 @@
 //! It lists a configuration and layers for each image, but has no manifest: so one is made, the same at each import. An export
 //! has that list, too.
 
-use roadstead_oci::{Algorithm, Descriptor, Digest, MediaType};
+use std::collections::HashMap;
+
+use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, MediaType, Shape};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -57,18 +59,51 @@ struct RootFs {
 }
 
 impl Layout {
+    fn docker_list(&self) -> Result<Option<Vec<SavedImage>>, ArchiveError> {
+        let Some(list) = self.files.find(LIST)? else {
+            return Ok(None);
+        };
+        serde_json::from_slice(&list.whole(JSON_LIMIT)?).or_else(|error| {
+            refuse(format!(
+                "{LIST} is not that of docker save ({error}); save the images again, with skopeo as oci:DIRECTORY:TAG"
+            ))
+        })
+    }
+
+    /// Early builds of Docker 25 write manifests without layers, or with another order. The list is right: docker loads by it.
+    pub(super) fn correct_docker_manifests(&mut self) -> Result<(), ArchiveError> {
+        let Ok(Some(images)) = self.docker_list() else {
+            return Ok(());
+        };
+        let images: HashMap<_, _> = images.iter().map(|it| (&it.config, it)).collect();
+        for at in 0..self.entries.len() {
+            if let Some(own) = self.as_saved(&self.entries[at].digest)
+                && let Some(listed) = images.get(&own.config)
+                && let (Some(layers), Some(all)) = (&own.layers, &listed.layers)
+                && layers != all
+                && layers.iter().all(|it| all.contains(it))
+            {
+                let manifest = self.manifest_of(listed)?;
+                self.entries[at].digest = self.add_manifest(&manifest);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` for an index, and for a manifest that the import will refuse.
+    fn as_saved(&self, digest: &Digest) -> Option<SavedImage> {
+        let bytes = self.blob(digest).ok()??.whole(JSON_LIMIT).ok()?;
+        let is_sound = Digest::of(digest.algorithm(), &bytes) == *digest;
+        match Manifest::parse(&bytes, None).ok()?.shape {
+            Shape::Image { config, layers } if is_sound => SavedImage::of(None, &config, &layers),
+            _ => None,
+        }
+    }
+
     /// Returns whether the layout is such an archive.
     pub(super) fn read_docker_archive(&mut self) -> Result<bool, ArchiveError> {
-        let Some(list) = self.files.find(LIST)? else {
+        let Some(images) = self.docker_list()? else {
             return Ok(false);
-        };
-        let images: Vec<SavedImage> = match serde_json::from_slice(&list.whole(JSON_LIMIT)?) {
-            Ok(images) => images,
-            Err(error) => {
-                return refuse(format!(
-                    "{LIST} is not that of docker save ({error}); save the images again, with skopeo as oci:DIRECTORY:TAG"
-                ));
-            }
         };
         for image in images {
             let manifest = self.manifest_of(&image)?;

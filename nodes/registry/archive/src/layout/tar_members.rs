@@ -61,6 +61,8 @@ impl TarMembers {
                     ));
                 }
                 EntryType::Regular => Member::File { start, size },
+                // GNU tar writes a file that it is given twice as a link to itself.
+                EntryType::Link if resolve("", &link).as_ref() == Some(&name) => continue,
                 EntryType::Link => Member::Link(resolve("", &link)),
                 EntryType::Symlink if link.starts_with('/') => Member::Link(None),
                 EntryType::Symlink => Member::Link(resolve(&format!("{name}/.."), &link)),

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::JournalEntry;
 use super::segments::{directory, hash, new_name, time_in};
-use super::{AT_ONCE, Journal};
+use super::{AT_ONCE, Activity, Journal};
 
 /// Bytes of a batch.
 const LIMIT: usize = 64 << 20;
@@ -120,6 +120,7 @@ impl Journal {
             let changes: Vec<_> = changes.collect();
             Self::save(store, &changes).await?;
         }
+        Activity::default().announce(store).await;
         Ok(())
     }
 

@@ -194,6 +194,9 @@ impl Journal {
                 let _or_elapsed = timeout(RETRY_PAUSE, queue.added.notified()).await;
                 continue;
             }
+            if self.replicates {
+                self.activity.announce(&*self.store).await;
+            }
             if queue.batches.fetch_add(1, Ordering::SeqCst) % BATCHES == BATCHES - 1 {
                 queue.compact_now.notify_one();
             }

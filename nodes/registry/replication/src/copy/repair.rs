@@ -59,24 +59,15 @@ impl PeerRepairs {
             let Some(remote) = name_at(&peer.settings, &peer.rules, local) else {
                 continue;
             };
-            let from = PeerRepository {
-                peer: Arc::clone(peer),
-                remote,
-                local: local.clone(),
-            };
+            let from = peer.repository(remote, local.clone());
             let copying = Box::pin(self.copy_from(&from, digest, is_blob));
-            let copied = match peer.unless_frozen(copying).await {
-                Ok(copied) => copied,
-                Err(frozen) => {
-                    failures.push(format!("peer {}: {frozen}", peer.name));
-                    continue;
-                }
+            let failure = match peer.unless_frozen(copying).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(CopyError::Registry(error))) => return Err(error.to_string()),
+                Ok(Err(error)) => error.to_string(),
+                Err(frozen) => frozen,
             };
-            match copied {
-                Ok(()) => return Ok(()),
-                Err(CopyError::Registry(error)) => return Err(error.to_string()),
-                Err(error) => failures.push(format!("peer {}: {error}", peer.name)),
-            }
+            failures.push(format!("peer {}: {failure}", peer.name));
         }
         if failures.is_empty() {
             return Err("no peer of the running registry has this repository".to_owned());

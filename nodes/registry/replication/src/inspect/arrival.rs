@@ -52,11 +52,13 @@ pub async fn arrival(peers: &[Arc<Peer>], store: &Arc<dyn Driver>, image: &Wante
         let Some(selection) = image.selected_by(peer) else {
             continue;
         };
-        if let Some(digest) = Box::pin(stored_in_outage(peer, store, &selection, &image)).await {
+        let listing = Listing::new(peer, store);
+        let stored = StoredImages::new(&listing, &selection, true);
+        if let Some(digest) = Box::pin(stored_in_outage(&stored, &image)).await {
             arrival = Arrival::Stored(digest);
             continue;
         }
-        match Box::pin(compare(peer, store, &selection, &image)).await {
+        match Box::pin(compare(&stored, &image)).await {
             Ok(Some(digest)) if matches!(image.reference, Reference::Digest(_)) => {
                 return Arrival::Arrived(digest);
             }
@@ -72,47 +74,32 @@ pub async fn arrival(peers: &[Arc<Peer>], store: &Arc<dyn Driver>, image: &Wante
 }
 
 /// The named digest, if that image is whole here while the peer does not respond.
-async fn stored_in_outage(
-    peer: &Peer,
-    store: &Arc<dyn Driver>,
-    selection: &Selection<'_>,
-    image: &WantedImage,
-) -> Option<Digest> {
+async fn stored_in_outage(stored: &StoredImages<'_>, image: &WantedImage) -> Option<Digest> {
     let Reference::Digest(digest) = &image.reference else {
         return None;
     };
-    let listing = Listing::new(peer, store);
-    let stored = StoredImages::new(&listing, selection, store, true);
+    let (listing, selection) = (stored.listing, stored.selection);
     let wanted = ListedImage::new(image.tag.clone(), digest);
-    require(&stored, wanted).await.ok()?;
+    stored.require(wanted).await.ok()?;
     let asking = listing.resolve(&selection.remote, &image.reference);
     let answer = timeout(PATIENCE, asking).await;
     matches!(answer, Err(_) | Ok(Err(PullError::Unavailable(_)))).then(|| digest.clone())
 }
 
 /// `None` if the peer lacks the image. The error is a failure, or the first difference.
-async fn compare(
-    peer: &Peer,
-    store: &Arc<dyn Driver>,
-    selection: &Selection<'_>,
-    image: &WantedImage,
-) -> Result<Option<Digest>, String> {
-    let listing = Listing::new(peer, store);
+async fn compare(stored: &StoredImages<'_>, image: &WantedImage) -> Result<Option<Digest>, String> {
+    let (listing, selection) = (stored.listing, stored.selection);
     let resolved = listing.resolve(&selection.remote, &image.reference).await;
     let Some(resolved) = resolved.map_err(|error| error.to_string())? else {
         return Ok(None);
     };
-    let stored = StoredImages::new(&listing, selection, store, true);
-    require(
-        &stored,
-        ListedImage::new(image.tag.clone(), &resolved.digest),
-    )
-    .await?;
+    let wanted = ListedImage::new(image.tag.clone(), &resolved.digest);
+    stored.require(wanted).await?;
     let listed = listing.repository(selection).await?;
-    let records = Records::new(Arc::clone(store));
+    let records = Records::new(Arc::clone(listing.store));
     for attached in listed.attachments(&resolved.digest).await? {
         let key = attached.key();
-        let Err(difference) = require(&stored, attached).await else {
+        let Err(difference) = stored.require(attached).await else {
             continue;
         };
         // A referrer that was deleted here never arrives. The tag of a signature may have new content at the peer.
@@ -121,13 +108,8 @@ async fn compare(
             return Err(difference);
         }
     }
-    peer.require_other_site().await?;
+    listing.peer.require_other_site().await?;
     Ok(Some(resolved.digest))
-}
-
-async fn require(stored: &StoredImages<'_>, image: ListedImage) -> Result<(), String> {
-    let difference = stored.look_up(image).await?;
-    difference.map_or(Ok(()), |difference| Err(difference.to_string()))
 }
 
 impl WantedImage {

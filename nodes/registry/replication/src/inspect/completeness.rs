@@ -1,25 +1,27 @@
 //! Whether the storage has an image of the peer, with all that a client pulls.
 
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
-use roadstead_content::{ManifestReader, RegistryError, link_digest};
-use roadstead_oci::{Child, Descriptor, Digest, Manifest, Reference};
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_content::{RegistryError, link_digest};
+use roadstead_oci::{Child, Descriptor, Digest, Manifest, Tag};
+use roadstead_repository::read_tags;
+use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::walk_children_first;
 
 use super::report::{Difference, DifferenceKind};
 use crate::listing::{ListedImage, Listing};
+use crate::record::Key;
 use crate::rules::Selection;
+
+/// Images that are looked up in the storage at a time.
+const AT_ONCE: usize = 16;
 
 /// The images of one repository at this site.
 pub(super) struct StoredImages<'a> {
-    listing: &'a Listing<'a>,
-    selection: &'a Selection<'a>,
-    pub(super) store: &'a dyn Driver,
-    reader: ManifestReader,
+    pub(super) listing: &'a Listing<'a>,
+    pub(super) selection: &'a Selection<'a>,
     checks_parts: bool,
     /// Images share most of their layers.
     sound_blobs: Mutex<HashSet<(Digest, u64)>>,
@@ -29,34 +31,59 @@ impl<'a> StoredImages<'a> {
     pub(super) fn new(
         listing: &'a Listing<'a>,
         selection: &'a Selection<'a>,
-        store: &'a Arc<dyn Driver>,
         checks_parts: bool,
     ) -> Self {
         Self {
             listing,
             selection,
-            store: &**store,
-            reader: ManifestReader::uncached(Arc::clone(store)),
             checks_parts,
             sound_blobs: Mutex::default(),
         }
     }
 
-    /// The [`difference`](Self::difference) of a single image.
-    pub(super) async fn look_up(&self, image: ListedImage) -> Result<Option<Difference>, String> {
-        let tagged = match &image.tag {
-            Some(tag) => {
-                self.link(&layout::tag_current(&self.selection.local, tag))
-                    .await
+    pub(super) async fn tags(&self) -> Result<HashMap<Tag, Digest>, String> {
+        let name = &self.selection.local;
+        let tags = read_tags(&**self.listing.store, name).await;
+        let tags = tags.map_err(|it| format!("could not read the tags of {name} here: {it}"))?;
+        let tags = tags.into_iter().filter_map(|it| it.tag().zip(it.target));
+        Ok(tags.collect())
+    }
+
+    /// `here` has the [tags](Self::tags).
+    pub(super) async fn differences(
+        &self,
+        images: Vec<ListedImage>,
+        here: &HashMap<Tag, Digest>,
+        failures: &mut Vec<String>,
+    ) -> Vec<Difference> {
+        let checks = stream::iter(images).map(|image| {
+            let tagged = image.tag.as_ref().and_then(|tag| here.get(tag));
+            self.difference(image, tagged)
+        });
+        let (mut checks, mut found) = (checks.buffer_unordered(AT_ONCE), Vec::new());
+        while let Some(checked) = checks.next().await {
+            match checked {
+                // A feed may still have a manifest that the peer has lost.
+                Ok(Some(it)) if it.key.tag().is_none() && self.peer_lacks(&it.digest).await => {}
+                Ok(difference) => found.extend(difference),
+                Err(failure) => failures.push(failure),
             }
-            None => Ok(None),
-        };
-        let tagged = tagged.map_err(|error| format!("could not read the tag here: {error}"))?;
-        self.difference(image, tagged.as_ref()).await
+        }
+        found.sort_by(|a, b| a.image.cmp(&b.image));
+        found.dedup();
+        found
+    }
+
+    /// Fails with the difference of a single image.
+    pub(super) async fn require(&self, image: ListedImage) -> Result<(), String> {
+        let link = self.link(&image.key().link(&self.selection.local)).await;
+        let link = link.map_err(|error| format!("could not read the tag here: {error}"))?;
+        let difference = self.difference(image, link.as_ref()).await?;
+        difference.map_or(Ok(()), |it| Err(it.to_string()))
     }
 
     /// `tagged` is the image that its tag has here.
-    pub(super) async fn difference(
+    async fn difference(
         &self,
         image: ListedImage,
         tagged: Option<&Digest>,
@@ -103,10 +130,12 @@ impl<'a> StoredImages<'a> {
         &self,
         digest: Digest,
     ) -> Result<(Option<Digest>, Vec<Digest>), RegistryError> {
-        let parsed =
-            self.reader.peek(&digest).await?.and_then(|content| {
-                Manifest::parse(&content.bytes, Some(&content.media_type())).ok()
-            });
+        let parsed = self
+            .listing
+            .reader
+            .peek(&digest)
+            .await?
+            .and_then(|content| Manifest::parse(&content.bytes, Some(&content.media_type())).ok());
         let Some(manifest) = parsed else {
             return Ok((Some(digest), Vec::new()));
         };
@@ -134,9 +163,9 @@ impl<'a> StoredImages<'a> {
         Ok((None, manifests))
     }
 
-    pub(super) async fn peer_lacks(&self, manifest: &Digest) -> bool {
-        let (remote, reference) = (&self.selection.remote, Reference::Digest(manifest.clone()));
-        matches!(self.listing.resolve(remote, &reference).await, Ok(None))
+    async fn peer_lacks(&self, manifest: &Digest) -> bool {
+        let (remote, key) = (&self.selection.remote, Key::Manifest(manifest.clone()));
+        matches!(self.listing.served(remote, &key).await, Ok(None))
     }
 
     async fn links_manifest(&self, digest: &Digest) -> Result<bool, RegistryError> {
@@ -153,10 +182,8 @@ impl<'a> StoredImages<'a> {
         let Some(stored) = self.link(&link).await? else {
             return Ok(false);
         };
-        let found = self
-            .store
-            .stat_optional(&layout::blob_data(&stored))
-            .await?;
+        let data = layout::blob_data(&stored);
+        let found = self.listing.store.stat_optional(&data).await?;
         let is_sound = found.is_some_and(|found| found.size == blob.size);
         if is_sound {
             self.sound_blobs.lock().insert(key);
@@ -165,6 +192,6 @@ impl<'a> StoredImages<'a> {
     }
 
     async fn link(&self, link: &StorePath) -> Result<Option<Digest>, RegistryError> {
-        link_digest(link, self.store.get(link, layout::LINK_LIMIT).await)
+        link_digest(link, self.listing.store.get(link, layout::LINK_LIMIT).await)
     }
 }

@@ -1,5 +1,6 @@
 //! The result of a comparison with a peer.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use roadstead_oci::{Digest, Name};
@@ -8,7 +9,7 @@ use serde::Serialize;
 
 use crate::record::Key;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
     pub peer: String,
     pub repositories: Vec<RepositoryReport>,
@@ -16,6 +17,11 @@ pub struct Report {
     pub failures: Vec<String>,
     /// The peer has no feed, so its images without a tag are unknown.
     pub listed_only: bool,
+    /// The first images that the peer blocks. They are no difference.
+    pub blocked: BTreeSet<String>,
+    /// For the status.
+    #[serde(skip)]
+    pub loss: Option<String>,
     /// The text also has the repositories without a remark or a prefix.
     #[serde(skip)]
     pub(super) lists_all: bool,
@@ -107,6 +113,9 @@ impl fmt::Display for Report {
                 self.peer
             )?;
         }
+        for image in &self.blocked {
+            writeln!(f, "note: {image} is blocked at the peer, and was left out")?;
+        }
         for failure in &self.failures {
             writeln!(f, "error: {failure}")?;
         }
@@ -148,6 +157,12 @@ impl fmt::Display for RepositoryReport {
             write!(f, "; {removed} removed here by retention")?;
         }
         Ok(())
+    }
+}
+
+impl Difference {
+    pub(super) fn is_other_image(&self) -> bool {
+        matches!(self.kind, DifferenceKind::Different { .. })
     }
 }
 

@@ -2,17 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{ActivityWatch, RegistryError};
 use roadstead_oci::{Digest, Reference};
 use roadstead_storage_driver::StorePath;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::inbox::{Inbox, Offer, Offered};
 use crate::listing::{ListedImage, ListedRepository, Listing};
-use crate::peer::PeerRepository;
 use crate::record::ImageKey;
 use crate::rules::Selection;
 use crate::status::SourceKind;
@@ -23,7 +21,7 @@ use crate::writer::ReplicationWriter;
 /// Each look lists one directory of the storage.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// While nothing is wanted, since buckets charge for listings. Only reads at other nodes wait this long.
+/// While nothing is wanted, since buckets charge for requests. Only reads at other nodes wait this long.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A failed look-up at the peer is repeated after this time.
@@ -39,6 +37,7 @@ enum Wait {
 pub(super) async fn follow(writer: &ReplicationWriter, inbox: &Inbox) {
     let mut waits = HashMap::new();
     let mut added = inbox.site.read_through.wanted.added.subscribe();
+    let (store, mut watch) = (&*writer.backend().store, ActivityWatch::default());
     loop {
         sleep(INTERVAL).await;
         waits.retain(|_, wait| match wait {
@@ -48,8 +47,12 @@ pub(super) async fn follow(writer: &ReplicationWriter, inbox: &Inbox) {
         if let Err(error) = Box::pin(examine(writer, inbox, &mut waits)).await {
             tracing::warn!(%error, "replication: could not read or remove the digests that were read through, and keeps trying");
             sleep(RETRY_PAUSE).await;
-        } else if waits.is_empty() {
-            let _idle = tokio::time::timeout(IDLE_INTERVAL, added.changed()).await;
+            continue;
+        }
+        let mut is_idle = waits.is_empty();
+        while is_idle {
+            is_idle = timeout(IDLE_INTERVAL, added.changed()).await.is_err()
+                && !watch.is_due(store, ActivityWatch::ROUTINE).await;
         }
     }
 }
@@ -112,18 +115,9 @@ impl WantedCopy<'_> {
             return Ok(vec![missing]);
         }
         let (name, mut missing) = (&self.selection.local, Vec::new());
-        if self
-            .writer
-            .backend()
-            .linked_manifest(name, digest)
-            .await?
-            .is_some()
-        {
-            let from = PeerRepository {
-                peer: Arc::clone(&self.inbox.peer),
-                remote: self.selection.remote.clone(),
-                local: name.clone(),
-            };
+        if self.inbox.site.has_manifest(name, digest).await? {
+            let remote = self.selection.remote.clone();
+            let from = self.inbox.peer.repository(remote, name.clone());
             if let Err(error) = self.inbox.site.copier.parts(&from, digest).await {
                 tracing::warn!(peer = %from.peer.name, repository = %name, %digest, %error, "replication: could not copy the missing parts of a stored image");
             }
@@ -139,13 +133,8 @@ impl WantedCopy<'_> {
     async fn offer(&self, listed: ListedImage) -> Result<Option<ImageKey>, RegistryError> {
         let (inbox, Selection { local, remote, .. }) = (self.inbox, self.selection);
         let key = listed.key();
-        if self
-            .writer
-            .backend()
-            .read_link(&key.link(local))
-            .await?
-            .is_some()
-        {
+        let image = (local.clone(), key.clone());
+        if self.writer.read_link(&image).await?.is_some() {
             return Ok(None);
         }
         let reference = Reference::Digest(listed.digest.clone());
@@ -156,24 +145,17 @@ impl WantedCopy<'_> {
         }
         // A client may just have deleted the link.
         Box::pin(self.writer.record_pending()).await?;
-        let source = inbox
-            .site
-            .status
-            .peer(&inbox.peer.name)
-            .unwrap_or_default()
-            .source;
         let change = match (inbox.site.records.get(local, &key).state.target, listed.tag) {
             (Target::Deleted, _) => return Ok(None),
             (_, None) => Offered::Wanted(listed.image),
             // A feed has every tag, with its version.
             (Target::Lost, Some(_))
-                if source != SourceKind::Feed && listed.digest != listed.image =>
+                if inbox.source() != SourceKind::Feed && listed.digest != listed.image =>
             {
                 Offered::Listed(listed.digest)
             }
             (_, Some(_)) => return Ok(None),
         };
-        let image = (local.clone(), key.clone());
         if !inbox.queue.lock().is_copying(&image) {
             let remote = remote.clone();
             inbox.queue.lock().remove(&image);

@@ -113,3 +113,9 @@ fn the_lists_are_bounded_and_keep_conflicts_that_wait() {
     status.image_settled("a:v0");
     assert_eq!(status.failures[0].image, "a:v1");
 }
+
+impl StatusBoard {
+    pub(crate) fn peer(&self, peer: &str) -> Option<PeerStatus> {
+        self.update(peer, |status| status.clone())
+    }
+}

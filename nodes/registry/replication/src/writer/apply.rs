@@ -172,11 +172,7 @@ impl ReplicationWriter {
         if key.tag().is_some() || !image.was_here {
             inbox.report(|status| status.copied_images += 1);
         }
-        let children = image.manifest.children().into_iter();
-        for digest in children
-            .map(|it| &it.descriptor().digest)
-            .chain([&image.digest])
-        {
+        for digest in image.digests() {
             inbox.queue.lock().admit_referrers(name, digest, None);
         }
         inbox.finish(work, None);
@@ -259,11 +255,7 @@ impl Step<'_> {
 
     /// The manifests of an image that has arrived are no longer removed. As in any conflict, its push beats their deletion.
     fn revive(&mut self, name: &Name, image: &CopiedImage) {
-        let children = image.manifest.children().into_iter();
-        for digest in children
-            .map(|it| &it.descriptor().digest)
-            .chain([&image.digest])
-        {
+        for digest in image.digests() {
             let manifest = (name.clone(), Key::Manifest(digest.clone()));
             let (record, target) = (self.get(&manifest), Target::Image(digest.clone()));
             match record.state.target {
@@ -332,14 +324,9 @@ fn report_kept(inbox: &Inbox, work: &Work, record: &Record, waits: bool) {
             tracing::warn!(%peer, %image, "replication: the tag changed here and at a peer at the same time, and this site's push wins");
         }
         status.add_conflict(Conflict {
-            repository: name.clone(),
-            tag: tag.clone(),
-            kept: kept.clone(),
-            other: other.cloned(),
-            at: now(),
             waits,
             is_reverted,
-            restorable_until: None,
+            ..Conflict::new(name, tag, kept, other)
         });
     });
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use roadstead_content::{RegistryError, hold_periods};
+use roadstead_content::{ActivityWatch, RegistryError, hold_periods};
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{ManifestKey, PullTimes};
 use roadstead_tag_rules::subject_of;
@@ -20,6 +20,8 @@ use crate::wanted;
 pub(crate) struct Reviewed {
     /// Those that this process had saved. A single registry lists the stored ones only after a change.
     own: Arc<PullTimes>,
+    /// For the saves of other nodes.
+    watch: ActivityWatch,
     pulls: PullTimes,
     serial: u64,
 }
@@ -28,7 +30,10 @@ impl ReplicationWriter {
     /// Reviews the repositories whose records have changed, or all of them after new pulls.
     pub(crate) async fn review(&self, last: &mut Reviewed) -> Result<(), RegistryError> {
         let (backend, own) = (self.backend(), self.site.content.pulls.saved());
-        let may_differ = !backend.lease.is_unlimited() || !Arc::ptr_eq(&own, &last.own);
+        let mut watch = std::mem::take(&mut last.watch);
+        let is_node = !backend.lease.is_unlimited();
+        let may_differ = !Arc::ptr_eq(&own, &last.own)
+            || (is_node && watch.is_due(&*backend.store, ActivityWatch::ROUTINE).await);
         if may_differ && !last.pulls.is_current(&*backend.store).await? {
             let in_use = hold_periods(&backend.config).in_use;
             (last.pulls, last.serial) = (PullTimes::load(&*backend.store, in_use).await?, 0);
@@ -44,7 +49,7 @@ impl ReplicationWriter {
         for name in names {
             self.review_repository(&name, &last.pulls).await?;
         }
-        (last.own, last.serial) = (own, serial);
+        (last.own, last.watch, last.serial) = (own, watch, serial);
         Ok(())
     }
 
@@ -79,16 +84,10 @@ impl ReplicationWriter {
                     || record.kept.values().any(|it| time < *it)
             }
             Key::Manifest(digest) => {
-                record
-                    .subject
-                    .iter()
-                    .chain([digest])
-                    .any(|it| here.contains(it))
-                    || record
-                        .parts
-                        .iter()
-                        .chain([digest])
-                        .any(|it| use_of(it).is_in_use(time))
+                let is_in_use = |it| use_of(it).is_in_use(time);
+                let mut images = record.subject.iter().chain([digest]);
+                images.any(|it| here.contains(it))
+                    || record.parts.iter().chain([digest]).any(is_in_use)
             }
         });
         let images: Vec<ImageKey> = removed.into_iter().map(|it| it.0).collect();
@@ -133,11 +132,8 @@ impl ReplicationWriter {
             for key in absent {
                 if let Key::Manifest(digest) = key {
                     let file = wanted::file(&inbox.peer.name, name, digest)?;
-                    self.site
-                        .read_through
-                        .wanted
-                        .add(&self.backend().store, file)
-                        .await;
+                    let wanted = &self.site.read_through.wanted;
+                    wanted.add(self.backend(), file).await;
                 } else {
                     inbox.compare_again.notify_one();
                 }

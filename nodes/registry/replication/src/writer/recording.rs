@@ -21,13 +21,14 @@ type Actions<'a> = Vec<(&'a Action, Timestamp)>;
 type Loss = (String, Option<Digest>, Digest);
 
 impl ReplicationWriter {
-    /// Records all pending changes, carries out the commands among them, and compacts their batches.
-    pub(crate) async fn record_pending(&self) -> Result<(), RegistryError> {
+    /// Records all pending changes, carries out the commands among them, and compacts their batches. Returns
+    /// `false` if batches remain.
+    pub(crate) async fn record_pending(&self) -> Result<bool, RegistryError> {
         let _recording = self.recording.lock().await;
         loop {
             let files = self.site.journal.batches(None).await?;
             if files.is_empty() {
-                return Ok(());
+                return Ok(true);
             }
             self.record_changes(&files).await?;
             for (file, pending) in &files {
@@ -48,8 +49,9 @@ impl ReplicationWriter {
                 }
             }
             let is_last = files.len() < Journal::PAGE;
-            if !Box::pin(self.site.journal.compact(files)).await? || is_last {
-                return Ok(());
+            let is_compacted = Box::pin(self.site.journal.compact(files)).await?;
+            if !is_compacted || is_last {
+                return Ok(is_compacted);
             }
         }
     }
@@ -84,12 +86,10 @@ impl ReplicationWriter {
         for (image, (peer, winner, loser)) in losses {
             report_loss(&self.site, &peer, image, winner.as_ref(), &loser);
         }
-        for (inbox, image) in self
-            .inboxes
-            .iter()
-            .flat_map(|it| changed.keys().map(move |key| (it, key)))
-        {
-            inbox.reconsider(image);
+        for inbox in &self.inboxes {
+            for image in changed.keys() {
+                inbox.reconsider(image);
+            }
         }
         Ok(())
     }
@@ -187,27 +187,11 @@ impl Step<'_> {
         let record = self.get(&manifest);
         if record.state.target != Target::Deleted {
             // Retention has just read them. The use of an unreadable one keeps only itself.
-            let tree = self
-                .writer
-                .site
-                .content
-                .manifests
-                .reader
-                .tree(&digest)
-                .await;
-            let parts = tree
-                .into_iter()
-                .flatten()
-                .filter(|it| *it != digest)
-                .take(PARTS)
-                .collect();
-            self.set(
-                &manifest,
-                Record {
-                    parts,
-                    ..record.without_link(Target::Removed)
-                },
-            );
+            let reader = &self.writer.site.content.manifests.reader;
+            let tree = reader.tree(&digest).await.into_iter().flatten();
+            let mut record = record.without_link(Target::Removed);
+            record.parts = tree.filter(|it| *it != digest).take(PARTS).collect();
+            self.set(&manifest, record);
         }
     }
 
@@ -220,12 +204,7 @@ impl Step<'_> {
         at: Timestamp,
     ) -> Result<Option<Loss>, RegistryError> {
         let (writer, mut record) = (self.writer, self.get(image));
-        if writer
-            .backend()
-            .linked_manifest(&image.0, digest)
-            .await?
-            .is_none()
-        {
+        if !writer.site.has_manifest(&image.0, digest).await? {
             return Ok(None);
         }
         self.add_manifest(image, digest, at.0);

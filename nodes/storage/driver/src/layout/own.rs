@@ -151,5 +151,9 @@ pub const REPLICATION_ANSWERS: StorePath = StorePath::literal("/roadstead/replic
 pub const REPLICATION_WANTED: StorePath = StorePath::literal("/roadstead/replication/wanted");
 /// Blobs that clients have deleted, and that are not read through from a peer.
 pub const DELETED_BLOBS: StorePath = StorePath::literal("/roadstead/replication/deleted-blobs");
+/// In a bucket: changes when there may be new batches, wanted digests or pull times.
+pub const REPLICATION_ACTIVITY: StorePath = StorePath::literal("/roadstead/replication/activity");
+/// For each peer, the loss that the last `replication verify` has found.
+pub const REPLICATION_LOSSES: StorePath = StorePath::literal("/roadstead/replication/losses");
 /// The lag, failures and conflicts of each peer.
 pub const REPLICATION_STATUS: StorePath = StorePath::literal("/roadstead/replication/status");

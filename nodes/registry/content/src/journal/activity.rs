@@ -1,0 +1,98 @@
+//! The activity file spares an idle site the listings of its bucket, which cost far more than reads. A process that has
+//! left work for replication gives the file a new content, and the others list only after they have seen that.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::layout::own::REPLICATION_ACTIVITY;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// One write also stands for the work of this time after it: some buckets limit the writes to one object.
+const COVERS: Duration = Duration::from_secs(5);
+
+/// Bytes of the file.
+const LIMIT: usize = 64;
+
+/// Writes the file. Has the start of its last write.
+#[derive(Debug, Default)]
+pub struct Activity(Mutex<Option<Instant>>);
+
+impl Activity {
+    /// Call it after the work is stored. After a failure, a routine listing finds the work.
+    pub async fn announce(&self, store: &dyn Driver) {
+        if lists_freely(store) || self.0.lock().is_some_and(|it| it.elapsed() < COVERS) {
+            return;
+        }
+        let (began, content) = (Instant::now(), Uuid::new_v4().to_string());
+        match store.put_one(&REPLICATION_ACTIVITY, content.into()).await {
+            Ok(()) => *self.0.lock() = Some(began),
+            Err(error) => tracing::debug!(%error, "replication: could not announce a change"),
+        }
+    }
+}
+
+/// Tells one reader when to list. The default is due: a reader starts from it again if work remains.
+#[derive(Debug, Clone, Default)]
+pub struct ActivityWatch {
+    /// The content of the file, and when it was first read.
+    seen: Option<(Option<Bytes>, Instant)>,
+    /// The last listing, if it came after all the work that this content stands for.
+    listed: Option<Instant>,
+}
+
+impl ActivityWatch {
+    /// The usual interval of listings without an announcement.
+    pub const ROUTINE: Duration = Duration::from_mins(15);
+
+    /// Whether the caller has to list now: after an announcement, and each `routine`.
+    pub async fn is_due(&mut self, store: &dyn Driver, routine: Duration) -> bool {
+        if lists_freely(store) {
+            return true;
+        }
+        let Ok(content) = store.get_lenient(&REPLICATION_ACTIVITY, LIMIT).await else {
+            *self = Self::default();
+            return true;
+        };
+        match &self.seen {
+            Some((known, since)) if *known == content => {
+                if self.listed.is_some_and(|it| it.elapsed() < routine) {
+                    return false;
+                }
+                self.listed = (since.elapsed() > COVERS * 2).then(Instant::now);
+            }
+            _ => (self.seen, self.listed) = (Some((content, Instant::now())), None),
+        }
+        true
+    }
+}
+
+fn lists_freely(store: &dyn Driver) -> bool {
+    store.name() == "filesystem"
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_storage_driver::MemoryDriver;
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_listing_follows_each_announcement_also_one_that_writes_nothing() {
+        let (store, activity) = (MemoryDriver::new(), Activity::default());
+        let mut watch = ActivityWatch::default();
+        let mut is_due = async || watch.is_due(&store, ActivityWatch::ROUTINE).await;
+        for _ in 0..2 {
+            activity.announce(&store).await;
+            assert!(is_due().await && is_due().await);
+            activity.announce(&store).await;
+            advance(COVERS * 10).await;
+            assert!(is_due().await && !is_due().await);
+        }
+        advance(ActivityWatch::ROUTINE).await;
+        assert!(is_due().await && !is_due().await);
+    }
+}
