@@ -10,6 +10,7 @@ use roadstead_metadata_client::SealedRecords;
 use tokio::time::timeout;
 
 use crate::Gateway;
+use crate::health::ask;
 use crate::upstream_node::{NodeState, UpstreamNode};
 
 /// All nodes read the same file, but one may have lost its storage.
@@ -35,13 +36,9 @@ impl Gateway {
 
     async fn acme_state_of(&self, node: &UpstreamNode) -> Option<SealedRecords> {
         let request = Request::get(format!("{}v2/", self.options.config.http.prefix))
-            .header(header::HOST, node.name())
-            .header(header::USER_AGENT, roadstead_http_server::GATEWAY_AGENT)
             .header(header::ACCEPT, ACME_STATE_TYPE)
             .header(GATEWAY_REPORT, self.pool.report()?);
-        let request = request.body(Body::empty()).ok()?;
-        let mut sender = self.pool.connector.connect(node, None).await.ok()?;
-        let response = sender.send(request).await.ok()?;
+        let response = ask(&self.pool.connector, node, request).await.ok()?;
         if response.headers().get(header::CONTENT_TYPE)? != ACME_STATE_TYPE {
             return None;
         }

@@ -6,95 +6,69 @@
 use axum::body::Body;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use roadstead_admission::{
-    Arrival, CLIENT, Client, Credential, IDENTIFY, Permit, REFUSED, Refusal, RequestKind,
+    Arrival, CLIENT, Client, IDENTIFY, Permit, REFUSED, Refusal, RequestKind,
 };
 
-use crate::Gateway;
 use crate::call::GatewayCall;
 use crate::responses;
 use crate::route::RouteKind;
 
-/// The credential by which the client of a request is known.
-#[derive(Debug)]
-pub(crate) struct Identity {
-    credential: Option<Credential>,
+/// Sets the client of the call, or asks the node to name it.
+pub(crate) fn identify(call: &mut GatewayCall) {
+    let (known, address) = (&call.gateway.credentials, call.origin.client);
+    let mut credential = known.credential(call.headers.get_all(header::AUTHORIZATION));
+    if credential.is_none() && !call.route.is_api {
+        // The session of the web UI.
+        credential = known.credential(call.headers.get_all(header::COOKIE));
+    }
+    let client = match credential {
+        Some(credential) => known.client(credential, address),
+        None if is_probe(call) || is_ping(call) || is_token_request(call) => None,
+        None => Some(Client::anonymous(address)),
+    };
+    if let Some(client) = client {
+        call.client = client;
+    } else {
+        call.headers.insert(IDENTIFY, HeaderValue::from_static("1"));
+    }
+    call.credential = credential;
 }
 
-impl Identity {
-    /// Sets the client of the call, or asks the node to name it.
-    pub(crate) fn of(gateway: &Gateway, call: &mut GatewayCall) -> Self {
-        let (known, address) = (&gateway.credentials, call.origin.client);
-        let mut credential = known.credential(call.headers.get_all(header::AUTHORIZATION));
-        if credential.is_none() && !call.route.is_api {
-            // The session of the web UI.
-            credential = known.credential(call.headers.get_all(header::COOKIE));
-        }
-        let client = match credential {
-            Some(credential) => known.client(credential, address),
-            None if is_probe(call) || is_ping(call) || is_token_request(call) => None,
-            None => Some(Client::anonymous(address)),
-        };
-        if let Some(client) = client {
-            call.client = client;
-        } else {
-            call.headers.insert(IDENTIFY, HeaderValue::from_static("1"));
-        }
-        Self { credential }
+/// Learns from the response. Returns the client to whose share the request has to move.
+pub(crate) fn verified_by(call: &GatewayCall, response: &mut Response<Body>) -> Option<Client> {
+    let (named, status) = (response.headers_mut().remove(CLIENT), response.status());
+    if let Some(credential) = call.credential
+        && status == StatusCode::UNAUTHORIZED
+    {
+        call.gateway.credentials.forget(credential);
+        return None;
     }
-
-    /// Learns from the response. Returns the client to whose share the request has to move.
-    pub(crate) fn verified_by(
-        &self,
-        gateway: &Gateway,
-        call: &GatewayCall,
-        response: &mut Response<Body>,
-    ) -> Option<Client> {
-        let (named, status) = (response.headers_mut().remove(CLIENT), response.status());
-        if let Some(credential) = self
-            .credential
-            .filter(|_| status == StatusCode::UNAUTHORIZED)
-        {
-            gateway.credentials.forget(credential);
-            return None;
-        }
-        if !call.client.is_unverified() || is_token_request(call) {
-            return None;
-        }
-        let Some(named) = named else {
-            // Another kind of registry in `gateway.upstreams` names no client.
-            return (status.as_u16() < 400).then(|| Client::anonymous(call.origin.client));
-        };
-        let client = Client::from_header(&named, call.origin.client);
-        if let Some(credential) = self.credential {
-            gateway.credentials.learn(credential, &client);
-        }
-        (!response.headers().contains_key(REFUSED)).then_some(client)
+    if !call.client.is_unverified() || is_token_request(call) {
+        return None;
     }
+    let Some(named) = named else {
+        // Another kind of registry in `gateway.upstreams` names no client.
+        return (status.as_u16() < 400).then(|| Client::anonymous(call.origin.client));
+    };
+    let client = Client::from_header(&named, call.origin.client);
+    if let Some(credential) = call.credential {
+        call.gateway.credentials.learn(credential, &client);
+    }
+    (!response.headers().contains_key(REFUSED)).then_some(client)
 }
 
 /// Waits until the request may be answered.
-pub(crate) async fn enter(
-    gateway: &Gateway,
-    call: &GatewayCall,
-    client: &Client,
-) -> Result<Permit, Response<Body>> {
-    let admitted = gateway
-        .admission
-        .admit(&arrival(gateway, call, client))
-        .await;
+pub(crate) async fn enter(call: &GatewayCall, client: &Client) -> Result<Permit, Response<Body>> {
+    let admitted = call.gateway.admission.admit(&arrival(call, client)).await;
     admitted.map_err(|refusal| {
         if refusal == Refusal::Overload {
-            gateway.telemetry.metrics.shed();
+            call.gateway.telemetry.metrics.shed();
         }
         responses::refused(refusal, is_blob(call))
     })
 }
 
-pub(crate) fn arrival<'a>(
-    gateway: &Gateway,
-    call: &'a GatewayCall,
-    client: &'a Client,
-) -> Arrival<'a> {
+pub(crate) fn arrival<'a>(call: &'a GatewayCall, client: &'a Client) -> Arrival<'a> {
     // Lists are the nodes' work, and they share it out.
     let kind = if is_probe(call) {
         RequestKind::HealthCheck
@@ -105,13 +79,13 @@ pub(crate) fn arrival<'a>(
     } else {
         RequestKind::Other
     };
-    let limits = gateway.options.settings.limits;
+    let limits = call.gateway.options.settings.limits;
     Arrival {
         client,
         address: call.origin.client,
         kind,
         handle: &call.handle,
-        capacity: limits.requests.min(gateway.pool.capacity()),
+        capacity: limits.requests.min(call.gateway.pool.capacity()),
     }
 }
 

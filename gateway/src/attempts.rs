@@ -32,7 +32,7 @@ const NO_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 #[derive(Debug)]
 pub(crate) struct Attempts<'c> {
-    gateway: Arc<Gateway>,
+    gateway: &'c Gateway,
     call: &'c GatewayCall,
     criteria: NodeCriteria,
     tried: Vec<Arc<UpstreamNode>>,
@@ -58,20 +58,20 @@ struct AttemptRecord {
 }
 
 impl<'c> Attempts<'c> {
-    pub(crate) fn of(gateway: &Arc<Gateway>, call: &'c GatewayCall) -> Self {
+    pub(crate) fn of(call: &'c GatewayCall) -> Self {
         let mut record = AttemptRecord::default();
         if call.stats.tries.load(Ordering::Relaxed) == 0 {
             record.deadline = call.failed_here.clone().unwrap_or_default();
             record.deadline.queued_for(call.started_at.elapsed());
         }
         Self {
-            gateway: Arc::clone(gateway),
+            gateway: &call.gateway,
             call,
             criteria: NodeCriteria {
                 writes: call.writes(),
                 session: call.route.session.clone(),
             },
-            tried: Vec::from_iter(gateway.pool.own()),
+            tried: Vec::from_iter(call.gateway.pool.own()),
             failed: 0,
             is_repeatable: true,
             record: Mutex::new(record),
@@ -198,13 +198,15 @@ impl<'c> Attempts<'c> {
     }
 
     /// Gives the node its share of the budget, and records the use that it made of it.
-    async fn send(
+    /// No `async fn`, whose future would hold the request twice.
+    fn send(
         &self,
         selected: SelectedNode,
-        request: Request<Body>,
+        mut request: Request<Body>,
         timeout: Duration,
-    ) -> Result<Response<UpstreamBody>, UpstreamError> {
-        let (pool, mut request) = (&self.gateway.pool, self.with_receipt(request));
+    ) -> impl Future<Output = Result<Response<UpstreamBody>, UpstreamError>> {
+        let pool = &self.gateway.pool;
+        self.add_receipt(&mut request);
         let may_hand_over = self.is_repeatable
             && self.failed < self.gateway.options.settings.retries.tries
             && pool.has_alternative(&self.criteria, &self.tried);
@@ -215,19 +217,20 @@ impl<'c> Attempts<'c> {
             record.deadline.share(may_hand_over)
         };
         share.write(request.headers_mut());
-        let (node, began) = (Arc::clone(selected.node()), Instant::now());
-        let mut sent = exchange(&pool.connector, selected, request, self.call, timeout).await;
-        match &mut sent {
-            Ok(response) => self.record_response(node, response, began),
-            Err(error) if matches!(error.cause, ErrorCause::TimedOut) => {
-                self.record_timeout(&node, timeout);
+        let (node, mut request) = (Arc::clone(selected.node()), Some(request));
+        async move {
+            let began = Instant::now();
+            let mut sent = exchange(selected, &mut request, self.call, began, timeout).await;
+            match &mut sent {
+                Ok(response) => self.record_response(node, response, began),
+                Err(ErrorCause::TimedOut) => self.record_timeout(&node, timeout),
+                Err(ErrorCause::Busy(_)) => self.record.lock().failing.push(node),
+                Err(_lost_node) => {}
             }
-            Err(error) if matches!(error.cause, ErrorCause::Busy(_)) => {
-                self.record.lock().failing.push(node);
-            }
-            Err(_lost_node) => {}
+            sent.map_err(|_logged| UpstreamError {
+                unsent: request.map(Box::new),
+            })
         }
-        sent
     }
 
     fn record_timeout(&self, node: &UpstreamNode, timeout: Duration) {
@@ -293,7 +296,7 @@ impl<'c> Attempts<'c> {
     }
 
     /// Adds a receipt of the request's arrival time to a repeated request: the credential may have expired since.
-    fn with_receipt(&self, mut request: Request<Body>) -> Request<Body> {
+    fn add_receipt(&self, request: &mut Request<Body>) {
         let receipts = self.gateway.options.receipts.as_ref();
         if let Some(receipts) = receipts.filter(|_| self.call.stats.is_tried_again()) {
             let target = request.uri().path_and_query();
@@ -302,11 +305,10 @@ impl<'c> Attempts<'c> {
                 target: target.map_or("/", http::uri::PathAndQuery::as_str),
                 headers: request.headers(),
             };
-            let now = roadstead_util::system_clock()();
+            let now = (self.gateway.clock)();
             let receipt = receipts.write(received, self.call.received_at, now);
             request.headers_mut().extend(receipt);
         }
-        request
     }
 }
 

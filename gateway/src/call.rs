@@ -1,8 +1,7 @@
 //! A request to the gateway, parsed once.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use axum::body::Body;
@@ -12,26 +11,25 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
-use roadstead_admission::Client;
+use roadstead_admission::{Client, Credential, Permit};
 use roadstead_http_server::body::{Body as Incoming, BodyError};
-use roadstead_http_server::{
-    ClientClosed, ClientOrigin, ConnectionInfo, RequestHandle, is_trusted_peer,
-};
+use roadstead_http_server::{ClientOrigin, ConnectionInfo, RequestHandle, is_trusted_peer};
 use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
+use crate::Gateway;
 use crate::deadline::CallDeadline;
 use crate::headers;
-use crate::options::GatewayOptions;
 use crate::route::ProxyRoute;
 use crate::upstream_node::UpstreamNode;
 
 /// The maximum length of a request id from a proxy.
 const LONGEST_ID: usize = 128;
 
-/// A request without its body.
+/// A request without its body. It lives until the last byte of the response, and is then [recorded](crate::access_record).
 #[derive(Debug)]
 pub(crate) struct GatewayCall {
+    pub(crate) gateway: Arc<Gateway>,
     pub(crate) method: Method,
     /// Path and query as received.
     pub(crate) target: PathAndQuery,
@@ -43,14 +41,19 @@ pub(crate) struct GatewayCall {
     pub(crate) origin: ClientOrigin,
     /// As far as it is known before a node answers.
     pub(crate) client: Client,
+    /// The credential by which the client is known.
+    pub(crate) credential: Option<Credential>,
     pub(crate) connection: ConnectionInfo,
     pub(crate) handle: RequestHandle,
-    closed: Option<ClientClosed>,
+    /// The request's slot.
+    pub(crate) permit: Mutex<Option<Permit>>,
     /// When the request's head arrived.
     pub(crate) received_at: SystemTime,
     /// The same, for durations.
     pub(crate) started_at: Instant,
-    pub(crate) stats: Arc<UpstreamCallStats>,
+    pub(crate) stats: UpstreamCallStats,
+    /// Apart from the call, since an unwanted body is read on after the response.
+    pub(crate) body: Option<Arc<BodyStats>>,
     /// The announced length of the body; `None` if it is unknown.
     pub(crate) length: Option<u64>,
     /// Whether the client waits for `100 Continue`.
@@ -67,6 +70,13 @@ pub(crate) struct UpstreamCallStats {
     pub(crate) tries: AtomicU32,
     /// Bytes received from, or sent to, a second node.
     pub(crate) resumed: AtomicU64,
+    /// 0 for the rest of a download that the node in this process records.
+    pub(crate) status: AtomicU16,
+    pub(crate) written: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct BodyStats {
     pub(crate) received: AtomicU64,
     client_aborted: AtomicBool,
 }
@@ -82,11 +92,6 @@ impl UpstreamCallStats {
         self.tries.load(Ordering::Relaxed) > 1
     }
 
-    /// Whether the client's body ended early.
-    pub(crate) fn client_aborted(&self) -> bool {
-        self.client_aborted.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn resumed(&self, bytes: u64) {
         self.resumed.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -95,34 +100,30 @@ impl UpstreamCallStats {
 impl GatewayCall {
     /// Also returns the body, if there is one.
     pub(crate) fn parse(
-        options: &GatewayOptions,
+        gateway: &Arc<Gateway>,
         request: Request<Body>,
     ) -> (Self, Option<Incoming>) {
+        let config = &gateway.options.config;
         let (mut parts, body) = request.into_parts();
-        let target = parts.uri.path_and_query().cloned();
-        let route = ProxyRoute::of(
-            &parts.method,
-            &options.config.http.prefix,
-            parts.uri.path(),
-            parts.uri.query(),
-        );
-        let peer = parts.extensions.get::<ConnectionInfo>();
-        let connection = peer.copied().unwrap_or_default();
+        let (path, query) = (parts.uri.path(), parts.uri.query());
+        let route = ProxyRoute::of(&parts.method, &config.http.prefix, path, query);
+        let handle: RequestHandle = parts.extensions.remove().unwrap_or_default();
+        let connection = handle.connection();
         let host = host(&parts);
         let host_text = host.as_ref().and_then(|host| host.to_str().ok());
-        let trusted = &options.config.proxies.trusted;
+        let trusted = &config.proxies.trusted;
         let origin = ClientOrigin::of(&parts.headers, host_text, connection, trusted);
         let given =
             given_id(&parts.headers).filter(|_| is_trusted_peer(connection.address, trusted));
         let mut buffer = Uuid::encode_buffer();
-        let id = match &given {
-            Some(given) => given.as_bytes(),
-            None => new_id(&mut buffer),
-        };
+        let id = given.as_ref().and_then(|it| it.to_str().ok());
+        let id = id.unwrap_or_else(|| new_id(&mut buffer));
         let length = length(&parts.headers, &body);
         let expects_continue = expects_continue(&parts.headers);
         let id = headers::for_node(&mut parts.headers, host.as_ref(), &origin, id);
+        let target = parts.uri.into_parts().path_and_query;
         let call = Self {
+            gateway: Arc::clone(gateway),
             target: target.unwrap_or_else(|| PathAndQuery::from_static("/")),
             method: parts.method,
             version: parts.version,
@@ -132,16 +133,18 @@ impl GatewayCall {
             client: Client::unverified(origin.client),
             origin,
             connection,
-            handle: parts.extensions.remove().unwrap_or_default(),
-            closed: parts.extensions.remove(),
-            received_at: roadstead_util::system_clock()(),
+            handle,
+            permit: Mutex::default(),
+            credential: None,
+            received_at: (gateway.clock)(),
             started_at: Instant::now(),
-            stats: Arc::default(),
+            stats: UpstreamCallStats::default(),
+            body: (length != Some(0)).then(Arc::default),
             length,
             expects_continue,
             failed_here: parts.extensions.remove(),
         };
-        let body = call.has_body().then(|| call.incoming(options, body));
+        let body = call.body.as_ref().map(|stats| call.incoming(stats, body));
         (call, body)
     }
 
@@ -153,8 +156,8 @@ impl GatewayCall {
         self.target.path()
     }
 
-    fn incoming(&self, options: &GatewayOptions, body: Body) -> Incoming {
-        let (stats, on_error) = (Arc::clone(&self.stats), Arc::clone(&self.stats));
+    fn incoming(&self, stats: &Arc<BodyStats>, body: Body) -> Incoming {
+        let (stats, on_error) = (Arc::clone(stats), Arc::clone(stats));
         let is_sending = !self.expects_continue;
         Incoming::new(
             self.handle.watch(
@@ -168,19 +171,20 @@ impl GatewayCall {
                         BodyError::Aborted
                     }),
             ),
-            options.config.limits.body_idle,
+            self.gateway.options.config.limits.body_idle,
             is_sending,
         )
     }
 
     /// Whether the client has closed its side of the connection: it has left, or may have.
     pub(crate) fn has_closed(&self) -> bool {
-        let closed = self.closed.as_ref();
-        closed.is_some_and(|closed| closed.0.load(Ordering::Relaxed))
+        self.handle.closed().load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_body(&self) -> bool {
-        self.length != Some(0)
+    /// Whether the client's body ended early.
+    pub(crate) fn client_aborted(&self) -> bool {
+        let body = self.body.as_ref();
+        body.is_some_and(|it| it.client_aborted.load(Ordering::Relaxed))
     }
 
     pub(crate) fn writes(&self) -> bool {
@@ -189,13 +193,13 @@ impl GatewayCall {
 
     /// The client's address, with its port if no proxy is in between.
     pub(crate) fn write_remote(&self, out: &mut String) {
-        let _infallible = match (self.connection.address, self.origin.client) {
+        match (self.connection.address, self.origin.client) {
             (Some(address), Some(client)) if address.ip().to_canonical() == client => {
-                write!(out, "{address}")
+                out.push_str(self.handle.peer_text());
             }
-            (_, Some(client)) => write!(out, "{client}"),
-            (_, None) => Ok(()),
-        };
+            (_, Some(client)) => headers::push_ip(out, client),
+            (_, None) => {}
+        }
     }
 }
 
@@ -207,9 +211,9 @@ fn given_id(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Not secret, only unique: the system's random generator would cost a system call per request.
-fn new_id(buffer: &mut [u8]) -> &[u8] {
+fn new_id(buffer: &mut [u8]) -> &str {
     let id = Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid();
-    id.hyphenated().encode_lower(buffer).as_bytes()
+    id.hyphenated().encode_lower(buffer)
 }
 
 fn host(parts: &Parts) -> Option<HeaderValue> {

@@ -155,7 +155,7 @@ impl UpstreamConnector {
         let is_narrow = stream.class.is_narrow;
         let stream = TokioIo::new(stream);
         let mut memory = BUFFERS.for_connection();
-        if self.http2 {
+        let sender = if self.http2 {
             // The library cannot change a window later.
             let (window, frame) = if !is_narrow && memory.resize_if_plenty(WINDOW as usize) {
                 (WINDOW, FRAME)
@@ -171,17 +171,21 @@ impl UpstreamConnector {
                 .map_err(io::Error::other)?;
             tokio::spawn(watched(connection, memory));
             let scheme = self.tls.as_ref().map_or(Scheme::HTTP, |_| Scheme::HTTPS);
-            let sender = RequestSender::Http2(sender, scheme);
-            return Ok(UpstreamConnection { sender, is_narrow });
-        }
-        let (sender, connection) = http1::Builder::new()
-            .max_buf_size(BUFFER)
-            .handshake(stream)
-            .await
-            .map_err(io::Error::other)?;
-        tokio::spawn(watched(connection, memory));
-        let sender = RequestSender::Http1(sender);
-        Ok(UpstreamConnection { sender, is_narrow })
+            RequestSender::Http2(sender, scheme)
+        } else {
+            let (sender, connection) = http1::Builder::new()
+                .max_buf_size(BUFFER)
+                .handshake(stream)
+                .await
+                .map_err(io::Error::other)?;
+            tokio::spawn(watched(connection, memory));
+            RequestSender::Http1(sender)
+        };
+        Ok(UpstreamConnection {
+            sender,
+            timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
+            is_narrow,
+        })
     }
 }
 

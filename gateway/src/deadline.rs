@@ -5,9 +5,9 @@ use std::time::Duration;
 use roadstead_http_server::{
     AttemptBudget, AttemptTurn, REQUEST_DEADLINE, SHORTEST_DEADLINE, StorageFailure,
 };
+use roadstead_util::millis;
 
-/// The first of two nodes leaves the second the time for one attempt at the store.
-const FIRST_SHARE: Duration = Duration::from_secs(15);
+const FIRST_SHARE: Duration = AttemptBudget::FIRST.deadline;
 
 /// The longest wait for admission. A request that is older at its first attempt was sending its body.
 const LONGEST_QUEUE: Duration = Duration::from_secs(10);
@@ -26,9 +26,9 @@ pub(crate) struct CallDeadline {
 }
 
 impl CallDeadline {
-    /// Records the time before the first attempt.
+    /// Records the time before the first attempt, in whole milliseconds: most requests then have the same share.
     pub(crate) fn queued_for(&mut self, time: Duration) {
-        self.spend(time.min(LONGEST_QUEUE));
+        self.spend(Duration::from_millis(millis(time)).min(LONGEST_QUEUE));
     }
 
     /// The share of the next attempt. `may_hand_over`: another node could follow it.

@@ -6,6 +6,7 @@ mod resume_plan;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,7 +16,6 @@ use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 
-use crate::Gateway;
 use crate::call::GatewayCall;
 use crate::exchange::UpstreamBody;
 use crate::replay::ForwardResult;
@@ -39,11 +39,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(27);
 const LAST_CHANCE: Duration = Duration::from_secs(5);
 
 /// The response for the client. That of a blob is resumed on another node if one fails.
-pub(crate) fn proxied(
-    gateway: &Arc<Gateway>,
-    call: &Arc<GatewayCall>,
-    result: ForwardResult,
-) -> Response<Body> {
+pub(crate) fn proxied(call: &Arc<GatewayCall>, result: ForwardResult) -> Response<Body> {
     let response = match result {
         Ok(response) => response,
         Err(own) => return own,
@@ -56,7 +52,7 @@ pub(crate) fn proxied(
             plan,
             length: body.size_hint(),
             state: DownloadPhase::Reading(body),
-            gateway: Arc::clone(gateway),
+            written: 0,
             call: Arc::clone(call),
             silence: None,
         })
@@ -65,7 +61,6 @@ pub(crate) fn proxied(
 
 /// The rest of a blob whose beginning the node in this process has sent.
 pub(crate) fn continued(
-    gateway: &Arc<Gateway>,
     call: Arc<GatewayCall>,
     resuming: Resumption,
     silent_since: Instant,
@@ -74,7 +69,7 @@ pub(crate) fn continued(
         plan: None,
         length: SizeHint::default(),
         state: DownloadPhase::Resuming(resuming),
-        gateway: Arc::clone(gateway),
+        written: 0,
         call,
         silence: Some(Silence {
             give_up_at: Some(silent_since + GIVE_UP_AFTER),
@@ -90,7 +85,7 @@ struct ProxiedBody {
     state: DownloadPhase,
     plan: Option<ResumePlan>,
     length: SizeHint,
-    gateway: Arc<Gateway>,
+    written: u64,
     call: Arc<GatewayCall>,
     /// `None` while data arrives.
     silence: Option<Silence>,
@@ -118,17 +113,6 @@ impl Silence {
     }
 }
 
-type Polled = Poll<Option<Result<Frame<Bytes>, DownloadError>>>;
-
-/// The result of reading from a node.
-enum ReadStep {
-    Deliver(Polled),
-    /// Bytes that the client already has.
-    Skipped,
-    /// The node failed, and the rest is needed from another one.
-    Failed,
-}
-
 enum DownloadPhase {
     Reading(UpstreamBody),
     /// Requests the rest from another node.
@@ -150,28 +134,16 @@ pub(crate) enum DownloadError {
 }
 
 impl ProxiedBody {
-    /// Handles the next frame of a node.
-    fn read(&mut self, frame: Option<Result<Frame<Bytes>, hyper::Error>>) -> ReadStep {
-        match frame {
-            Some(Ok(frame)) => {
-                let Some(plan) = &mut self.plan else {
-                    return ReadStep::Deliver(Poll::Ready(Some(Ok(frame))));
-                };
-                let frame = match frame.into_data() {
-                    Ok(data) => Frame::data(plan.skip_known(data)),
-                    Err(trailers) => trailers,
-                };
-                if frame.data_ref().is_some_and(Bytes::is_empty) {
-                    return ReadStep::Skipped;
-                }
-                ReadStep::Deliver(Poll::Ready(Some(Ok(frame))))
+    /// The part of a node's frame that the client does not have yet.
+    fn unsent(&mut self, mut frame: Frame<Bytes>) -> Option<Frame<Bytes>> {
+        self.silence = None;
+        if let Some(data) = frame.data_mut() {
+            if let Some(plan) = &mut self.plan {
+                plan.skip_known(data);
             }
-            None if self.plan.as_ref().is_none_or(ResumePlan::is_done) => {
-                self.state = DownloadPhase::Over;
-                ReadStep::Deliver(Poll::Ready(None))
-            }
-            None | Some(Err(_)) => ReadStep::Failed,
+            self.written += data.len() as u64;
         }
+        Some(frame).filter(|it| !it.data_ref().is_some_and(Bytes::is_empty))
     }
 
     /// Ready when a silent node has timed out or is down, and when the download's time is over.
@@ -192,7 +164,7 @@ impl ProxiedBody {
                 node.state() == NodeState::Down
                     || (node.penalties.is_degraded() && silent >= FAILING_IDLE)
             });
-            let idle = self.gateway.options.settings.timeouts.idle;
+            let idle = self.call.gateway.options.settings.timeouts.idle;
             if silent >= idle || (has_failed && self.plan.is_some()) {
                 return Poll::Ready(self.resume());
             }
@@ -222,9 +194,16 @@ impl ProxiedBody {
             node.suspect();
         }
         let plan = self.plan.take().ok_or(DownloadError::Aborted)?;
-        let resuming = plan.resume(Arc::clone(&self.gateway), Arc::clone(&self.call), node);
+        let resuming = plan.resume(Arc::clone(&self.call), node);
         self.state = DownloadPhase::Resuming(Box::pin(resuming));
         Ok(())
+    }
+}
+
+impl Drop for ProxiedBody {
+    fn drop(&mut self) {
+        let written = &self.call.stats.written;
+        written.store(self.written, Ordering::Relaxed);
     }
 }
 
@@ -240,16 +219,15 @@ impl http_body::Body for ProxiedBody {
             let step = match &mut self.state {
                 DownloadPhase::Over => return Poll::Ready(None),
                 DownloadPhase::Reading(body) => match Pin::new(body).poll_frame(context) {
-                    Poll::Ready(frame) => {
-                        if matches!(frame, Some(Ok(_))) {
-                            self.silence = None;
-                        }
-                        match self.read(frame) {
-                            ReadStep::Deliver(polled) => return polled,
-                            ReadStep::Skipped => Ok(()),
-                            ReadStep::Failed => self.resume(),
-                        }
+                    Poll::Ready(Some(Ok(frame))) => match self.unsent(frame) {
+                        Some(frame) => return Poll::Ready(Some(Ok(frame))),
+                        None => Ok(()),
+                    },
+                    Poll::Ready(None) if self.plan.as_ref().is_none_or(ResumePlan::is_done) => {
+                        self.state = DownloadPhase::Over;
+                        Ok(())
                     }
+                    Poll::Ready(None | Some(Err(_))) => self.resume(),
                     Poll::Pending => ready!(self.poll_silence(context)),
                 },
                 DownloadPhase::Resuming(resumed) => match resumed.as_mut().poll(context) {

@@ -11,14 +11,18 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use roadstead_admission::REFUSED;
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::call::GatewayCall;
-use crate::connector::{UpstreamConnection, UpstreamConnector};
+use crate::connector::UpstreamConnection;
 use crate::headers;
-use crate::upstream_node::{SelectedNode, UpstreamNode};
+use crate::upstream_node::{NodeState, SelectedNode, UpstreamNode};
 
 /// While a connection takes this long to open, the request looks for an idle one again.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(200);
+
+/// A waiting request notices its timeout, or that its node is down, this much later at most.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A refusal for overload or for a client's limit is the client's, and says nothing about the node's health.
 pub(crate) fn is_refusal<B>(response: &Response<B>) -> bool {
@@ -37,7 +41,6 @@ pub(crate) fn is_unavailable<B>(response: &Response<B>) -> bool {
 /// An attempt without a response.
 #[derive(Debug)]
 pub(crate) struct UpstreamError {
-    pub(crate) cause: ErrorCause,
     /// The request, if the node cannot have seen any of it.
     pub(crate) unsent: Option<Box<Request<Body>>>,
 }
@@ -62,35 +65,27 @@ pub(crate) enum ErrorCause {
 
 /// Sends a request to a node, and records failures of the node.
 pub(crate) async fn exchange(
-    connector: &UpstreamConnector,
     selected: SelectedNode,
-    request: Request<Body>,
+    unsent: &mut Option<Request<Body>>,
     call: &GatewayCall,
+    began: Instant,
     timeout: Duration,
-) -> Result<Response<UpstreamBody>, UpstreamError> {
-    let mut unsent = Some(request);
-    let node = std::sync::Arc::clone(selected.node());
-    let sent = tokio::select! {
-        biased;
-        sent = send(connector, &node, &mut unsent, call) => sent,
-        () = tokio::time::sleep(timeout) => Err(ErrorCause::TimedOut),
-        () = node.went_down() => Err(ErrorCause::WentDown),
-    };
-    match sent {
+) -> Result<Response<UpstreamBody>, ErrorCause> {
+    let node = selected.node();
+    match send(node, unsent, call, began, timeout).await {
         Ok((mut response, sender)) => {
             node.count_response();
             if !is_unavailable(&response) {
                 node.record_success();
             }
             headers::remove_hop_by_hop(response.headers_mut());
-            let is_reusable = !connector.is_for_one_client();
+            let is_reusable = !call.gateway.pool.connector.is_for_one_client();
             Ok(response.map(|incoming| UpstreamBody::new(incoming, selected, sender, is_reusable)))
         }
         Err(cause) => {
             tracing::info!(node = node.name(), why = %cause, cause = %roadstead_util::error_chain(&cause), "request to a node failed");
-            record_error(&node, call, &cause);
-            let unsent = unsent.map(Box::new);
-            Err(UpstreamError { cause, unsent })
+            record_error(node, call, &cause);
+            Err(cause)
         }
     }
 }
@@ -99,7 +94,7 @@ pub(crate) async fn exchange(
 fn record_error(node: &UpstreamNode, call: &GatewayCall, cause: &ErrorCause) {
     match cause {
         // A client that aborts its body also breaks the connection to the node.
-        _ if call.stats.client_aborted() => {}
+        _ if call.client_aborted() => {}
         ErrorCause::WentDown | ErrorCause::Busy(_) => {}
         ErrorCause::TimedOut | ErrorCause::Closed(_) => node.check_soon(),
         // A check connects in the same way, so it decides alone.
@@ -116,19 +111,30 @@ fn record_error(node: &UpstreamNode, call: &GatewayCall, cause: &ErrorCause) {
 
 /// The request stays in `unsent` as long as the node cannot have seen it.
 async fn send(
-    connector: &UpstreamConnector,
     node: &UpstreamNode,
     unsent: &mut Option<Request<Body>>,
     call: &GatewayCall,
+    began: Instant,
+    timeout: Duration,
 ) -> Result<(Response<Incoming>, UpstreamConnection), ErrorCause> {
     loop {
-        let (mut sender, is_reused) = if let Some(idle) = node.idle.take() {
+        let (mut sender, is_reused) = if let Some(idle) = node.idle.take(began) {
             (idle, true)
         } else {
-            let connecting = Box::pin(connect(connector, node, call));
-            Box::pin(node.connects.run(&call.client, connecting)).await?
+            let connecting = Box::pin(connect(node, call));
+            let mut timer = Box::pin(sleep(CHECK_INTERVAL));
+            tokio::select! {
+                biased;
+                connected = Box::pin(node.connects.run(&call.client, connecting)) => connected?,
+                cause = given_up(timer.as_mut(), node, began, timeout) => return Err(cause),
+            }
         };
-        let mut error = match sender.send(unsent.take().unwrap_or_default()).await {
+        let sent = tokio::select! {
+            biased;
+            sent = sender.sender.send(unsent.take().unwrap_or_default()) => sent,
+            cause = given_up(sender.timer.as_mut(), node, began, timeout) => return Err(cause),
+        };
+        let mut error = match sent {
             Ok(response) => return Ok((response, sender)),
             Err(error) => error,
         };
@@ -143,10 +149,29 @@ async fn send(
     }
 }
 
+/// Returns when the node is down, or the time is over. The timer runs on from one request of a connection to the next, so
+/// a quick request neither starts a timer nor registers with its node.
+async fn given_up(
+    mut timer: Pin<&mut Sleep>,
+    node: &UpstreamNode,
+    began: Instant,
+    timeout: Duration,
+) -> ErrorCause {
+    loop {
+        timer.as_mut().await;
+        if node.state() == NodeState::Down {
+            return ErrorCause::WentDown;
+        }
+        if began.elapsed() >= timeout {
+            return ErrorCause::TimedOut;
+        }
+        timer.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+    }
+}
+
 /// A new connection, or one that has become idle first, and whether it is the latter. A client's burst leaves those to
 /// the other clients.
 async fn connect(
-    connector: &UpstreamConnector,
     node: &UpstreamNode,
     call: &GatewayCall,
 ) -> Result<(UpstreamConnection, bool), ErrorCause> {
@@ -154,17 +179,17 @@ async fn connect(
     let idle = async {
         loop {
             if !node.connects.is_bursting(&call.client)
-                && let Some(idle) = node.idle.take()
+                && let Some(idle) = node.idle.take(Instant::now())
             {
                 return idle;
             }
-            tokio::time::sleep(LOOK_AGAIN_AFTER).await;
+            sleep(LOOK_AGAIN_AFTER).await;
         }
     };
     let connected = tokio::select! {
         biased;
         idle = idle => return Ok((idle, true)),
-        connected = connector.connect(node, call.connection.address) => connected,
+        connected = call.gateway.pool.connector.connect(node, call.connection.address) => connected,
     };
     match connected {
         Ok(new) => Ok((new, false)),
@@ -266,5 +291,27 @@ impl http_body::Body for UpstreamBody {
             || http_body::SizeHint::with_exact(0),
             http_body::Body::size_hint,
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::discovery::NodeInfo;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_a_suspect_node_but_not_for_one_that_is_down() {
+        let node = UpstreamNode::new(NodeInfo::at("a", 1));
+        let (mut timer, timeout) = (Box::pin(sleep(Duration::ZERO)), Duration::from_secs(30));
+        node.mark_up();
+        node.record_failure();
+        let began = Instant::now();
+        let cause = given_up(timer.as_mut(), &node, began, timeout).await;
+        assert!(matches!(cause, ErrorCause::TimedOut));
+        assert!(node.mark_down());
+        assert!(!node.mark_down(), "it is down already");
+        let cause = given_up(timer.as_mut(), &node, Instant::now(), timeout).await;
+        assert!(matches!(cause, ErrorCause::WentDown));
+        assert_eq!(began.elapsed().as_secs(), timeout.as_secs());
     }
 }

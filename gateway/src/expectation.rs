@@ -2,6 +2,7 @@
 //! node if the cluster enforces `auth`, or if a listed node has it, even while that node is down.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use http::StatusCode;
 use roadstead_config::ExpectedStatus;
@@ -12,7 +13,7 @@ use crate::upstream_node::{NodeState, UpstreamNode};
 /// Whether only protected nodes may get requests.
 pub(crate) fn requires_login(all: &[Arc<UpstreamNode>]) -> bool {
     let mut all = all.iter();
-    all.any(|node| node.is_protected() || node.expected() == Some(ExpectedStatus::Unauthorized))
+    all.any(|node| node.is_protected() || node.demands_login.load(Ordering::SeqCst))
 }
 
 /// Whether a node without `auth` has passed its last health check.

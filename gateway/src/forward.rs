@@ -1,23 +1,25 @@
 //! The path of a request through the gateway.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use roadstead_admission::{CLIENT, Client};
 use roadstead_http_server::body::{Body as Incoming, BodyError, CollectedBytes};
+use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_util::SMALL_BUFFER;
 
 use crate::Gateway;
-use crate::access_record::AccessRecord;
-use crate::admission::{self, Identity};
+use crate::admission;
 use crate::call::GatewayCall;
 use crate::download;
 use crate::headers::REQUEST_ID;
 use crate::health::OWN_VIA;
-use crate::replay::{pass_on, replay};
+use crate::replay::{pass_on, replay, request};
 use crate::responses::{self, API_VERSION};
 use crate::route::RouteKind;
 use crate::upload;
@@ -25,32 +27,38 @@ use crate::upload;
 /// The maximum size of a body that is buffered to find its length.
 const MAX_BUFFERED_LIST: usize = 4 << 20;
 
-pub(crate) async fn answer(gateway: Arc<Gateway>, request: Request<Body>) -> Response<Body> {
+/// Parses the request at once, so that the future does not have to hold it.
+pub(crate) fn answer(
+    gateway: &Arc<Gateway>,
+    request: Request<Body>,
+) -> impl Future<Output = Response<Body>> + use<> {
     let names_its_host = roadstead_http_server::names_its_host(&request);
-    let (mut call, body) = GatewayCall::parse(&gateway.options, request);
-    let identity = Identity::of(&gateway, &mut call);
+    let (mut call, body) = GatewayCall::parse(gateway, request);
+    admission::identify(&mut call);
+    // Without a response, the client has closed the connection early.
+    call.stats.status = CLIENT_CLOSED.into();
     let call = Arc::new(call);
-    let mut access_record = AccessRecord::open(&gateway.telemetry, &call);
-    let mut response = if names_its_host {
-        respond(&gateway, &call, &identity, body, &mut access_record).await
-    } else {
-        responses::no_host()
-    };
-    add_headers(&call, &mut response);
-    if call.method == Method::HEAD {
-        response = responses::without_body(response);
+    async move {
+        let mut response = if names_its_host {
+            respond(&call, body).await
+        } else {
+            responses::no_host()
+        };
+        add_headers(&call, &mut response);
+        if call.method == Method::HEAD {
+            response = responses::without_body(response);
+        }
+        // A node's body corrects the length when it is dropped.
+        let (status, length) = (response.status().as_u16(), response.size_hint().lower());
+        call.stats.status.store(status, Ordering::Relaxed);
+        call.stats.written.store(length, Ordering::Relaxed);
+        response
     }
-    access_record.follow(response)
 }
 
-async fn respond(
-    gateway: &Arc<Gateway>,
-    call: &Arc<GatewayCall>,
-    identity: &Identity,
-    body: Option<Incoming>,
-    access_record: &mut AccessRecord,
-) -> Response<Body> {
-    let permit = match admission::enter(gateway, call, &call.client).await {
+async fn respond(call: &Arc<GatewayCall>, body: Option<Incoming>) -> Response<Body> {
+    let gateway = &*call.gateway;
+    let permit = match admission::enter(call, &call.client).await {
         Ok(permit) => permit,
         Err(refused) => return refused,
     };
@@ -84,23 +92,22 @@ async fn respond(
         _ => {}
     }
     gateway.retries.request();
-    let mut response = forward(gateway, call, body).await;
-    if let Some(client) = identity.verified_by(gateway, call, &mut response) {
-        let arrival = admission::arrival(gateway, call, &client);
+    let mut response = forward(call, body).await;
+    if let Some(client) = admission::verified_by(call, &mut response) {
+        let arrival = admission::arrival(call, &client);
         if let Some(permit) = gateway.admission.reassign(permit, &arrival) {
-            access_record.hold(permit);
+            *call.permit.lock() = Some(permit);
         } else {
-            response = Box::pin(in_turn(gateway, call, &client, response, access_record)).await;
+            response = Box::pin(in_turn(call, &client, response)).await;
         }
     } else {
-        access_record.hold(permit);
+        *call.permit.lock() = Some(permit);
     }
-    let has_unknown_length = http_body::Body::size_hint(response.body())
-        .exact()
-        .is_none();
     // The progress of a command must not wait for its end.
-    let is_progress = response.headers().contains_key("x-accel-buffering");
-    if call.version == Version::HTTP_10 && has_unknown_length && !is_progress {
+    if call.version == Version::HTTP_10
+        && response.size_hint().exact().is_none()
+        && !response.headers().contains_key("x-accel-buffering")
+    {
         Box::pin(with_content_length(response)).await
     } else {
         response
@@ -110,23 +117,21 @@ async fn respond(
 /// A request has turned out to be of a client that has to wait: fresh credentials gain nothing. A read is repeated in its
 /// turn, so that it holds no node meanwhile. A write has happened, and only its response waits.
 async fn in_turn(
-    gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
     client: &Client,
     response: Response<Body>,
-    access_record: &mut AccessRecord,
 ) -> Response<Body> {
     // A failed read has had its retries.
-    let is_final = call.writes() || call.has_body() || response.status().is_server_error();
+    let is_final = call.writes() || call.body.is_some() || response.status().is_server_error();
     let written = is_final.then_some(response);
-    match admission::enter(gateway, call, client).await {
-        Ok(permit) => access_record.hold(permit),
+    match admission::enter(call, client).await {
+        Ok(permit) => *call.permit.lock() = Some(permit),
         Err(refused) => return written.unwrap_or(refused),
     }
     if let Some(response) = written {
         return response;
     }
-    let mut response = forward(gateway, call, None).await;
+    let mut response = forward(call, None).await;
     response.headers_mut().remove(CLIENT);
     response
 }
@@ -151,42 +156,33 @@ async fn with_content_length(response: Response<Body>) -> Response<Body> {
 }
 
 /// Forwards the request to a node.
-async fn forward(
-    gateway: &Arc<Gateway>,
-    call: &Arc<GatewayCall>,
-    body: Option<Incoming>,
-) -> Response<Body> {
+async fn forward(call: &Arc<GatewayCall>, body: Option<Incoming>) -> Response<Body> {
     match body.filter(|_| call.route.kind != RouteKind::Blob) {
-        None => download::proxied(gateway, call, replay(gateway, call, None).await),
+        None => download::proxied(call, replay(call, || request(call, Body::empty())).await),
         // Boxed, so that the future of each request stays small: it is copied several times.
-        Some(body) => Box::pin(forward_with_body(gateway, call, body)).await,
+        Some(body) => Box::pin(forward_with_body(call, body)).await,
     }
 }
 
-async fn forward_with_body(
-    gateway: &Arc<Gateway>,
-    call: &Arc<GatewayCall>,
-    mut body: Incoming,
-) -> Response<Body> {
+async fn forward_with_body(call: &Arc<GatewayCall>, mut body: Incoming) -> Response<Body> {
     let result = match call.route.kind {
         RouteKind::UploadChunk | RouteKind::UploadFinish | RouteKind::MonolithicUpload(_) => {
-            upload::forward(gateway, call, body).await
+            upload::forward(call, body).await
         }
         // A short body waits here, without a reservation or a node. The node sees a longer one at once, and may refuse it.
-        _ if may_be_short(call, gateway.options.config.limits.manifest_size) => {
-            match body.peek_whole(SMALL_BUFFER, Duration::MAX).await {
-                Ok(Some(whole)) => replay(gateway, call, Some(whole)).await,
-                Ok(None) => upload::forward(gateway, call, body).await,
-                Err(error) => Err(body_error(&error)),
-            }
-        }
-        _ => pass_on(gateway, call, body).await,
+        _ if may_be_short(call) => match body.peek_whole(SMALL_BUFFER, Duration::MAX).await {
+            Ok(Some(whole)) => replay(call, || request(call, whole.clone().into())).await,
+            Ok(None) => upload::forward(call, body).await,
+            Err(error) => Err(body_error(&error)),
+        },
+        _ => pass_on(call, body).await,
     };
-    download::proxied(gateway, call, result)
+    download::proxied(call, result)
 }
 
 /// Whether the body is short, or a manifest that a node may accept.
-fn may_be_short(call: &GatewayCall, manifest: usize) -> bool {
+fn may_be_short(call: &GatewayCall) -> bool {
+    let manifest = call.gateway.options.config.limits.manifest_size;
     let is_manifest = call.route.kind == RouteKind::ManifestPut;
     match call.length {
         Some(length) => length <= SMALL_BUFFER as u64 || (is_manifest && length <= manifest as u64),

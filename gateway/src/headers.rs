@@ -1,13 +1,11 @@
 //! Headers of forwarded requests and responses: removes those of a single connection, and tells nodes about the client.
 
-use std::io::Write as _;
+use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::ops::Range;
 
 use bytes::Bytes;
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, EXPECT, FORWARDED, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
-    TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
-};
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, FORWARDED, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue};
 pub(crate) use roadstead_http_server::responses::{DEGRADED, REQUEST_ID};
 use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, NEW_SECRET_RECEIPT, RECEIPT};
@@ -21,17 +19,20 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Headers of RFC 9110, section 7.6.1, and their predecessors.
-static HOP_BY_HOP: [HeaderName; 9] = [
-    CONNECTION,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-    PROXY_AUTHENTICATE,
-    PROXY_AUTHORIZATION,
-    TE,
-    TRAILER,
-    TRANSFER_ENCODING,
-    UPGRADE,
-];
+fn is_hop_by_hop(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "te"
+            | "trailer"
+            | "transfer-encoding"
+            | "upgrade"
+    )
+}
 
 /// Headers that only the gateway may set.
 static GATEWAY_ONLY: [HeaderName; 11] = [
@@ -50,9 +51,9 @@ static GATEWAY_ONLY: [HeaderName; 11] = [
 
 /// Removes hop-by-hop headers, including those that `Connection` names.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    if headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+    if headers.keys().any(is_hop_by_hop) {
         remove_named(headers);
-        remove_all(headers, &HOP_BY_HOP);
+        remove_all(headers, is_hop_by_hop);
     }
 }
 
@@ -72,8 +73,8 @@ fn remove_named(headers: &mut HeaderMap) {
 }
 
 /// Most requests have few headers and none of these, so one pass over the headers is the cheapest.
-fn remove_all(headers: &mut HeaderMap, names: &[HeaderName]) {
-    while let Some(name) = headers.keys().find(|name| names.contains(name)) {
+fn remove_all(headers: &mut HeaderMap, is_meant: impl Fn(&HeaderName) -> bool) {
+    while let Some(name) = headers.keys().find(|name| is_meant(name)) {
         let name = name.clone();
         headers.remove(name);
     }
@@ -85,35 +86,32 @@ pub(crate) fn for_node(
     headers: &mut HeaderMap,
     host: Option<&HeaderValue>,
     origin: &ClientOrigin,
-    id: &[u8],
+    id: &str,
 ) -> HeaderValue {
     remove_hop_by_hop(headers);
-    remove_all(headers, &GATEWAY_ONLY);
+    remove_all(headers, |name| GATEWAY_ONLY.contains(name));
     if let Some(host) = host {
         headers.insert(HOST, host.clone());
     }
     // The same single hop in all headers: nodes ignore contradicting ones. So all values are parts of one buffer.
-    let mut text = Vec::with_capacity(160);
-    text.extend_from_slice(id);
+    let mut text = String::with_capacity(160);
+    text.push_str(id);
     let client = origin.client.map(|client| {
         let (start, end) = if client.is_ipv6() {
             ("for=\"[", "]\";")
         } else {
             ("for=", ";")
         };
-        text.extend_from_slice(start.as_bytes());
+        text.push_str(start);
         let first = text.len();
-        let _infallible = write!(text, "{client}");
+        push_ip(&mut text, client);
         let address = first..text.len();
-        text.extend_from_slice(end.as_bytes());
+        text.push_str(end);
         address
     });
-    text.extend_from_slice(b"proto=");
-    text.extend_from_slice(origin.scheme.as_bytes());
+    text.extend(["proto=", origin.scheme]);
     let requested = origin.host.as_ref().map(|requested| {
-        for part in [";host=\"", requested, "\""] {
-            text.extend_from_slice(part.as_bytes());
-        }
+        text.extend([";host=\"", requested, "\""]);
         text.len() - requested.len() - 1..text.len() - 1
     });
     let text = Bytes::from(text);
@@ -132,6 +130,17 @@ pub(crate) fn for_node(
     let id = value(0..id.len()).unwrap_or_else(|| HeaderValue::from_static("-"));
     headers.insert(REQUEST_ID, id.clone());
     id
+}
+
+/// As `Display`, whose machinery costs several times as much.
+pub(crate) fn push_ip(text: &mut String, address: IpAddr) {
+    if let IpAddr::V4(address) = address {
+        for (before, octet) in ["", ".", ".", "."].into_iter().zip(address.octets()) {
+            text.extend([before, itoa::Buffer::new().format(octet)]);
+        }
+    } else {
+        let _infallible = write!(text, "{address}");
+    }
 }
 
 #[cfg(test)]
@@ -184,7 +193,7 @@ mod tests {
             client: Some("2001:db8::1".parse().unwrap()),
         };
         let host = HeaderValue::from_static("registry.example:8443");
-        for_node(&mut headers, Some(&host), &origin, b"ours");
+        for_node(&mut headers, Some(&host), &origin, "ours");
         let expected = map(&[
             ("authorization", "Basic x"),
             ("host", "registry.example:8443"),

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
+use http::request::Builder;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
@@ -34,7 +35,7 @@ pub(crate) static OWN_VIA: LazyLock<String> =
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum CheckResult {
+pub(crate) enum CheckResult {
     Healthy,
     /// The node accepts requests without credentials, and should not.
     Unprotected,
@@ -127,7 +128,8 @@ impl NodeCheck {
 
     async fn ask_node(&self) -> CheckResult {
         let Self { pool, node, .. } = self;
-        let response = match ask(&pool.connector, node, &self.path, pool.report()).await {
+        let request = check_request(&self.path, pool.report());
+        let response = match ask(&pool.connector, node, request).await {
             Ok(response) => response,
             Err(failed) => return failed,
         };
@@ -209,30 +211,33 @@ impl NodeCheck {
     }
 }
 
-/// Sends the request of a health check, on a new connection.
-async fn ask(
+/// The request of a health check.
+fn check_request(path: &str, report: Option<HeaderValue>) -> Builder {
+    let request = Request::get(path).header(header::VIA, &*OWN_VIA);
+    match report {
+        Some(report) => request.header(GATEWAY_REPORT, report),
+        None => request,
+    }
+}
+
+/// Sends a request of the gateway's own, on a new connection.
+pub(crate) async fn ask(
     connector: &UpstreamConnector,
     node: &UpstreamNode,
-    path: &str,
-    report: Option<HeaderValue>,
+    request: Builder,
 ) -> Result<Response<Incoming>, CheckResult> {
     let connected = connector.connect(node, None).await;
-    let mut sender = connected.map_err(|error| match error.downcast() {
+    let mut connection = connected.map_err(|error| match error.downcast() {
         Ok(ForeignProcess) => CheckResult::Foreign,
         Err(error) => CheckResult::Unhealthy(format!("could not connect: {error}")),
     })?;
-    let mut request = Request::get(path)
+    let request = request
         .header(header::HOST, node.name())
-        .header(header::VIA, &*OWN_VIA)
         .header(header::USER_AGENT, GATEWAY_AGENT)
-        .header(header::CONNECTION, "close");
-    if let Some(report) = report {
-        request = request.header(GATEWAY_REPORT, report);
-    }
-    let request = request.body(Body::empty());
-    let response = sender
-        .send(request.map_err(|error| CheckResult::Unhealthy(error.to_string()))?)
-        .await;
+        .header(header::CONNECTION, "close")
+        .body(Body::empty());
+    let request = request.map_err(|error| CheckResult::Unhealthy(error.to_string()))?;
+    let response = connection.sender.send(request).await;
     response.map_err(|error| {
         CheckResult::Unhealthy(format!("no response: {}", error_chain(&error.into_error())))
     })
@@ -245,7 +250,8 @@ pub async fn try_node(
     prefix: &str,
 ) -> Result<bool, String> {
     let node = UpstreamNode::new(node.clone());
-    let response = ask(connector, &node, &format!("{prefix}v2/"), None).await;
+    let request = check_request(&format!("{prefix}v2/"), None);
+    let response = ask(connector, &node, request).await;
     let result = response.map(|response| evaluate(&response, ExpectedStatus::Unauthorized));
     match result.unwrap_or_else(|failed| failed) {
         CheckResult::Healthy => Ok(true),

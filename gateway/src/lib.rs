@@ -37,6 +37,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use roadstead_admission::{Admission, KnownCredentials};
 use roadstead_http_server::HttpService;
+use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
@@ -62,7 +63,8 @@ pub struct Gateway {
     retries: RetryBudget,
     admission: Admission,
     credentials: KnownCredentials,
-    telemetry: Arc<GatewayTelemetry>,
+    telemetry: GatewayTelemetry,
+    clock: Clock,
 }
 
 impl Gateway {
@@ -85,7 +87,8 @@ impl Gateway {
             ),
             credentials: KnownCredentials::default(),
             pool,
-            telemetry: Arc::new(telemetry),
+            telemetry,
+            clock: system_clock(),
             options,
         })
     }
@@ -94,7 +97,7 @@ impl Gateway {
     pub fn service(self: &Arc<Self>) -> impl HttpService + use<> {
         let gateway = Arc::clone(self);
         tower::service_fn(move |request| {
-            let answer = forward::answer(Arc::clone(&gateway), request);
+            let answer = forward::answer(&gateway, request);
             answer.map(Ok::<_, Infallible>).boxed()
         })
     }

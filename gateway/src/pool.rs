@@ -54,7 +54,7 @@ pub(crate) struct NodePool {
     options: GatewayOptions,
     /// Incremented when a node comes up.
     ups: watch::Sender<u64>,
-    last_healthy: Mutex<Option<Instant>>,
+    last_healthy: Mutex<Instant>,
     pub(crate) metrics: GatewayMetrics,
 }
 
@@ -74,7 +74,7 @@ impl NodePool {
             options: options.clone(),
             ups: watch::Sender::new(0),
             // The first health checks are running: early requests wait for them.
-            last_healthy: Mutex::new(Some(Instant::now())),
+            last_healthy: Mutex::new(Instant::now()),
             metrics,
         })
     }
@@ -129,10 +129,9 @@ impl NodePool {
             && !nodes.any(|node| node.penalties.is_ready())
     }
 
-    /// Without this, only requests would show that a node was healthy recently, and the first one after a pause would
-    /// not wait while one node takes over from another.
+    /// Records a passed health check, so that requests wait while one node takes over from another.
     pub(crate) fn record_healthy(&self) {
-        *self.last_healthy.lock() = Some(Instant::now());
+        *self.last_healthy.lock() = Instant::now();
     }
 
     /// Wakes requests that wait for a node.
@@ -163,23 +162,8 @@ impl NodePool {
         }
     }
 
+    /// Waits a while if all nodes are busy, or have just gone down.
     async fn wait_and_pick(
-        &self,
-        criteria: &NodeCriteria,
-        tried: &[Arc<UpstreamNode>],
-    ) -> Result<SelectedNode, NoNodeReason> {
-        let deadline = Instant::now() + self.options.settings.timeouts.wait_for_node;
-        loop {
-            match self.pick_healthy(criteria, tried).await {
-                Err(NoNodeReason::AllBusy) if Instant::now() < deadline => {}
-                selected => return selected,
-            }
-            tokio::time::sleep(ROOM_EVERY).await;
-        }
-    }
-
-    /// Waits a while if all nodes have just gone down.
-    async fn pick_healthy(
         &self,
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],
@@ -188,22 +172,19 @@ impl NodePool {
         let mut ups = self.ups.subscribe();
         loop {
             ups.mark_unchanged();
-            match self.try_pick(criteria, tried) {
-                Err(NoNodeReason::NoneHealthy) if self.was_healthy_recently() => {}
+            let until = match self.try_pick(criteria, tried) {
+                selected if Instant::now() >= deadline => return selected,
+                Err(NoNodeReason::AllBusy) => Instant::now() + ROOM_EVERY,
+                Err(NoNodeReason::NoneHealthy) if self.was_healthy_recently() => deadline,
                 selected => return selected,
-            }
-            if !matches!(
-                tokio::time::timeout_at(deadline, ups.changed()).await,
-                Ok(Ok(()))
-            ) {
-                return Err(NoNodeReason::NoneHealthy);
-            }
+            };
+            let _up_or_due = tokio::time::timeout_at(until, ups.changed()).await;
         }
     }
 
     fn was_healthy_recently(&self) -> bool {
-        let last = self.last_healthy.lock();
-        last.is_some_and(|last| last.elapsed() < RECENTLY)
+        let two_checks = self.options.settings.health.interval.saturating_mul(2);
+        self.last_healthy.lock().elapsed() < RECENTLY.max(two_checks)
     }
 
     fn try_pick(
@@ -213,41 +194,28 @@ impl NodePool {
     ) -> Result<SelectedNode, NoNodeReason> {
         let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
         // Ready nodes, of those the ones with room, then untried ones, then those without a recent failure.
-        let mut choice = best(healthy(&all, criteria.writes), |node| {
+        let ranked = healthy(&all, criteria.writes).map(|node| {
             let (readiness, is_avoided) = node.penalties.rank();
             let is_full = node.in_flight() >= per_node;
             // A separate gateway keeps trying such a node: only a push shows that its storage works again.
             let refuses = self.options.node.is_some() && !node.takes_pushes();
-            (
-                readiness,
-                refuses,
-                is_full,
-                !is_untried(node, tried),
-                is_avoided,
-            )
+            let is_tried = !is_untried(node, tried);
+            ((readiness, refuses, is_full, is_tried, is_avoided), node)
         });
-        if choice.is_empty() {
-            return Err(NoNodeReason::NoneHealthy);
-        }
-        *self.last_healthy.lock() = Some(Instant::now());
-        choice.retain(|node| node.in_flight() < per_node);
-        let selected = match &criteria.session {
-            Some(session) => preferred(&choice, session),
-            None => self.less_loaded(&choice),
-        };
-        selected
-            .map(UpstreamNode::select)
-            .ok_or(NoNodeReason::AllBusy)
+        let node = self.best(ranked, criteria.session.as_deref());
+        let node = node.ok_or(NoNodeReason::NoneHealthy)?;
+        let selected = (node.in_flight() < per_node).then(|| node.select());
+        selected.ok_or(NoNodeReason::AllBusy)
     }
 
     /// An untried degraded node with room, for a read.
     pub(crate) fn pick_degraded(&self, tried: &[Arc<UpstreamNode>]) -> Option<SelectedNode> {
         let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
-        let choice: Vec<_> = healthy(&all, false)
+        let ranked = healthy(&all, false)
             .filter(|node| node.penalties.is_degraded() && is_untried(node, tried))
             .filter(|node| node.in_flight() < per_node)
-            .collect();
-        self.less_loaded(&choice).map(UpstreamNode::select)
+            .map(|node| ((), node));
+        self.best(ranked, None).map(UpstreamNode::select)
     }
 
     /// Whether an untried node has a working storage.
@@ -270,22 +238,32 @@ impl NodePool {
         })
     }
 
-    fn less_loaded<'a>(&self, choice: &[&'a Arc<UpstreamNode>]) -> Option<&'a Arc<UpstreamNode>> {
-        match choice {
-            [] => None,
-            [one] => Some(one),
-            many => {
-                let first = fastrand::usize(..many.len());
-                let second = (first + fastrand::usize(1..many.len())) % many.len();
-                let load = |index: usize| many[index].load(self.options.settings.health.slow_start);
-                let less = if load(second) < load(first) {
-                    second
-                } else {
-                    first
-                };
-                Some(many[less])
+    /// Among the nodes of the lowest rank: that of the session, or the less loaded of two random ones.
+    fn best<'a, R: Ord + Copy>(
+        &self,
+        ranked: impl Iterator<Item = (R, &'a Arc<UpstreamNode>)>,
+        session: Option<&str>,
+    ) -> Option<&'a Arc<UpstreamNode>> {
+        let lot = |node: &UpstreamNode| {
+            session.map_or_else(|| fastrand::u64(..), |it| distance(it, node))
+        };
+        let mut drawn = ranked.map(|(rank, node)| ((rank, lot(node)), node));
+        let (mut first, mut second) = (drawn.next()?, None);
+        for mut other in drawn {
+            if other.0 < first.0 {
+                std::mem::swap(&mut first, &mut other);
             }
+            second = second
+                .into_iter()
+                .chain([other])
+                .min_by_key(|it: &((R, u64), _)| it.0);
         }
+        let load = |node: &UpstreamNode| node.load(self.options.settings.health.slow_start);
+        let ((lowest, _), node) = first;
+        let rival = second.filter(|((rank, _), rival)| {
+            session.is_none() && *rank == lowest && load(rival) < load(node)
+        });
+        Some(rival.unwrap_or(first).1)
     }
 }
 
@@ -303,35 +281,11 @@ fn healthy(
     all.filter(move |node| (!requires_login || node.is_protected()) && node.is_available(writes))
 }
 
-/// The nodes with the lowest rank.
-fn best<'a, R: Ord + Copy>(
-    nodes: impl Iterator<Item = &'a Arc<UpstreamNode>>,
-    rank: impl Fn(&Arc<UpstreamNode>) -> R,
-) -> Vec<&'a Arc<UpstreamNode>> {
-    let (mut best, mut lowest) = (Vec::new(), None);
-    for node in nodes {
-        let rank = Some(rank(node));
-        if lowest.is_none() || rank < lowest {
-            best.clear();
-            lowest = rank;
-        }
-        if rank == lowest {
-            best.push(node);
-        }
-    }
-    best
-}
-
 /// Rendezvous hashing: all gateways select the same node, and most sessions keep theirs when nodes come and go.
-fn preferred<'a>(choice: &[&'a Arc<UpstreamNode>], session: &str) -> Option<&'a Arc<UpstreamNode>> {
-    let score = |node: &&&'a Arc<UpstreamNode>| {
-        let hash = Sha256::new()
-            .chain_update(session)
-            .chain_update([0])
-            .chain_update(node.name());
-        <[u8; 32]>::from(hash.finalize())
-    };
-    choice.iter().max_by_key(score).copied()
+fn distance(session: &str, node: &UpstreamNode) -> u64 {
+    let hash = Sha256::new().chain_update(session).chain_update([0]);
+    let hash: [u8; 32] = hash.chain_update(node.name()).finalize().into();
+    !u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
 }
 
 #[cfg(test)]

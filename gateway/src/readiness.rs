@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::body::Body;
-use http::{Request, StatusCode, header};
+use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
-use roadstead_http_server::GATEWAY_AGENT;
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnector;
 use crate::headers::{DEGRADED, NO_PUSHES};
+use crate::health;
+use crate::upstream_node::NodeReadiness::{Degraded, Ready, Unready};
 use crate::upstream_node::{NodeReadiness, NodeState, UpstreamNode};
 
 /// A registry without `/readyz` logs each request for it. It is asked again after this time, or after a restart.
@@ -18,17 +18,6 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_mins(10);
 
 /// Enough for the names of all failing checks.
 const LONGEST_BODY: usize = 1024;
-
-/// A node's response to `/readyz`.
-#[derive(Debug, PartialEq, Eq)]
-enum ReadyzAnswer {
-    Ready,
-    Degraded,
-    /// With the reason.
-    Unready(String),
-    /// The node has no such path.
-    Unsupported,
-}
 
 /// The readiness checks of one node.
 #[derive(Debug, Default)]
@@ -48,58 +37,57 @@ impl ReadinessCheck {
         if node.state() == NodeState::Up && self.unsupported_at.is_some_and(is_known) {
             return;
         }
-        let answer = match tokio::time::timeout(timeout, ask(connector, node)).await {
+        self.unsupported_at = None;
+        let (readiness, why) = match tokio::time::timeout(timeout, self.ask(connector, node)).await
+        {
             Ok(Some(answer)) => answer,
             Ok(None) => return,
-            Err(_elapsed) => ReadyzAnswer::Unready(format!("no response within {timeout:?}")),
-        };
-        self.unsupported_at = (answer == ReadyzAnswer::Unsupported).then(Instant::now);
-        let readiness = match answer {
-            ReadyzAnswer::Ready | ReadyzAnswer::Unsupported => NodeReadiness::Ready,
-            ReadyzAnswer::Degraded => NodeReadiness::Degraded,
-            ReadyzAnswer::Unready(_) => NodeReadiness::Unready,
+            Err(_elapsed) => (Unready, format!("no response within {timeout:?}")),
         };
         if !node.penalties.set_readiness(readiness) {
             return;
         }
-        match answer {
-            ReadyzAnswer::Unready(why) => tracing::warn!(
+        match readiness {
+            Unready => tracing::warn!(
                 node = node.name(),
                 why,
                 "node is not ready; it gets requests only while no node is ready"
             ),
-            ReadyzAnswer::Degraded => tracing::warn!(
+            Degraded => tracing::warn!(
                 node = node.name(),
                 "node is degraded: its storage fails; nodes with a working storage are preferred"
             ),
-            _ready => tracing::info!(node = node.name(), "node is ready again"),
+            Ready => tracing::info!(node = node.name(), "node is ready again"),
         }
     }
-}
 
-async fn ask(connector: &UpstreamConnector, node: &UpstreamNode) -> Option<ReadyzAnswer> {
-    let request = Request::get("/readyz")
-        .header(header::HOST, node.name())
-        .header(header::USER_AGENT, GATEWAY_AGENT)
-        .header(header::CONNECTION, "close");
-    let mut sender = connector.connect(node, None).await.ok()?;
-    let response = sender.send(request.body(Body::empty()).ok()?).await.ok()?;
-    let refuses = response.headers().contains_key(NO_PUSHES);
-    node.refuses_pushes.store(refuses, Ordering::Relaxed);
-    Some(match response.status() {
-        StatusCode::SERVICE_UNAVAILABLE => {
-            let body = Limited::new(response.into_body(), LONGEST_BODY);
-            let body = body.collect().await.unwrap_or_default().to_bytes();
-            let document: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-            ReadyzAnswer::Unready(match document.get("failing") {
-                Some(checks) => format!("/readyz answers 503, failing: {checks}"),
-                None => "/readyz answers 503".to_owned(),
-            })
-        }
-        StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            ReadyzAnswer::Unsupported
-        }
-        _ if response.headers().contains_key(DEGRADED) => ReadyzAnswer::Degraded,
-        _ => ReadyzAnswer::Ready,
-    })
+    /// The readiness, and the reason if the node is unready.
+    async fn ask(
+        &mut self,
+        connector: &UpstreamConnector,
+        node: &UpstreamNode,
+    ) -> Option<(NodeReadiness, String)> {
+        let request = Request::get("/readyz");
+        let response = health::ask(connector, node, request).await.ok()?;
+        let refuses = response.headers().contains_key(NO_PUSHES);
+        node.refuses_pushes.store(refuses, Ordering::Relaxed);
+        Some(match response.status() {
+            StatusCode::SERVICE_UNAVAILABLE => {
+                let body = Limited::new(response.into_body(), LONGEST_BODY);
+                let body = body.collect().await.unwrap_or_default().to_bytes();
+                let document: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+                let failing = document.get("failing").map(|it| format!(", failing: {it}"));
+                (
+                    Unready,
+                    format!("/readyz answers 503{}", failing.unwrap_or_default()),
+                )
+            }
+            StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                self.unsupported_at = Some(Instant::now());
+                (Ready, String::new())
+            }
+            _ if response.headers().contains_key(DEGRADED) => (Degraded, String::new()),
+            _ => (Ready, String::new()),
+        })
+    }
 }

@@ -10,12 +10,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
+use futures::{FutureExt as _, TryFutureExt as _};
+use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use roadstead_http_server::{ATTEMPT_BUDGET, HttpService, STORAGE_FAILURE, StorageFailure};
+use roadstead_http_server::{
+    ATTEMPT_BUDGET, HttpService, RequestHandle, STORAGE_FAILURE, StorageFailure,
+};
 use tokio::time::{Instant, sleep};
-use tower::util::Either;
 
 use crate::deadline::CallDeadline;
 use crate::exchange::is_refusal;
@@ -57,6 +59,17 @@ pub struct LocalNode {
     pub was_paused: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
+/// A request that the node in this process has, as far as another node would need it.
+struct LocalAttempt {
+    /// Without the extensions, whose copy would cost three allocations.
+    head: Parts,
+    handle: RequestHandle,
+    began: Instant,
+    deadline: CallDeadline,
+    may_hand_over: bool,
+}
+
+type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 type StartedGateway = (Arc<Gateway>, Instant);
 
 /// Decides which node answers a request.
@@ -95,69 +108,84 @@ impl Relay {
 
     /// The node's service, with the relay in front of it. A single registry has none.
     pub fn around<S: HttpService>(relay: Option<Arc<Self>>, local: S) -> impl HttpService + use<S> {
-        let Some(relay) = relay else {
-            return Either::Left(local);
-        };
-        Either::Right(tower::service_fn(move |request| {
-            let answer = Arc::clone(&relay).answer(local.clone(), request);
-            answer.map(Ok::<_, Infallible>).boxed()
-        }))
+        tower::service_fn(move |request| match &relay {
+            None => local.clone().call(request),
+            Some(relay) => Arc::clone(relay).answer(local.clone(), request),
+        })
     }
 
-    async fn answer(
-        self: Arc<Self>,
-        local: impl HttpService,
-        request: Request<Body>,
-    ) -> Response<Body> {
+    /// Each case has a future of its own, so that those of the frequent ones stay small.
+    fn answer(self: Arc<Self>, mut local: impl HttpService, request: Request<Body>) -> Answer {
         let path = request.uri().path();
-        if path == "/readyz" {
-            let mut response = call(local, request).await;
-            if (self.node.ability)() != PushAbility::Able {
-                let headers = response.headers_mut();
-                headers.insert(NO_PUSHES, HeaderValue::from_static("1"));
-            }
-            return response;
-        }
         // Not `/v2/` itself, by which balancers check this node.
         let below = path.strip_prefix(&self.node.prefix);
         let is_api = below.is_some_and(|it| it.starts_with("v2/") && it != "v2/");
-        if !is_api {
-            return call(local, request).await;
+        if !is_api || request.headers().contains_key(ATTEMPT_BUDGET) {
+            let is_readyz = path == "/readyz";
+            return Box::pin(local.call(request).map_ok(move |mut response| {
+                if is_api {
+                    self.expect_failures(&response);
+                } else if is_readyz && (self.node.ability)() != PushAbility::Able {
+                    let headers = response.headers_mut();
+                    headers.insert(NO_PUSHES, HeaderValue::from_static("1"));
+                }
+                response
+            }));
         }
-        if request.headers().contains_key(ATTEMPT_BUDGET) {
-            let response = call(local, request).await;
-            self.expect_failures(&response);
-            return response;
+        if !self.would_fail(&request) {
+            return self.try_here(local, request);
         }
-        if self.would_fail(&request)
-            && self.finds(UpstreamNode::takes_pushes).await
-            && !self.is_outdated(request.method(), request.uri().path())
-        {
-            return self.relay(request).await;
-        }
-        self.try_here(local, request).await
+        Box::pin(async move {
+            if self.finds(UpstreamNode::takes_pushes).await
+                && !self.is_outdated(request.method(), request.uri().path())
+            {
+                return Ok(forward::answer(self.gateway(), request).await);
+            }
+            self.try_here(local, request).await
+        })
     }
 
     /// The node has the first share of the request's deadline and retries, as behind a separate gateway.
-    async fn try_here(
-        self: Arc<Self>,
-        local: impl HttpService,
-        request: Request<Body>,
-    ) -> Response<Body> {
+    fn try_here(self: Arc<Self>, mut local: impl HttpService, request: Request<Body>) -> Answer {
         let (mut head, body) = request.into_parts();
-        let (mut deadline, began) = (CallDeadline::default(), Instant::now());
+        let extensions = std::mem::take(&mut head.extensions);
         let has_other = |pool: &NodePool| pool.has_other(UpstreamNode::takes_pushes);
-        let may_hand_over = KeptBody::has_room(&body) && self.pool().is_some_and(has_other);
-        deadline.share(may_hand_over).write(&mut head.headers);
+        let mut attempt = LocalAttempt {
+            head: head.clone(),
+            handle: extensions.get().cloned().unwrap_or_default(),
+            began: Instant::now(),
+            deadline: CallDeadline::default(),
+            may_hand_over: KeptBody::has_room(&body) && self.pool().is_some_and(has_other),
+        };
+        head.extensions = extensions;
+        let share = attempt.deadline.share(attempt.may_hand_over);
+        share.write(&mut head.headers);
         let (kept, body) = KeptBody::of(body);
-        let mut response = call(local, Request::from_parts(head.clone(), body)).await;
-        if response.status() != StatusCode::SERVICE_UNAVAILABLE {
-            return local_download::resumable(self, head, began, response);
-        }
+        let responding = local.call(Request::from_parts(head, body));
+        Box::pin(responding.then(move |Ok(response)| {
+            if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                return self
+                    .hand_over(attempt, kept, response)
+                    .map(Ok)
+                    .boxed()
+                    .left_future();
+            }
+            ready(Ok(local_download::resumable(self, attempt, response))).right_future()
+        }))
+    }
+
+    /// Relays a request that this node has answered with 503, if another may do better.
+    async fn hand_over(
+        self: Arc<Self>,
+        attempt: LocalAttempt,
+        kept: KeptBody,
+        mut response: Response<Body>,
+    ) -> Response<Body> {
+        let (mut head, mut deadline, began) = (attempt.head, attempt.deadline, attempt.began);
         self.expect_failures(&response);
         let failure = StorageFailure::read(response.headers());
         response.headers_mut().remove(STORAGE_FAILURE);
-        let is_retry_left = may_hand_over && failure.is_some();
+        let is_retry_left = attempt.may_hand_over && failure.is_some();
         let may_improve = is_retry_left || self.may_improve(&head.method);
         if is_refusal(&response) || !may_improve || !deadline.hand_over(failure, began.elapsed()) {
             return response;
@@ -176,7 +204,8 @@ impl Relay {
         drop(response);
         sleep(deadline.take_pause()).await;
         head.extensions.insert(deadline);
-        self.relay(Request::from_parts(head, body)).await
+        head.extensions.insert(attempt.handle);
+        forward::answer(self.gateway(), Request::from_parts(head, body)).await
     }
 
     /// The nodes, if the gateway runs.
@@ -186,7 +215,7 @@ impl Relay {
 
     /// Starts the gateway after a failure of the storage, since more may follow.
     fn expect_failures(&self, response: &Response<Body>) {
-        if response.headers().contains_key(STORAGE_FAILURE) {
+        if response.status().is_server_error() && response.headers().contains_key(STORAGE_FAILURE) {
             self.gateway();
         }
     }
@@ -237,14 +266,4 @@ impl Relay {
         }
         true
     }
-
-    /// Boxed, so that the future of each request stays small.
-    fn relay(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
-        forward::answer(Arc::clone(self.gateway()), request).boxed()
-    }
-}
-
-async fn call(local: impl HttpService, request: Request<Body>) -> Response<Body> {
-    let Ok(response) = tower::ServiceExt::oneshot(local, request).await;
-    response
 }

@@ -1,13 +1,10 @@
 //! Requests that can be sent again: those without a body, and those with a buffered body.
 
-use std::sync::Arc;
-
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use http::{Method, Request, Response, StatusCode};
 use roadstead_http_server::WriteGate;
 use roadstead_http_server::body::Body as Incoming;
 
-use crate::Gateway;
 use crate::attempts::Attempts;
 use crate::call::GatewayCall;
 use crate::exchange::UpstreamBody;
@@ -27,24 +24,22 @@ pub(crate) type ForwardResult = Result<Response<UpstreamBody>, Response<Body>>;
 
 /// Sends a request to one node after the other until one responds.
 pub(crate) async fn replay(
-    gateway: &Arc<Gateway>,
     call: &GatewayCall,
-    body: Option<Bytes>,
+    request: impl Fn() -> Request<Body>,
 ) -> ForwardResult {
-    let mut attempts = Attempts::of(gateway, call);
-    let mut refusal: Option<Response<UpstreamBody>> = None;
+    let mut attempts = Attempts::of(call);
+    let mut refusal: Option<Box<Response<UpstreamBody>>> = None;
     let mut may_have_succeeded = call.failed_here.is_some();
     loop {
         let selected = match attempts.next().await {
             Ok(selected) => selected,
-            Err(exhausted) => return refusal.ok_or(exhausted),
+            Err(exhausted) => return refusal.map(|it| *it).ok_or(exhausted),
         };
-        let body = body.clone().map_or_else(Body::empty, Body::from);
-        match attempts.exchange(selected, request(call, body)).await {
+        match attempts.exchange(selected, request()).await {
             Ok(response) if attempts.is_retryable(&response) => {
                 may_have_succeeded |= attempts.has_storage_failed();
-                if let Some(before) = refusal.replace(response) {
-                    before.into_body().discard().await;
+                if let Some(before) = refusal.replace(Box::new(response)) {
+                    Box::pin(before.into_body().discard()).await;
                 }
             }
             Ok(response) if may_have_succeeded && is_deleted(call, response.status()) => {
@@ -71,12 +66,8 @@ fn lost_response(call: &GatewayCall) -> Response<Body> {
 }
 
 /// Forwards a request with a streamed body. It is retried only if no node can have seen any of it.
-pub(crate) async fn pass_on(
-    gateway: &Arc<Gateway>,
-    call: &GatewayCall,
-    body: Incoming,
-) -> ForwardResult {
-    let mut attempts = Attempts::of(gateway, call).unrepeatable();
+pub(crate) async fn pass_on(call: &GatewayCall, body: Incoming) -> ForwardResult {
+    let mut attempts = Attempts::of(call).unrepeatable();
     let mut unsent = Box::new(request(call, streamed(body)));
     if let Some(length) = call.length {
         unsent

@@ -1,6 +1,7 @@
 //! Limits the rate of retries, which must not add to an overload.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,6 +26,8 @@ pub(crate) struct RetryBudget {
     settings: GatewayRetries,
     /// The tokens of a full reserve.
     reserve: u64,
+    /// Tokens from requests since the last retry.
+    earned: AtomicU64,
     state: Mutex<RetryTokens>,
 }
 
@@ -44,6 +47,7 @@ impl RetryBudget {
         Self {
             settings,
             reserve,
+            earned: AtomicU64::new(0),
             state: Mutex::new(RetryTokens {
                 common: reserve,
                 spare: reserve,
@@ -56,9 +60,8 @@ impl RetryBudget {
 
     /// Counts a request.
     pub(crate) fn request(&self) {
-        let mut tokens = self.state.lock();
-        let earned = tokens.common + u64::from(self.settings.percent);
-        tokens.common = earned.min(self.reserve + MOST * RETRY);
+        let tokens = self.settings.percent.into();
+        self.earned.fetch_add(tokens, Ordering::Relaxed);
     }
 
     /// Takes one retry from the budget, if it allows that.
@@ -78,6 +81,8 @@ impl RetryBudget {
     }
 
     fn refill(&self, tokens: &mut RetryTokens) {
+        let earned = tokens.common + self.earned.swap(0, Ordering::Relaxed);
+        tokens.common = earned.min(self.reserve + MOST * RETRY);
         let now = Instant::now();
         let passed = millis(now - tokens.refilled);
         let gained = passed.saturating_mul(u64::from(self.settings.reserve)) / 10;

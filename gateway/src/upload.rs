@@ -21,7 +21,6 @@ use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Algorithm, ContentRange, Digest};
 use roadstead_util::BUFFERS;
 
-use crate::Gateway;
 use crate::attempts::Attempts;
 use crate::call::GatewayCall;
 use crate::download::proxied;
@@ -39,16 +38,11 @@ use source::UploadSource;
 const UPLOAD_UUID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
 /// Forwards a request with bytes of an upload, or with a long manifest.
-pub(crate) async fn forward(
-    gateway: &Arc<Gateway>,
-    call: &Arc<GatewayCall>,
-    body: Incoming,
-) -> ForwardResult {
+pub(crate) async fn forward(call: &Arc<GatewayCall>, body: Incoming) -> ForwardResult {
     // Over HTTP/2, the library does not report `100 Continue`. The client of a manifest has had it already.
     let expects_continue =
-        call.expects_continue && !body.is_sending() && !gateway.pool.connector.http2;
+        call.expects_continue && !body.is_sending() && !call.gateway.pool.connector.http2;
     let upload = UploadForwarder {
-        gateway: Arc::clone(gateway),
         call: Arc::clone(call),
         source: UploadSource::of(body),
         buffer: UploadBuffer::new(&BUFFERS),
@@ -59,7 +53,6 @@ pub(crate) async fn forward(
 }
 
 struct UploadForwarder {
-    gateway: Arc<Gateway>,
     call: Arc<GatewayCall>,
     source: UploadSource,
     buffer: UploadBuffer,
@@ -70,7 +63,7 @@ struct UploadForwarder {
 
 impl UploadForwarder {
     async fn forward(mut self) -> ForwardResult {
-        let chunk = self.gateway.options.settings.limits.chunk as u64;
+        let chunk = self.call.gateway.options.settings.limits.chunk as u64;
         let is_short = self.call.length.is_some_and(|length| length <= chunk);
         let range = self.call.headers.get(CONTENT_RANGE).cloned();
         match (&self.call.route.kind, range) {
@@ -81,7 +74,7 @@ impl UploadForwarder {
                     self.send_chunks().await
                 } else {
                     // The node will refuse it, with the best explanation.
-                    replay::pass_on(&self.gateway, &self.call, self.source.into_body()).await
+                    replay::pass_on(&self.call, self.source.into_body()).await
                 }
             }
             _ if is_short => self.send_whole().await,
@@ -109,8 +102,8 @@ impl UploadForwarder {
     }
 
     /// While memory is short the buffer may be dropped, so the node keeps the retry after a failure of the storage.
-    fn attempts<'c>(&self, call: &'c GatewayCall) -> Attempts<'c> {
-        let attempts = Attempts::of(&self.gateway, call);
+    fn attempts(call: &GatewayCall) -> Attempts<'_> {
+        let attempts = Attempts::of(call);
         if BUFFERS.is_short() {
             attempts.unrepeatable()
         } else {
@@ -127,12 +120,11 @@ impl UploadForwarder {
         let range = self.call.headers.get(CONTENT_RANGE).cloned();
         headers.extend(range.map(|range| (CONTENT_RANGE, range)));
         let call = Arc::clone(&self.call);
-        let mut attempts = self.attempts(&call);
+        let mut attempts = Self::attempts(&call);
         let mut refusal = None;
         loop {
             let request = self.request(&method, &target, &headers);
             match self.attempt(&mut attempts, request, options).await {
-                ChunkResult::Acknowledged(response) => return Ok(response),
                 ChunkResult::PartlyStored(stored, _, response) => {
                     let is_whole = stored == self.buffer.length() as u64;
                     return Ok(if is_whole && method == Method::PATCH {
@@ -174,12 +166,11 @@ impl UploadForwarder {
     async fn send_chunk(&mut self) -> ForwardResult {
         let options = self.feed_options(true);
         let call = Arc::clone(&self.call);
-        let mut attempts = self.attempts(&call);
+        let mut attempts = Self::attempts(&call);
         let mut refusal = None;
         loop {
             let request = self.request(&Method::PATCH, &self.location.target(), &[]);
             match self.attempt(&mut attempts, request, options).await {
-                ChunkResult::Acknowledged(response) => return Ok(response),
                 ChunkResult::Final(result) => return result,
                 ChunkResult::Retry(response) => refusal = response.or(refusal),
                 ChunkResult::PartlyStored(stored, location, response) => {
@@ -214,7 +205,7 @@ impl UploadForwarder {
                 response.into_body().discard().await;
                 Ok(())
             }
-            _other => Err(proxied(&self.gateway, &self.call, Ok(response))),
+            _other => Err(proxied(&self.call, Ok(response))),
         }
     }
 
@@ -231,29 +222,16 @@ impl UploadForwarder {
 
     /// Sends a request of the gateway's own, on behalf of the client.
     async fn send_without_body(&mut self, method: &Method, to: &UploadLocation) -> ForwardResult {
-        let mut attempts = Attempts::of(&self.gateway, &self.call);
         let length = (CONTENT_LENGTH, HeaderValue::from_static("0"));
         let request = self.request(method, &to.target(), &[length]);
-        let mut refusal = None;
-        loop {
-            let selected = match attempts.next().await {
-                Ok(selected) => selected,
-                Err(exhausted) => return refusal.ok_or(exhausted),
-            };
-            let request = request.clone().map(|()| Body::empty());
-            match attempts.exchange(selected, request).await {
-                Ok(response) if attempts.is_retryable(&response) => refusal = Some(response),
-                Ok(response) => return Ok(response),
-                Err(_failed) => {}
-            }
-        }
+        replay::replay(&self.call, || request.clone().map(|()| Body::empty())).await
     }
 
     fn feed_options(&self, in_chunks: bool) -> FeedOptions {
         FeedOptions {
             in_chunks,
-            chunk: self.gateway.options.settings.limits.chunk,
-            idle: self.gateway.options.settings.timeouts.idle,
+            chunk: self.call.gateway.options.settings.limits.chunk,
+            idle: self.call.gateway.options.settings.timeouts.idle,
         }
     }
 

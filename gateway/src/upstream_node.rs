@@ -55,8 +55,10 @@ pub(crate) struct UpstreamNode {
     pub(crate) info: NodeInfo,
     takes_writes: AtomicBool,
     draining: AtomicBool,
-    expect: Mutex<Option<ExpectedStatus>>,
-    proof: Mutex<Option<ExpectedProof>>,
+    /// The latest `info`.
+    listed: Mutex<NodeInfo>,
+    /// Its `expect` is 401. Each request reads that of all nodes.
+    pub(crate) demands_login: AtomicBool,
     /// Its last health check found a process outside the cluster.
     pub(crate) is_foreign: AtomicBool,
     /// Its last answer to `/readyz` said so.
@@ -67,8 +69,10 @@ pub(crate) struct UpstreamNode {
     is_checked: AtomicBool,
     /// A [`NodeState`]. Each request reads it several times.
     state: AtomicU8,
-    down: Notify,
     record: Mutex<FailureRecord>,
+    /// With these, requests to a sound node need neither the lock of `record` nor the time.
+    has_failed: AtomicBool,
+    has_full_share: AtomicBool,
     in_flight: AtomicUsize,
     responses: AtomicU64,
     pub(crate) idle: IdleConnections,
@@ -94,21 +98,22 @@ impl UpstreamNode {
         Arc::new(Self {
             takes_writes: AtomicBool::new(info.takes_writes),
             draining: AtomicBool::new(info.draining),
-            expect: Mutex::new(info.expect),
-            proof: Mutex::new(info.proof.clone()),
+            listed: Mutex::new(info.clone()),
+            demands_login: AtomicBool::new(info.expect == Some(ExpectedStatus::Unauthorized)),
             is_foreign: AtomicBool::new(false),
             refuses_pushes: AtomicBool::new(false),
             is_protected: AtomicBool::new(false),
             is_checked: AtomicBool::new(false),
             info,
             state: AtomicU8::new(NodeState::Down as u8),
-            down: Notify::new(),
             record: Mutex::new(FailureRecord {
                 up_since: now,
                 failures: 0,
                 ejections: 0,
                 ejected_until: now,
             }),
+            has_failed: AtomicBool::new(false),
+            has_full_share: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
             responses: AtomicU64::new(0),
             idle: IdleConnections::default(),
@@ -124,20 +129,21 @@ impl UpstreamNode {
         self.takes_writes
             .store(info.takes_writes, Ordering::Relaxed);
         self.draining.store(info.draining, Ordering::Relaxed);
-        let expect = std::mem::replace(&mut *self.expect.lock(), info.expect);
-        let proof = std::mem::replace(&mut *self.proof.lock(), info.proof.clone());
-        if expect != info.expect || proof != info.proof {
+        let demands_login = info.expect == Some(ExpectedStatus::Unauthorized);
+        self.demands_login.store(demands_login, Ordering::SeqCst);
+        let before = std::mem::replace(&mut *self.listed.lock(), info.clone());
+        if before.expect != info.expect || before.proof != info.proof {
             self.check_now.notify_one();
         }
     }
 
     pub(crate) fn expected_proof(&self) -> Option<ExpectedProof> {
-        self.proof.lock().clone()
+        self.listed.lock().proof.clone()
     }
 
     /// The expected response without credentials, if the cluster knows it.
     pub(crate) fn expected(&self) -> Option<ExpectedStatus> {
-        *self.expect.lock()
+        self.listed.lock().expect
     }
 
     pub(crate) fn is_protected(&self) -> bool {
@@ -186,26 +192,22 @@ impl UpstreamNode {
         self.draining.load(Ordering::Relaxed)
     }
 
-    /// Waits until the node is down.
-    pub(crate) async fn went_down(&self) {
-        let down = self.down.notified();
-        if self.state() != NodeState::Down {
-            down.await;
-        }
-    }
-
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
     }
 
     /// Requests in flight, relative to the node's share, which grows after the node came up.
     pub(crate) fn load(&self, slow_start: Duration) -> f64 {
-        let up_for = self.record.lock().up_since.elapsed();
-        let share = if up_for >= slow_start {
-            1.0
-        } else {
-            (up_for.as_secs_f64() / slow_start.as_secs_f64()).max(MIN_SHARE)
-        };
+        let mut share = 1.0;
+        if !self.has_full_share.load(Ordering::Relaxed) {
+            let record = self.record.lock();
+            match record.up_since.elapsed() {
+                up_for if up_for >= slow_start => {
+                    self.has_full_share.store(true, Ordering::Relaxed);
+                }
+                up_for => share = up_for.div_duration_f64(slow_start).max(MIN_SHARE),
+            }
+        }
         let requests = u32::try_from(self.in_flight()).unwrap_or(u32::MAX);
         (f64::from(requests) + 1.0) / share
     }
@@ -226,6 +228,7 @@ impl UpstreamNode {
         let before = self.state();
         if before == NodeState::Down {
             record.up_since = now;
+            self.has_full_share.store(false, Ordering::Relaxed);
         }
         drop(record);
         self.state.store(NodeState::Up as u8, Ordering::SeqCst);
@@ -236,7 +239,6 @@ impl UpstreamNode {
     pub(crate) fn mark_down(&self) -> bool {
         self.idle.clear();
         let before = self.state.swap(NodeState::Down as u8, Ordering::SeqCst);
-        self.down.notify_waiters();
         before != NodeState::Down as u8
     }
 
@@ -251,6 +253,9 @@ impl UpstreamNode {
 
     /// Records a successful request.
     pub(crate) fn record_success(&self) {
+        if !self.has_failed.load(Ordering::Relaxed) {
+            return;
+        }
         let mut record = self.record.lock();
         record.failures = 0;
         if record.ejections > 0 && record.ejected_until.elapsed() > FORGIVE_AFTER {
@@ -282,6 +287,7 @@ impl UpstreamNode {
             return false;
         }
         let mut record = self.record.lock();
+        self.has_failed.store(true, Ordering::Relaxed);
         record.failures += 1;
         let ejected = record.failures >= EJECT_AFTER;
         if ejected {

@@ -1,39 +1,47 @@
 //! An HTTP connection to a node. It carries one request at a time.
 
+use std::pin::Pin;
+
 use axum::body::Body;
+use futures::future::Either;
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
+use tokio::time::Sleep;
 
 #[derive(Debug)]
 pub(crate) struct UpstreamConnection {
-    pub(super) sender: RequestSender,
+    pub(crate) sender: RequestSender,
+    /// Watches the request that waits for its response.
+    pub(crate) timer: Pin<Box<Sleep>>,
     /// Whether its socket has a small receive buffer.
     pub(super) is_narrow: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum RequestSender {
+pub(crate) enum RequestSender {
     Http1(http1::SendRequest<Body>),
     Http2(http2::SendRequest<Body>, Scheme),
 }
 
-impl UpstreamConnection {
+impl RequestSender {
     /// Sends a request and returns the response. If the node cannot have seen the request, the error contains it.
-    pub(crate) async fn send(
+    pub(crate) fn send(
         &mut self,
         request: Request<Body>,
-    ) -> Result<Response<Incoming>, TrySendError<Request<Body>>> {
-        match &mut self.sender {
-            RequestSender::Http1(sender) => sender.try_send_request(request).await,
-            RequestSender::Http2(sender, scheme) => {
-                sender.try_send_request(for_http2(request, scheme)).await
+    ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<Body>>>> {
+        match self {
+            Self::Http1(sender) => Either::Left(sender.try_send_request(request)),
+            Self::Http2(sender, scheme) => {
+                Either::Right(sender.try_send_request(for_http2(request, scheme)))
             }
         }
     }
+}
 
+impl UpstreamConnection {
     /// Waits until the connection can take a request. False if it closes instead.
     pub(super) async fn ready(&mut self) -> bool {
         match &mut self.sender {

@@ -65,7 +65,7 @@ impl Challenger {
             .header(NODE_CHALLENGE, challenge.write(&self.key));
         let request = request.body(Body::empty()).map_err(io::Error::other)?;
         let exchange = async {
-            let response = connection.send(request).await;
+            let response = connection.sender.send(request).await;
             let response = response.map_err(|error| io::Error::other(error.into_error()))?;
             let proof = response.headers().get(NODE_PROOF);
             if !proof.map_or(expected.is_optional, |it| challenge.accepts(&self.key, it)) {

@@ -33,7 +33,17 @@ impl ConfiguredNodes {
 
     /// The present nodes of one upstream.
     pub async fn resolve(upstream: &GatewayUpstream) -> Result<Vec<NodeInfo>, String> {
-        lookup(&mut None, upstream).await
+        let resolving = async {
+            match upstream {
+                GatewayUpstream::Node { .. } => Ok(fixed(upstream)),
+                GatewayUpstream::Addresses { host, port } => addresses(host, *port).await,
+                GatewayUpstream::Services(name) => {
+                    services(name).await.map_err(|it| it.to_string())
+                }
+            }
+        };
+        let found = tokio::time::timeout(DNS_TIMEOUT, resolving).await;
+        found.map_err(|_elapsed| "DNS timeout".to_owned())?
     }
 
     /// Whether the list needs no DNS lookup.
@@ -44,14 +54,10 @@ impl ConfiguredNodes {
 
     /// Resolves all names repeatedly. On an error, the previous nodes of a name stay.
     async fn keep_resolving(self, sender: watch::Sender<Vec<NodeInfo>>) {
-        let mut resolver = None;
         let mut by_upstream: Vec<Vec<NodeInfo>> = self.upstreams.iter().map(fixed).collect();
         loop {
             for (upstream, nodes) in self.upstreams.iter().zip(&mut by_upstream) {
-                if matches!(upstream, GatewayUpstream::Node { .. }) {
-                    continue;
-                }
-                match lookup(&mut resolver, upstream).await {
+                match Self::resolve(upstream).await {
                     Ok(found) if found.is_empty() => {
                         tracing::warn!(
                             %upstream,
@@ -97,32 +103,6 @@ fn fixed(upstream: &GatewayUpstream) -> Vec<NodeInfo> {
     }
 }
 
-async fn lookup(
-    resolver: &mut Option<TokioResolver>,
-    upstream: &GatewayUpstream,
-) -> Result<Vec<NodeInfo>, String> {
-    let resolving = async {
-        match upstream {
-            GatewayUpstream::Node { host, port } => Ok(vec![NodeInfo::at(host, *port)]),
-            GatewayUpstream::Addresses { host, port } => addresses(host, *port).await,
-            GatewayUpstream::Services(name) => {
-                let resolver = match resolver {
-                    Some(resolver) => resolver,
-                    None => resolver.insert(new_resolver().map_err(|error| error.to_string())?),
-                };
-                resolver.clear_cache();
-                services(resolver, name)
-                    .await
-                    .map_err(|error| error.to_string())
-            }
-        }
-    };
-    match tokio::time::timeout(DNS_TIMEOUT, resolving).await {
-        Ok(found) => found,
-        Err(_elapsed) => Err("DNS timeout".to_owned()),
-    }
-}
-
 /// Uses the system's resolver, including `/etc/hosts`.
 async fn addresses(host: &str, port: u16) -> Result<Vec<NodeInfo>, String> {
     let found = tokio::net::lookup_host((host, port)).await;
@@ -134,11 +114,9 @@ async fn addresses(host: &str, port: u16) -> Result<Vec<NodeInfo>, String> {
     Ok(found.map(|address| node(address.ip())).collect())
 }
 
-fn new_resolver() -> Result<TokioResolver, NetError> {
-    TokioResolver::builder_tokio()?.build()
-}
-
-async fn services(resolver: &TokioResolver, name: &str) -> Result<Vec<NodeInfo>, NetError> {
+/// With a new resolver, which has cached no answer.
+async fn services(name: &str) -> Result<Vec<NodeInfo>, NetError> {
+    let resolver = TokioResolver::builder_tokio()?.build()?;
     let found = resolver.srv_lookup(name).await?;
     let services = found
         .answers()

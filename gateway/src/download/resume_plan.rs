@@ -11,7 +11,6 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
 use super::DownloadError;
-use crate::Gateway;
 use crate::attempts::Attempts;
 use crate::call::GatewayCall;
 use crate::exchange::{UpstreamBody, is_unavailable};
@@ -122,13 +121,12 @@ impl ResumePlan {
     }
 
     /// Skips bytes that the client already has.
-    pub(super) fn skip_known(&mut self, mut bytes: Bytes) -> Bytes {
+    pub(super) fn skip_known(&mut self, bytes: &mut Bytes) {
         let known = usize::try_from(self.known).unwrap_or(usize::MAX);
         let known = known.min(bytes.len());
         self.known -= known as u64;
         bytes.advance(known);
         self.advance(bytes.len());
-        bytes
     }
 
     /// Records bytes that were sent to the client.
@@ -146,17 +144,16 @@ impl ResumePlan {
     /// Requests the rest from other nodes until one responds.
     pub(crate) async fn resume(
         mut self,
-        gateway: Arc<Gateway>,
         call: Arc<GatewayCall>,
         failed: Option<Arc<UpstreamNode>>,
     ) -> Result<(UpstreamBody, Self), DownloadError> {
         self.attempts += 1;
-        let tries = gateway.options.settings.retries.tries;
+        let tries = call.gateway.options.settings.retries.tries;
         // A response with several ranges begins with bytes that are skipped.
         if self.attempts > tries || (self.attempts > EMPTY_RESUMES && self.several.is_none()) {
             return Err(DownloadError::NotResumed);
         }
-        let mut nodes = Attempts::of(&gateway, &call).after(failed);
+        let mut nodes = Attempts::of(&call).after(failed);
         loop {
             let Ok(selected) = nodes.next().await else {
                 return Err(DownloadError::NotResumed);

@@ -204,7 +204,7 @@ async fn requests_wait_for_a_node_that_was_healthy_recently() {
         "no node was healthy recently: no wait"
     );
     node.mark_up();
-    drop(pool.pick(&NodeCriteria::default(), &[]).await.unwrap());
+    pool.record_healthy();
     node.mark_down();
     let waiting = tokio::spawn({
         let pool = Arc::clone(&pool);

@@ -6,13 +6,13 @@ use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
 use http::header::CONTENT_LENGTH;
-use http::request::Parts;
-use http::{Method, Request, Response};
-use http_body::Frame;
+use http::{Request, Response};
+use http_body::{Body as _, Frame};
 use roadstead_http_server::FileBody;
+use roadstead_util::SMALL_BUFFER;
 use tokio::time::Instant;
 
-use super::Relay;
+use super::{LocalAttempt, Relay};
 use crate::call::GatewayCall;
 use crate::download::{self, DownloadError, ResumePlan};
 use crate::route::{ProxyRoute, RouteKind};
@@ -22,21 +22,24 @@ struct LocalDownload {
     relay: Arc<Relay>,
     body: Body,
     /// `None` once another node has taken over.
-    resumption: Option<(Parts, ResumePlan)>,
-    began: Instant,
+    resumption: Option<(LocalAttempt, ResumePlan)>,
     silent_since: Option<Instant>,
 }
 
 /// Other responses stay as they are, and so do files, which the server sends without reading the body.
 pub(super) fn resumable(
     relay: Arc<Relay>,
-    head: Parts,
-    began: Instant,
+    attempt: LocalAttempt,
     response: Response<Body>,
 ) -> Response<Body> {
     let plan = || {
+        // A short body of known size is in memory, and cannot break.
+        let size = response.size_hint().exact();
+        size.is_none_or(|it| it > SMALL_BUFFER as u64)
+            .then_some(())?;
+        let head = &attempt.head;
         let route = ProxyRoute::of(&head.method, &relay.node.prefix, head.uri.path(), None);
-        let is_download = route.kind == RouteKind::Blob && head.method == Method::GET;
+        let is_download = route.kind == RouteKind::Blob;
         (is_download && response.extensions().get::<FileBody>().is_none()).then_some(())?;
         let length = response.headers().get(CONTENT_LENGTH)?.to_str().ok()?;
         ResumePlan::of(&response, length.parse().ok()?)
@@ -48,27 +51,23 @@ pub(super) fn resumable(
         Body::new(LocalDownload {
             relay,
             body,
-            resumption: Some((head, plan)),
-            began,
+            resumption: Some((attempt, plan)),
             silent_since: None,
         })
     })
 }
 
 impl LocalDownload {
-    fn rest(&self, head: Parts, plan: ResumePlan) -> Body {
-        let (relay, request) = (
-            Arc::clone(&self.relay),
-            Request::from_parts(head, Body::empty()),
-        );
-        let (mut call, _no_body) = GatewayCall::parse(&relay.gateway().options, request);
+    fn rest(&self, attempt: LocalAttempt, plan: ResumePlan) -> Body {
+        let relay = Arc::clone(&self.relay);
+        let mut request = Request::from_parts(attempt.head, Body::empty());
+        request.extensions_mut().insert(attempt.handle);
+        let (mut call, _no_body) = GatewayCall::parse(relay.gateway(), request);
         // The client's token may have expired since.
-        call.received_at -= self.began.elapsed();
-        let (call, silent_since) = (
-            Arc::new(call),
-            self.silent_since.unwrap_or_else(Instant::now),
-        );
-        let resuming = plan.resume(Arc::clone(relay.gateway()), Arc::clone(&call), None);
+        call.received_at -= attempt.began.elapsed();
+        let call = Arc::new(call);
+        let silent_since = self.silent_since.unwrap_or_else(Instant::now);
+        let resuming = plan.resume(Arc::clone(&call), None);
         let resuming = Box::pin(async move {
             let serves_pulls =
                 |node: &UpstreamNode| node.is_available(false) && node.penalties.is_ready();
@@ -77,7 +76,7 @@ impl LocalDownload {
             }
             resuming.await
         });
-        download::continued(self.relay.gateway(), call, resuming, silent_since)
+        download::continued(call, resuming, silent_since)
     }
 }
 
@@ -101,9 +100,10 @@ impl http_body::Body for LocalDownload {
                 }
             }
             Poll::Ready(Some(Err(error))) => {
-                if let Some((head, plan)) = self.resumption.take_if(|(_, plan)| !plan.is_done()) {
-                    tracing::info!(%error, path = head.uri.path(), "a download broke at this node; asking another node for the rest");
-                    self.body = self.rest(head, plan);
+                if let Some((attempt, plan)) = self.resumption.take_if(|(_, plan)| !plan.is_done())
+                {
+                    tracing::info!(%error, path = attempt.head.uri.path(), "a download broke at this node; asking another node for the rest");
+                    self.body = self.rest(attempt, plan);
                     return self.poll_frame(context);
                 }
             }

@@ -21,8 +21,6 @@ use crate::upstream_node::UpstreamNode;
 
 /// A node's response to a chunk.
 pub(super) enum ChunkResult {
-    /// The node has stored all of it.
-    Acknowledged(Response<UpstreamBody>),
     /// The final response for the client, from the node or the gateway.
     Final(ForwardResult),
     /// The upload has advanced by this many bytes, and continues at this location.
@@ -70,7 +68,7 @@ impl UploadForwarder {
             }
             _sent => {}
         }
-        let commit = self.gateway.options.settings.timeouts.commit;
+        let commit = self.call.gateway.options.settings.timeouts.commit;
         let result = match tokio::time::timeout(commit, exchange).await {
             Ok(Ok(response)) => self.handle_response(attempts, response, start),
             Ok(Err(_failed)) => ChunkResult::Retry(None),
@@ -80,7 +78,9 @@ impl UploadForwarder {
             }
         };
         match (end, result) {
-            (FeedEnd::ClientError(error), ChunkResult::Acknowledged(_)) => {
+            (FeedEnd::ClientError(error), ChunkResult::Final(Ok(it)))
+                if it.status().is_success() =>
+            {
                 ChunkResult::Final(Err(body_error(&error)))
             }
             (_, result) => result,
@@ -109,9 +109,6 @@ impl UploadForwarder {
         start: Option<u64>,
     ) -> ChunkResult {
         let status = response.status();
-        if status.is_success() {
-            return ChunkResult::Acknowledged(response);
-        }
         if attempts.is_retryable(&response) {
             return ChunkResult::Retry(Some(response));
         }

@@ -58,10 +58,8 @@ pub(super) fn body() -> (Feeder, Body) {
 /// Why streaming a body has stopped.
 #[derive(Debug)]
 pub(super) enum FeedEnd {
-    /// The client's body is complete and was sent.
-    Complete,
-    /// The buffer is full: a node should acknowledge it first.
-    Full,
+    /// The client's body is complete, or the buffer is full and a node should acknowledge it first.
+    Sent,
     /// The client's body ended early. The bytes so far were sent, and ended cleanly where that is allowed.
     ClientError(BodyError),
     /// The node stopped reading.
@@ -113,7 +111,7 @@ impl Feeder {
         let end = self.feed_all(source, buffer, options).await;
         let end = end.unwrap_or_else(|stalled| stalled);
         let ends_cleanly = match &end {
-            FeedEnd::Complete | FeedEnd::Full => true,
+            FeedEnd::Sent => true,
             FeedEnd::ClientError(_) => options.in_chunks,
             FeedEnd::NodeStalled => false,
         };
@@ -135,7 +133,7 @@ impl Feeder {
         }
         loop {
             if options.in_chunks && buffer.is_full(options.chunk) {
-                return Ok(FeedEnd::Full);
+                return Ok(FeedEnd::Sent);
             }
             let has_more = tokio::select! {
                 biased;
@@ -144,9 +142,9 @@ impl Feeder {
             };
             match has_more {
                 Some(Ok(true)) => {}
-                Some(Ok(false)) => return Ok(FeedEnd::Complete),
+                Some(Ok(false)) => return Ok(FeedEnd::Sent),
                 Some(Err(error)) => return Ok(FeedEnd::ClientError(error)),
-                None if options.in_chunks => return Ok(FeedEnd::Full),
+                None if options.in_chunks => return Ok(FeedEnd::Sent),
                 None => {
                     buffer.disable();
                     continue;
@@ -154,7 +152,7 @@ impl Feeder {
             }
             match source.buffer_next(buffer, options) {
                 Some(chunk) => self.send(chunk, options.idle).await?,
-                None => return Ok(FeedEnd::Full),
+                None => return Ok(FeedEnd::Sent),
             }
         }
     }

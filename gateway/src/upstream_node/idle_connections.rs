@@ -38,8 +38,8 @@ impl IdleConnection {
 
 impl IdleConnections {
     /// The most recently used connection of this thread.
-    pub(crate) fn take(&self) -> Option<UpstreamConnection> {
-        let (thread, now) = (THREAD.with(|id| *id), Instant::now());
+    pub(crate) fn take(&self, now: Instant) -> Option<UpstreamConnection> {
+        let thread = THREAD.with(|id| *id);
         let mut idle = self.0.lock();
         // A connection may still be finishing its last response.
         let index = idle.iter().rposition(|kept| {

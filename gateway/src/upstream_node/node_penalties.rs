@@ -1,6 +1,6 @@
 //! The reasons to prefer other nodes to a healthy one. None of them takes the last node away.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,6 +26,8 @@ pub(crate) enum NodeReadiness {
 #[derive(Debug, Default)]
 pub(crate) struct NodePenalties {
     readiness: AtomicU8,
+    /// Spares requests the lock of a node that was never avoided.
+    was_avoided: AtomicBool,
     /// The end of the last avoidance, and the number of those before it.
     avoided: Mutex<Option<(Instant, u32)>>,
 }
@@ -57,8 +59,8 @@ impl NodePenalties {
     }
 
     pub(crate) fn is_avoided(&self) -> bool {
-        let avoided = *self.avoided.lock();
-        avoided.is_some_and(|(until, _)| Instant::now() < until)
+        self.was_avoided.load(Ordering::Relaxed)
+            && (*self.avoided.lock()).is_some_and(|(until, _)| Instant::now() < until)
     }
 
     /// Avoids the node, and returns for how long. Simultaneous failures count once.
@@ -70,6 +72,7 @@ impl NodePenalties {
             _ => 0,
         };
         let time = AVOIDANCE.delay(earlier);
+        self.was_avoided.store(true, Ordering::Relaxed);
         *avoided = Some((now + time, earlier));
         Some(time)
     }

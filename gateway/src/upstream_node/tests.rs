@@ -66,18 +66,3 @@ async fn the_share_of_a_new_node_grows() {
         "one in flight, and the next one"
     );
 }
-
-#[tokio::test(start_paused = true)]
-async fn went_down_returns_when_the_node_is_down() {
-    let node = up();
-    let waiting = tokio::spawn({
-        let node = Arc::clone(&node);
-        async move { node.went_down().await }
-    });
-    node.record_failure();
-    tokio::task::yield_now().await;
-    assert!(!waiting.is_finished(), "a suspect node may be healthy");
-    assert!(node.mark_down());
-    waiting.await.unwrap();
-    assert!(!node.mark_down(), "it is down already");
-}

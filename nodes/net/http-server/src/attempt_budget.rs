@@ -35,7 +35,25 @@ pub struct AttemptBudget {
     pub turn: AttemptTurn,
 }
 
+/// Nearly all requests have one of these, which are neither formatted nor parsed.
+static USUAL: [(AttemptBudget, HeaderValue); 2] = [
+    (
+        AttemptBudget::FIRST,
+        HeaderValue::from_static("deadline=15000, turn=first"),
+    ),
+    (
+        AttemptBudget::WHOLE,
+        HeaderValue::from_static("deadline=25000, turn=only"),
+    ),
+];
+
 impl AttemptBudget {
+    /// The first of two nodes leaves the second the time for one attempt at the store.
+    pub const FIRST: Self = Self {
+        deadline: Duration::from_secs(15),
+        turn: AttemptTurn::First,
+    };
+
     /// The budget of a request that names none.
     pub const WHOLE: Self = Self {
         deadline: REQUEST_DEADLINE,
@@ -43,7 +61,11 @@ impl AttemptBudget {
     };
 
     pub fn read(headers: &HeaderMap) -> Option<Self> {
-        let text = headers.get(ATTEMPT_BUDGET)?.to_str().ok()?;
+        let value = headers.get(ATTEMPT_BUDGET)?;
+        if let Some((budget, _)) = USUAL.iter().find(|it| it.1 == value) {
+            return Some(*budget);
+        }
+        let text = value.to_str().ok()?;
         let turn = match field(text, "turn")? {
             "only" => AttemptTurn::Only,
             "first" => AttemptTurn::First,
@@ -55,6 +77,10 @@ impl AttemptBudget {
     }
 
     pub fn write(self, headers: &mut HeaderMap) {
+        if let Some((_, value)) = USUAL.iter().find(|it| it.0 == self) {
+            headers.insert(ATTEMPT_BUDGET, value.clone());
+            return;
+        }
         let turn = match self.turn {
             AttemptTurn::Only => "only",
             AttemptTurn::First => "first",
@@ -112,6 +138,16 @@ fn insert(headers: &mut HeaderMap, name: HeaderName, text: String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_usual_values_name_their_deadlines() {
+        for (budget, value) in &USUAL {
+            assert_eq!(
+                duration(value.to_str().unwrap(), "deadline"),
+                Some(budget.deadline)
+            );
+        }
+    }
 
     #[test]
     fn the_headers_keep_their_form() {
