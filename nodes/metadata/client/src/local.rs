@@ -137,10 +137,18 @@ impl LocalMetadata {
         })
     }
 
-    /// Waits until the versions satisfy the condition, for up to `wait`.
-    async fn wait_until(&self, wait: Duration, is_met: impl Fn(&StateVersions) -> bool + Send) {
+    /// Waits for up to `wait` while a version is the `known` one. Then reads the state, unless it still is.
+    async fn changed<V: PartialEq + Send + Sync, T>(
+        &self,
+        known: Option<V>,
+        wait: Duration,
+        version: fn(StateVersions) -> V,
+        read: impl FnOnce(&Machine) -> T + Send,
+    ) -> Option<T> {
+        let is_new = |now: &StateVersions| Some(version(*now)) != known;
         let mut published = self.published.clone();
-        let _waited_long_enough = timeout(wait, published.wait_for(is_met)).await;
+        let _has_changed = timeout(wait, published.wait_for(is_new)).await.is_ok();
+        self.read(|machine| is_new(&StateVersions::of(machine)).then(|| read(machine)))
     }
 
     /// Stops the writing thread and closes the log; blocks until all queued proposals are written.
@@ -248,13 +256,8 @@ impl Metadata for LocalMetadata {
         known: Option<CollectionStamp>,
         wait: Duration,
     ) -> Result<Option<CollectionState>, Unavailable> {
-        if let Some(known) = known {
-            self.wait_until(wait, |now| now.collection != known).await;
-        }
-        Ok(self.read(|machine| {
-            let collection = machine.collection();
-            (known != Some(collection.stamp())).then(|| collection.clone())
-        }))
+        let read = |machine: &Machine| machine.collection().clone();
+        Ok(self.changed(known, wait, |it| it.collection, read).await)
     }
 
     async fn invalidations(
@@ -262,13 +265,8 @@ impl Metadata for LocalMetadata {
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-        if let Some(known) = known {
-            self.wait_until(wait, |now| now.invalidated != known).await;
-        }
-        Ok(self.read(|machine| {
-            let all = machine.invalidations();
-            (known != Some(all.version())).then(|| all.since(known))
-        }))
+        let read = |machine: &Machine| machine.invalidations().since(known);
+        Ok(self.changed(known, wait, |it| it.invalidated, read).await)
     }
 
     async fn access_tokens(
@@ -276,14 +274,8 @@ impl Metadata for LocalMetadata {
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<AccessTokens>, Unavailable> {
-        if let Some(known) = known {
-            self.wait_until(wait, |now| now.access_tokens != known)
-                .await;
-        }
-        Ok(self.read(|machine| {
-            let tokens = machine.access_tokens();
-            (known != Some(tokens.version())).then(|| tokens.clone())
-        }))
+        let read = |machine: &Machine| machine.access_tokens().clone();
+        Ok(self.changed(known, wait, |it| it.access_tokens, read).await)
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

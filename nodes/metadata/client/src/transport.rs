@@ -42,6 +42,12 @@ const PONG_WITHIN: Duration = Duration::from_secs(2);
 #[error("{0} is not an address of the form host:port")]
 pub struct InvalidAddress(String);
 
+impl From<InvalidAddress> for tonic::Status {
+    fn from(error: InvalidAddress) -> Self {
+        Self::invalid_argument(error.to_string())
+    }
+}
+
 /// A channel to the process at `host:port`, which connects when it is first used and reconnects after errors; and the
 /// reason of a refusal.
 fn channel(

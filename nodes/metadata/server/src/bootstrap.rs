@@ -20,9 +20,9 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::membership::{incarnation, is_half_added};
-use crate::peer_network::{Lane, PeerNetwork, addressee};
-use crate::store::MemberStore;
-use crate::types::{Member, Raft};
+use crate::peer_network::{Lane, addressee};
+use crate::raft_member::RaftMember;
+use crate::types::Member;
 
 const ASK_EVERY: Duration = Duration::from_millis(300);
 
@@ -63,16 +63,6 @@ pub(crate) struct Admission {
     pub(crate) waiting: Mutex<String>,
 }
 
-/// The task that asks for this member.
-pub(crate) struct Bootstrap {
-    pub(crate) id: u64,
-    pub(crate) list: MemberList,
-    pub(crate) admission: Arc<Admission>,
-    pub(crate) raft: Raft,
-    pub(crate) store: MemberStore,
-    pub(crate) network: PeerNetwork,
-}
-
 /// The answers of other members.
 #[derive(Default)]
 struct PeerSurvey {
@@ -85,8 +75,8 @@ struct PeerSurvey {
     outdated: Option<String>,
 }
 
-impl Bootstrap {
-    pub(crate) async fn run(self) {
+impl RaftMember {
+    pub(crate) async fn keep_in_group(self: Arc<Self>) {
         while self.store.is_blank() {
             let joined = self.join().await;
             self.report("waiting to join a group", joined);
@@ -109,24 +99,25 @@ impl Bootstrap {
     /// Tries to join or form a group. Fails with the reason for waiting.
     async fn join(&self) -> Result<(), String> {
         let question = wire::IdentifyRequest::default();
-        let survey = self.ask_all(self.list.all.clone(), question).await;
+        let list = &self.settings.list;
+        let survey = self.ask_all(list.all.clone(), question).await;
         if !survey.group.is_empty() {
-            return self.rejoin(survey.group).await;
+            return self.ask_admission(survey.group).await;
         }
         if !survey.missing.is_empty() {
             return Err(format!("no answer from {}", survey.missing.join(", ")));
         }
-        if !self.list.all.contains(&self.list.own) {
+        if !list.all.contains(&list.own) {
             return Err("this machine is not among the voting machines".to_owned());
         }
-        if let Some(may_found) = &self.list.may_found {
+        if let Some(may_found) = &list.may_found {
             may_found().await?;
         }
-        if survey.blank.keys().any(|id| *id < self.id) {
+        if survey.blank.keys().any(|id| *id < self.store.id()) {
             return Err("the member with the lowest id forms the group".to_owned());
         }
         let mut members = survey.blank;
-        members.insert(self.id, self.member());
+        members.insert(self.store.id(), self.member());
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 tracing::info!("formed the group");
@@ -140,18 +131,18 @@ impl Bootstrap {
     async fn stay(&self) -> Result<(), String> {
         let metrics = self.raft.metrics().borrow().clone();
         let (group, own) = (metrics.membership_config.membership(), self.member());
-        let recorded = group.get_node(&self.id);
+        let recorded = group.get_node(&self.store.id());
         let is_settled = recorded == Some(&own)
-            && group.voter_ids().any(|id| id == self.id)
-            && !is_half_added(group.get_joint_config(), self.id);
+            && group.voter_ids().any(|id| id == self.store.id())
+            && !is_half_added(group.get_joint_config(), self.store.id());
         if is_settled && self.network.contacts.leader(&metrics).is_some() {
             return Ok(());
         }
-        let others = || group.nodes().filter(|(id, _)| **id != self.id);
-        let mut addresses = self.list.all.clone();
+        let others = || group.nodes().filter(|(id, _)| **id != self.store.id());
+        let mut addresses = self.settings.list.all.clone();
         addresses.extend(others().map(|(_, member)| self.network.locate(member)));
         let announcement = wire::IdentifyRequest {
-            from: Some(addressee(self.id, &own)),
+            from: Some(addressee(self.store.id(), &own)),
             addr: own.addr.clone(),
             invites: Vec::new(),
         };
@@ -166,7 +157,7 @@ impl Bootstrap {
             Err(format!("the member at {outdated} must be upgraded first"))
         } else {
             survey.group.push(own.addr.clone());
-            self.rejoin(survey.group).await
+            self.ask_admission(survey.group).await
         };
         let (old, new) = (&recorded.addr, &own.addr);
         match asked {
@@ -183,7 +174,7 @@ impl Bootstrap {
         mut all: BTreeSet<String>,
         question: wire::IdentifyRequest,
     ) -> PeerSurvey {
-        all.remove(&self.list.own);
+        all.remove(&self.settings.list.own);
         let queries = all.into_iter().map(async |addr| {
             let answer = self.network.identify(&addr, question.clone()).await;
             (addr, answer)
@@ -218,10 +209,11 @@ impl Bootstrap {
                 survey.outdated = Some(addr.clone());
             }
             survey.group.push(addr);
-        } else if !(found.machines.is_empty() || found.machines.iter().eq(&self.list.all)) {
+        } else if !(found.machines.is_empty() || found.machines.iter().eq(&self.settings.list.all))
+        {
             let text = "its cluster.machines differs: for the first start, all need the same list";
             return Err(Status::aborted(text));
-        } else if id == self.id
+        } else if id == self.store.id()
             || survey
                 .blank
                 .insert(id, Member { addr, incarnation })
@@ -235,13 +227,13 @@ impl Bootstrap {
 
     fn member(&self) -> Member {
         Member {
-            addr: self.list.own.clone(),
+            addr: self.settings.list.own.clone(),
             incarnation: self.store.incarnation(),
         }
     }
 
     /// Asks each member, and the leader that it names, until a leader has decided.
-    async fn rejoin(&self, group: Vec<String>) -> Result<(), String> {
+    async fn ask_admission(&self, group: Vec<String>) -> Result<(), String> {
         let mut reason = "the group has no leader".to_owned();
         for addr in group {
             let mut answer = self.ask_one(&addr).await;
@@ -266,8 +258,8 @@ impl Bootstrap {
     async fn ask_one(&self, addr: &str) -> Result<(), Status> {
         let mut cluster = ClusterClient::new(self.network.connection(addr, Lane::Raft)?);
         let rejoining = cluster.rejoin(wire::RejoinRequest {
-            id: self.id,
-            addr: self.list.own.clone(),
+            id: self.store.id(),
+            addr: self.settings.list.own.clone(),
             incarnation: self.store.incarnation().to_vec(),
         });
         match timeout(REJOIN_WITHIN, rejoining).await {

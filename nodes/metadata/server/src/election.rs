@@ -5,6 +5,7 @@
 
 mod pre_vote;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Membership;
@@ -13,10 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use self::pre_vote::PreVoteResult;
 pub(crate) use self::pre_vote::answer_pre_vote;
-use crate::peer_network::PeerNetwork;
-use crate::propose::Proposer;
 use crate::raft_config::{ELECTION_TIMEOUT, FOLLOWER_LEASE};
-use crate::store::MemberStore;
+use crate::raft_member::RaftMember;
 use crate::types::{LogId, Member, Raft, Vote};
 
 /// Pause between two rounds of pre-votes.
@@ -66,18 +65,9 @@ impl VoterState {
     }
 }
 
-/// The election timer of a member.
-pub(crate) struct ElectionTimer {
-    pub(crate) id: u64,
-    pub(crate) store: MemberStore,
-    pub(crate) raft: Raft,
-    pub(crate) network: PeerNetwork,
-    pub(crate) proposer: Proposer,
-}
-
-impl ElectionTimer {
-    /// Returns when raft has stopped.
-    pub(crate) async fn run(self) {
+impl RaftMember {
+    /// The election timer. Returns when raft has stopped.
+    pub(crate) async fn time_elections(self: Arc<Self>) {
         let random_timeout = || jitter(ELECTION_TIMEOUT, 1.0..2.0);
         let (mut timeout, mut rounds) = (random_timeout(), Rounds::default());
         while let Some(state) = VoterState::of(&self.raft).await {
@@ -87,7 +77,7 @@ impl ElectionTimer {
                 sleep(if left.is_zero() { timeout } else { left }).await;
                 continue;
             };
-            let result = pre_vote::ask_all(&self.network, &state, self.id, candidate).await;
+            let result = pre_vote::ask_all(&self.network, &state, self.store.id(), candidate).await;
             let remedy = match self.store.trouble() {
                 Some(_) => "check the disk of metadata.dir, which is too slow",
                 None => "check metadata.addr, DNS and firewalls",
@@ -103,7 +93,7 @@ impl ElectionTimer {
 
     /// This member as the group knows it, if it may start an election. A leader that hands over must not win again.
     fn candidate<'a>(&self, state: &'a VoterState) -> Option<&'a Member> {
-        let (_, member) = state.voters().find(|(id, _)| *id == self.id)?;
+        let (_, member) = state.voters().find(|(id, _)| *id == self.store.id())?;
         let is_free = !state.leads && !self.proposer.is_paused();
         (is_free && member.incarnation == self.store.incarnation()).then_some(member)
     }

@@ -7,9 +7,9 @@ use openraft::raft::VoteRequest;
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::{sleep, timeout};
 
-use crate::peer_network::{Lane, PeerNetwork, addressee};
-use crate::propose::Proposer;
+use crate::peer_network::{Lane, addressee};
 use crate::raft_config::FOLLOWER_LEASE;
+use crate::raft_member::RaftMember;
 use crate::types::{LogId, Raft, RaftMetrics, Vote};
 
 /// Followers lag by a round trip. Slower ones are not awaited.
@@ -46,12 +46,8 @@ pub(crate) async fn resign(raft: &Raft, term: u64) -> bool {
 }
 
 /// Hands over to a follower that answers and passes `is_heir`. Returns when another member leads, or when none can.
-pub(crate) async fn hand_over(
-    raft: &Raft,
-    proposer: &Proposer,
-    network: &PeerNetwork,
-    is_heir: impl Fn(u64) -> bool,
-) {
+pub(crate) async fn hand_over(leader: &RaftMember, is_heir: impl Fn(u64) -> bool) {
+    let RaftMember { raft, network, .. } = leader;
     let metrics = raft.metrics().borrow().clone();
     let (me, term) = (metrics.id, metrics.current_term);
     let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
@@ -60,7 +56,7 @@ pub(crate) async fn hand_over(
     if !metrics.state.is_leader() || heirs.is_empty() {
         return;
     }
-    let _paused = proposer.pause();
+    let _paused = leader.proposer.pause();
     let Some(heir) = caught_up(raft, &heirs).await else {
         return;
     };

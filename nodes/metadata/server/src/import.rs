@@ -1,32 +1,27 @@
 //! Imports the state of a stand-alone registry as the first state of a group.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_machine::Machine;
 
-use crate::propose::ImportGuard;
-use crate::store::MemberStore;
+use crate::raft_member::RaftMember;
 use crate::types::{EntryOutcomes, LogPayload, Raft};
 
 const IMPORT_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// The import of one state.
-pub(crate) struct Import {
-    pub(crate) raft: Raft,
-    pub(crate) store: MemberStore,
-    /// Blocks other proposals of this member until it is dropped.
-    pub(crate) first: ImportGuard,
-}
-
-impl Import {
-    pub(crate) async fn run(self, state: Vec<u8>) {
+impl RaftMember {
+    pub(crate) async fn import(self: Arc<Self>) {
+        let Some(state) = &self.settings.import else {
+            return;
+        };
         let imported = loop {
-            if let Some(done) = self.step(&state).await {
+            if let Some(done) = self.try_import(state).await {
                 break done;
             }
             tokio::time::sleep(IMPORT_AGAIN_AFTER).await;
         };
-        drop(self.first);
+        self.proposer.end_import();
         if let Some(index) = imported
             && let Err(error) = forget(&self.raft, index).await
         {
@@ -35,7 +30,7 @@ impl Import {
     }
 
     /// `None` while the import has to wait; then the index of its log entry, if the state was imported.
-    async fn step(&self, state: &[u8]) -> Option<Option<u64>> {
+    async fn try_import(&self, state: &[u8]) -> Option<Option<u64>> {
         // Applies all entries that were committed before.
         if let Err(error) = self.raft.ensure_linearizable().await {
             tracing::debug!(%error, "the import waits until this member leads");

@@ -15,12 +15,9 @@ use parking_lot::Mutex;
 use roadstead_machine::{ClusterCommand, Command, Node, NodeId, Nodes, Timestamp};
 use roadstead_metadata_client::{BootClock, LEASE, LEASE_MARGIN};
 
-use crate::propose::Proposer;
-use crate::read_barrier::ReadBarrier;
+use crate::raft_member::RaftMember;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::store::MemberStore;
-use crate::types::Raft;
 
 /// How often expired leases are searched.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,18 +45,16 @@ struct LeaseTable {
     ending: HashSet<LeaseKey>,
 }
 
-/// Cheap to clone.
-#[derive(Clone)]
 pub(crate) struct Leases {
     elapsed: BootClock,
-    table: Arc<Mutex<LeaseTable>>,
+    table: Mutex<LeaseTable>,
 }
 
 impl Leases {
     pub(crate) fn new(elapsed: BootClock) -> Self {
         Self {
             elapsed,
-            table: Arc::default(),
+            table: Mutex::default(),
         }
     }
 
@@ -139,35 +134,32 @@ impl Leases {
     fn clear(&self) {
         *self.table.lock() = LeaseTable::default();
     }
+}
 
+impl RaftMember {
     /// Ends expired leases while this member leads.
-    pub(crate) async fn keep(
-        self,
-        raft: Raft,
-        reads: ReadBarrier,
-        store: MemberStore,
-        proposer: Proposer,
-    ) {
+    pub(crate) async fn expire_leases(self: Arc<Self>) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let lead = || {
-                let metrics = raft.metrics();
+                let metrics = self.raft.metrics();
                 let metrics = metrics.borrow();
                 let leads = metrics.current_leader == Some(metrics.id);
                 leads.then_some(metrics.current_term)
             };
             let Some(term) = lead() else {
-                self.clear();
+                self.leases.clear();
                 continue;
             };
-            if reads.confirm().await.is_err() || lead() != Some(term) {
+            if self.reads.confirm().await.is_err() || lead() != Some(term) {
                 continue;
             }
-            let nodes = store.read(|machine| machine.nodes().clone());
-            for (node, epoch) in self.take_expired(term, &nodes) {
+            let nodes = self.store.read(|machine| machine.nodes().clone());
+            for (node, epoch) in self.leases.take_expired(term, &nodes) {
                 tracing::warn!(%node, epoch, "node silent for longer than its lease: ending the lease");
                 let leave = Command::Cluster(ClusterCommand::Leave { node, epoch });
-                let ended = proposer
+                let ended = self
+                    .proposer
                     .propose(leave, COMMAND_BYTES, Timestamp(u64::MAX))
                     .await;
                 if let Err(refusal) = ended {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
+use openraft::ChangeMembers::{self, AddVoterIds, RemoveNodes, RemoveVoters};
 use roadstead_proto::metadata::v1 as wire;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
@@ -15,7 +15,7 @@ use crate::propose::{LeaderError, refusal};
 use crate::read_barrier::ReadBarrier;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{Incarnation, Member, Raft, RaftMetrics};
+use crate::types::{GroupMembership, Incarnation, Member, Raft, RaftMetrics};
 
 /// Transfer of many megabytes of state over a slow connection.
 const CATCHES_UP_WITHIN: Duration = Duration::from_mins(2);
@@ -176,11 +176,9 @@ impl MembershipAdmin {
                 "recorded a member's new address"
             );
         }
-        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let group = self.group();
         if is_half_added(group.membership().get_joint_config(), id) {
-            let voter = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-            let changed = self.raft.change_membership(voter, false).await;
-            changed.map_err(|error| refusal(&error))?;
+            self.change(AddVoterIds([id].into())).await?;
         }
         if self.voters().contains(&id) {
             return Ok(());
@@ -198,9 +196,7 @@ impl MembershipAdmin {
         let mut voters = self.voters();
         if voters.insert(id) {
             self.check_quorum(&voters).await?;
-            let voter = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-            let changed = self.raft.change_membership(voter, false).await;
-            changed.map_err(|error| refusal(&error))?;
+            self.change(AddVoterIds([id].into())).await?;
             tracing::info!(id, "a member has become a voter");
         }
         Ok(())
@@ -272,7 +268,7 @@ impl MembershipAdmin {
     }
 
     fn displaced_by(&self, id: u64, member: &Member) -> BTreeMap<u64, Member> {
-        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let group = self.group();
         let displaced = group
             .nodes()
             .filter(|(other, it)| **other == id || it.addr == member.addr);
@@ -294,33 +290,31 @@ impl MembershipAdmin {
     }
 
     async fn remove_member(&self, _lock: &ChangeLock, id: u64) -> Result<(), Status> {
-        let ids = BTreeSet::from([id]);
         if self.voters().contains(&id) {
-            let change = ChangeMembers::RemoveVoters(ids.clone());
-            let changed = self.raft.change_membership(change, false).await;
-            changed.map_err(|error| refusal(&error))?;
+            self.change(RemoveVoters([id].into())).await?;
         }
         if self.member(id).is_some() {
-            let change = ChangeMembers::RemoveNodes(ids);
-            let changed = self.raft.change_membership(change, false).await;
-            changed.map_err(|error| refusal(&error))?;
+            self.change(RemoveNodes([id].into())).await?;
         }
         tracing::info!(id, "removed a member");
         Ok(())
     }
 
+    async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), LeaderError> {
+        let changed = self.raft.change_membership(change, false).await;
+        changed.map(drop).map_err(|error| refusal(&error))
+    }
+
+    fn group(&self) -> Arc<GroupMembership> {
+        Arc::clone(&self.raft.metrics().borrow().membership_config)
+    }
+
     fn member(&self, id: u64) -> Option<Member> {
-        let metrics = self.raft.metrics().borrow().clone();
-        metrics
-            .membership_config
-            .membership()
-            .get_node(&id)
-            .cloned()
+        self.group().membership().get_node(&id).cloned()
     }
 
     fn voters(&self) -> BTreeSet<u64> {
-        let metrics = self.raft.metrics().borrow().clone();
-        metrics.membership_config.voter_ids().collect()
+        self.group().voter_ids().collect()
     }
 }
 

@@ -1,60 +1,56 @@
 //! Metrics and health of a member.
 
-use openraft::ServerState;
-use roadstead_telemetry::metrics::{MemberMetrics, RaftRole, RaftStatus};
+use std::sync::Arc;
 
-use crate::contacts::Contacts;
-use crate::store::{DiskTrouble, MemberStore};
-use crate::types::Raft;
+use openraft::ServerState;
+use roadstead_telemetry::metrics::{RaftRole, RaftStatus};
+
+use crate::raft_member::RaftMember;
+use crate::store::DiskTrouble;
 
 /// Reads the state of a running member. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("MemberMonitor")]
-pub struct MemberMonitor {
-    pub(crate) raft: Raft,
-    pub(crate) store: MemberStore,
-    pub(crate) metrics: MemberMetrics,
-    pub(crate) contacts: Contacts,
-}
+pub struct MemberMonitor(pub(crate) Arc<RaftMember>);
 
 impl MemberMonitor {
     /// Metrics in Prometheus' text format.
     pub fn metrics(&self) -> String {
-        self.metrics.render(&self.status())
+        self.0.metrics.render(&self.status())
     }
 
     /// Why this member is unhealthy; `None` while it votes in a group with a leader.
     pub fn problem(&self) -> Option<String> {
-        if let Some(reason) = self.store.failure().borrow().clone() {
+        if let Some(reason) = self.0.store.failure().borrow().clone() {
             return Some(format!("the disk has failed: {reason}"));
         }
-        if self.store.hangs() {
+        if self.0.store.hangs() {
             return Some(DiskTrouble::Hangs.to_string());
         }
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.0.raft.metrics().borrow().clone();
         if let Err(stopped) = &metrics.running_state {
             return Some(stopped.to_string());
         }
-        if self.store.is_blank() {
+        if self.0.store.is_blank() {
             return Some("not a member of a group yet".to_owned());
         }
         // An orchestrator stops the next member when this one is ready. During a change, the former voters need a quorum, too.
         let group = metrics.membership_config.membership();
         let is_known = group
             .get_node(&metrics.id)
-            .is_some_and(|known| known.incarnation == self.store.incarnation());
+            .is_some_and(|known| known.incarnation == self.0.store.incarnation());
         let mut voters = group.get_joint_config().iter();
         if !(is_known && voters.all(|ids| ids.contains(&metrics.id))) {
             return Some("does not count for the quorum".to_owned());
         }
-        let leader = self.contacts.leader(&metrics);
+        let leader = self.0.network.contacts.leader(&metrics);
         leader.is_none().then(|| "no known leader".to_owned())
     }
 
     fn status(&self) -> RaftStatus {
-        let metrics = self.raft.metrics().borrow().clone();
-        let failed = self.store.failure().borrow().is_some() || self.store.hangs();
-        let leader = self.contacts.leader(&metrics).filter(|_| !failed);
+        let metrics = self.0.raft.metrics().borrow().clone();
+        let failed = self.0.store.failure().borrow().is_some() || self.0.store.hangs();
+        let leader = self.0.network.contacts.leader(&metrics).filter(|_| !failed);
         let last_log = metrics.last_log_index.unwrap_or(0);
         let replication = metrics.replication.unwrap_or_default();
         let others = replication.iter().filter(|(id, _)| **id != metrics.id);
@@ -63,6 +59,7 @@ impl MemberMonitor {
             (*id, last_log.saturating_sub(has))
         });
         let (open_sessions, nodes) = self
+            .0
             .store
             .read(|machine| (machine.open_sessions() as u64, machine.nodes().len() as u64));
         RaftStatus {

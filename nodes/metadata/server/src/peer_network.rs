@@ -112,8 +112,7 @@ impl PeerNetwork {
         if let Some(connection) = connections.get(&key) {
             return Ok(connection.clone());
         }
-        let made = self.connector.connect(addr);
-        let made = made.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let made = self.connector.connect(addr)?;
         connections.insert(key, made.clone());
         Ok(made)
     }
@@ -317,16 +316,12 @@ impl PeerConnection {
             request: encode(&(vote, meta)).map_err(unfit)?,
             content: Vec::new(),
         };
-        let mut at = 0;
-        let rest = std::iter::from_fn(move || {
-            let rest = snapshot.get(at..).filter(|rest| !rest.is_empty())?;
-            let content = rest.get(..PIECE).unwrap_or(rest).to_vec();
-            at += content.len();
-            Some(wire::SnapshotPiece {
-                content,
+        let rest = (0..snapshot.len())
+            .step_by(PIECE)
+            .map(move |at| wire::SnapshotPiece {
+                content: snapshot[at..snapshot.len().min(at + PIECE)].to_vec(),
                 ..wire::SnapshotPiece::default()
-            })
-        });
+            });
         let pieces = stream::iter(std::iter::once(first).chain(rest));
         self.network.metrics.snapshot_sent();
         let mut client = self.client(Lane::Snapshots)?;

@@ -9,9 +9,10 @@ use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
 use roadstead_metadata_client::LEADER;
 use roadstead_telemetry::metrics::MemberMetrics;
 use roadstead_util::{Clock, spawn_worker};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
+use crate::raft_member::MemberSettings;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::types::{BatchedCommand, LogPayload, Member, Raft};
@@ -23,9 +24,6 @@ const QUEUE: usize = 1024;
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 
-/// Log entries in flight at most. openraft syncs one after the other, so more would only make batches smaller.
-const IN_FLIGHT: usize = 1;
-
 /// Why this member cannot serve a request as the leader.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum LeaderError {
@@ -33,12 +31,6 @@ pub(crate) enum LeaderError {
     NotLeader(Option<String>),
     #[error("{0}")]
     Unavailable(String),
-}
-
-impl LeaderError {
-    pub(crate) fn forward(to: Option<&Member>) -> Self {
-        Self::NotLeader(to.map(|member| member.addr.clone()))
-    }
 }
 
 /// A trailer names the leader if it is known.
@@ -65,30 +57,18 @@ struct Proposal {
 }
 
 /// Accepts proposals.
-#[derive(Debug, Clone)]
 pub(crate) struct Proposer {
-    seen: watch::Receiver<openraft::RaftMetrics<u64, Member>>,
+    log: Arc<RaftLog>,
     queue: mpsc::Sender<Proposal>,
-    /// The number of [`PauseGuard`]s.
-    pauses: Arc<AtomicUsize>,
-    is_importing: Arc<AtomicBool>,
-}
-
-/// Blocks proposals until it is dropped, so that an imported state comes first.
-#[derive(Debug)]
-pub(crate) struct ImportGuard(Arc<AtomicBool>);
-
-impl Drop for ImportGuard {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Relaxed);
-    }
+    /// Proposals are refused, so that an imported state comes first.
+    is_importing: AtomicBool,
 }
 
 /// Refuses proposals until it is dropped, so that the log does not grow while leadership is handed over.
 #[derive(Debug)]
-pub(crate) struct PauseGuard(Arc<AtomicUsize>);
+pub(crate) struct PauseGuard<'a>(&'a AtomicUsize);
 
-impl Drop for PauseGuard {
+impl Drop for PauseGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -96,49 +76,45 @@ impl Drop for PauseGuard {
 
 impl Proposer {
     /// Starts the batching task.
-    pub(crate) fn start(raft: Raft, clock: Clock, metrics: MemberMetrics) -> Self {
+    pub(crate) fn start(raft: Raft, settings: &MemberSettings, metrics: MemberMetrics) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
-        let seen = raft.metrics();
-        let pauses = Arc::<AtomicUsize>::default();
-        let log = RaftLog {
+        let log = Arc::new(RaftLog {
             raft,
             metrics,
-            pauses: Arc::clone(&pauses),
-        };
-        spawn_worker("proposals", batches(log, clock, proposals));
+            pauses: AtomicUsize::new(0),
+        });
+        let clock = Arc::clone(&settings.clock);
+        spawn_worker("proposals", batches(Arc::clone(&log), clock, proposals));
         Self {
-            seen,
+            log,
             queue,
-            pauses,
-            is_importing: Arc::default(),
+            is_importing: AtomicBool::new(settings.import.is_some()),
         }
     }
 
-    /// Refuses proposals until the returned guard is dropped.
-    pub(crate) fn wait_for_import(&self) -> ImportGuard {
-        self.is_importing.store(true, Ordering::Relaxed);
-        ImportGuard(Arc::clone(&self.is_importing))
+    pub(crate) fn end_import(&self) {
+        self.is_importing.store(false, Ordering::Relaxed);
     }
 
     /// Redirects to another leader, if there is one.
     fn importing(&self) -> LeaderError {
-        let seen = self.seen.borrow();
+        let seen = self.log.raft.metrics().borrow().clone();
         let members = seen.membership_config.membership();
         let leader = seen.current_leader.filter(|leader| *leader != seen.id);
         match leader.and_then(|leader| members.get_node(&leader)) {
-            Some(leader) => LeaderError::forward(Some(leader)),
+            Some(leader) => LeaderError::NotLeader(Some(leader.addr.clone())),
             None => LeaderError::Unavailable("a state is being imported".to_owned()),
         }
     }
 
     /// Refuses proposals, also queued ones, until the returned guard is dropped.
-    pub(crate) fn pause(&self) -> PauseGuard {
-        self.pauses.fetch_add(1, Ordering::Relaxed);
-        PauseGuard(Arc::clone(&self.pauses))
+    pub(crate) fn pause(&self) -> PauseGuard<'_> {
+        self.log.pauses.fetch_add(1, Ordering::Relaxed);
+        PauseGuard(&self.log.pauses)
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        self.pauses.load(Ordering::Relaxed) > 0
+        self.log.pauses.load(Ordering::Relaxed) > 0
     }
 
     /// Logs a command with the given size. `None`: it was applied after `until`, and had no effect.
@@ -174,20 +150,16 @@ impl Proposer {
 }
 
 /// Writes batches to the raft log.
-#[derive(Clone)]
 struct RaftLog {
     raft: Raft,
     metrics: MemberMetrics,
-    pauses: Arc<AtomicUsize>,
+    /// The number of [`PauseGuard`]s.
+    pauses: AtomicUsize,
 }
 
-async fn batches(log: RaftLog, clock: Clock, mut proposals: mpsc::Receiver<Proposal>) {
-    let slots = Arc::new(Semaphore::new(IN_FLIGHT));
+/// One log entry is in flight at a time. openraft syncs one after the other, so more would only make batches smaller.
+async fn batches(log: Arc<RaftLog>, clock: Clock, mut proposals: mpsc::Receiver<Proposal>) {
     while let Some(first) = proposals.recv().await {
-        // Batches after a slot is free: the longer that takes, the larger the batch.
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
-            return;
-        };
         let (mut bytes, mut batch) = (first.bytes, vec![first]);
         while batch.len() < BATCH
             && bytes < BATCH_BYTES
@@ -197,11 +169,11 @@ async fn batches(log: RaftLog, clock: Clock, mut proposals: mpsc::Receiver<Propo
             batch.push(next);
         }
         batch.retain(|proposal| !proposal.answer.is_closed());
-        tokio::spawn(commit(log.clone(), clock().into(), batch, slot));
+        commit(&log, clock().into(), batch).await;
     }
 }
 
-async fn commit(log: RaftLog, at: Timestamp, batch: Vec<Proposal>, _slot: OwnedSemaphorePermit) {
+async fn commit(log: &RaftLog, at: Timestamp, batch: Vec<Proposal>) {
     if batch.is_empty() {
         return;
     }
@@ -244,7 +216,7 @@ where
     E: std::error::Error + TryAsRef<ForwardToLeader<u64, Member>>,
 {
     match error.forward_to_leader() {
-        Some(forward) => LeaderError::forward(forward.leader_node.as_ref()),
+        Some(to) => LeaderError::NotLeader(to.leader_node.clone().map(|it| it.addr)),
         None => LeaderError::Unavailable(error.to_string()),
     }
 }

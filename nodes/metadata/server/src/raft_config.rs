@@ -36,7 +36,7 @@ pub(crate) fn raft_config() -> Result<Config, ConfigError> {
         heartbeat_interval: HEARTBEAT,
         election_timeout_min: ELECTION_MIN,
         election_timeout_max: ELECTION_MAX,
-        // `ElectionTimer` starts them, after a pre-vote.
+        // `election.rs` starts them, after a pre-vote.
         enable_elect: false,
         max_payload_entries: MESSAGE_ENTRIES,
         install_snapshot_timeout: SNAPSHOT_WITHIN,

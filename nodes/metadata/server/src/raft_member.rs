@@ -1,4 +1,4 @@
-//! A member of the group, independent of its network and disk.
+//! A member of the group, independent of its network and disk. Its tasks and gRPC services share this state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,21 +21,17 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-use crate::bootstrap::{Admission, Bootstrap, MemberList};
+use crate::bootstrap::{Admission, MemberList};
 use crate::callers::Callers;
-use crate::election::ElectionTimer;
 use crate::hand_over::hand_over;
-use crate::import::Import;
 use crate::leases::Leases;
 use crate::membership::MembershipAdmin;
-use crate::monitor::MemberMonitor;
 use crate::peer_network::PeerNetwork;
 use crate::propose::Proposer;
 use crate::raft_config::raft_config;
 use crate::read_barrier::ReadBarrier;
 use crate::server::{MemberFailure, MemberStartError};
-use crate::services::{ClusterService, LastKnownState, MetadataService, PeerService};
-use crate::step_down::StepDown;
+use crate::services::LastKnownState;
 use crate::store::MemberStore;
 use crate::tag_relay::TagRelay;
 use crate::types::Raft;
@@ -53,17 +49,22 @@ pub(crate) struct MemberSettings {
 
 /// Raft on an open disk.
 pub(crate) struct RaftMember {
-    settings: MemberSettings,
+    pub(crate) settings: MemberSettings,
     pub(crate) store: MemberStore,
     pub(crate) raft: Raft,
     pub(crate) network: PeerNetwork,
     /// Cancelled when an operator has given up the group.
     pub(crate) retired: CancellationToken,
-    admission: Arc<Admission>,
-    callers: Callers,
-    last_known: LastKnownState,
-    metrics: MemberMetrics,
-    started: Instant,
+    pub(crate) admission: Admission,
+    pub(crate) callers: Callers,
+    pub(crate) last_known: LastKnownState,
+    pub(crate) proposer: Proposer,
+    pub(crate) reads: ReadBarrier,
+    pub(crate) leases: Leases,
+    pub(crate) tags: TagRelay,
+    pub(crate) group: MembershipAdmin,
+    pub(crate) metrics: MemberMetrics,
+    pub(crate) started: Instant,
 }
 
 impl RaftMember {
@@ -79,14 +80,20 @@ impl RaftMember {
         let (logs, states) = (store.logs(), store.states());
         let config = Arc::new(raft_config()?);
         let raft = Raft::new(store.id(), config, network.clone(), logs, states).await?;
+        let reads = ReadBarrier::start(raft.clone());
         Ok(Self {
+            proposer: Proposer::start(raft.clone(), &settings, metrics.clone()),
+            leases: Leases::new(Arc::clone(&settings.elapsed)),
+            tags: TagRelay::new(raft.clone(), reads.clone(), store.clone()),
+            group: MembershipAdmin::new(raft.clone(), network.clone(), reads.clone()),
+            reads,
             settings,
-            last_known: LastKnownState::new(store.clone()),
+            last_known: LastKnownState::default(),
             store,
             raft,
             network,
             retired: CancellationToken::new(),
-            admission: Arc::default(),
+            admission: Admission::default(),
             callers: Callers::default(),
             metrics,
             started: Instant::now(),
@@ -122,135 +129,41 @@ impl RaftMember {
         None
     }
 
-    /// Metrics and health, also while the member runs.
-    pub(crate) fn monitor(&self) -> MemberMonitor {
-        MemberMonitor {
-            raft: self.raft.clone(),
-            store: self.store.clone(),
-            metrics: self.metrics.clone(),
-            contacts: self.network.contacts.clone(),
-        }
-    }
-
     /// Starts the member's background tasks, until `stop`.
-    pub(crate) fn start_helpers(&self, stop: &CancellationToken) -> Proposer {
+    pub(crate) fn start_helpers(self: &Arc<Self>, stop: &CancellationToken) {
         let workers = Supervisor::until(stop);
-        let bootstrap = Bootstrap {
-            id: self.store.id(),
-            list: self.settings.list.clone(),
-            admission: Arc::clone(&self.admission),
-            raft: self.raft.clone(),
-            store: self.store.clone(),
-            network: self.network.clone(),
-        };
-        workers.spawn("bootstrap", bootstrap.run());
+        workers.spawn("bootstrap", Arc::clone(self).keep_in_group());
         let snapshots = take_snapshots(self.raft.clone(), self.store.clone());
         workers.spawn("snapshots", snapshots);
         workers.spawn("leader changes", log_leader_changes(self.raft.clone()));
         if !self.store.is_blank() {
             workers.spawn("first election", elect_single_voter(self.raft.clone()));
         }
-        let (raft, metrics) = (self.raft.clone(), self.metrics.clone());
-        let proposer = Proposer::start(raft, Arc::clone(&self.settings.clock), metrics);
-        if let Some(state) = self.settings.import.clone() {
-            let import = Import {
-                raft: self.raft.clone(),
-                store: self.store.clone(),
-                first: proposer.wait_for_import(),
-            };
-            workers.spawn("import", import.run(state));
-        }
-        let elections = ElectionTimer {
-            id: self.store.id(),
-            store: self.store.clone(),
-            raft: self.raft.clone(),
-            network: self.network.clone(),
-            proposer: proposer.clone(),
-        };
-        workers.spawn("elections", elections.run());
-        let step_down = StepDown {
-            raft: self.raft.clone(),
-            network: self.network.clone(),
-            proposer: proposer.clone(),
-            callers: self.callers.clone(),
-        };
-        workers.spawn("step-down", step_down.run());
-        proposer
+        workers.spawn("import", Arc::clone(self).import());
+        workers.spawn("elections", Arc::clone(self).time_elections());
+        workers.spawn("step-down", Arc::clone(self).watch_leadership());
+        workers.spawn("leases", Arc::clone(self).expire_leases());
     }
 
     /// The gRPC services.
-    pub(crate) fn routes(&self, proposer: Proposer, stop: &CancellationToken) -> Routes {
-        let reads = ReadBarrier::start(self.raft.clone());
+    pub(crate) fn routes(self: &Arc<Self>) -> Routes {
+        let peer = PeerServer::from_arc(Arc::clone(self))
+            .max_decoding_message_size(PEER_MESSAGE_BYTES)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES);
+        let metadata = MetadataServer::from_arc(Arc::clone(self))
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES);
         let (check, callers) = (check_cluster(self.store.clone()), self.callers.clone());
         let admit = move |request| check(request).inspect(|_| callers.record_call());
-        Routes::new(self.peer_service())
-            .add_service(InterceptedService::new(
-                self.metadata_service(proposer, reads.clone(), stop),
-                admit,
-            ))
-            .add_service(self.cluster_service(reads))
-    }
-
-    fn peer_service(&self) -> PeerServer<PeerService> {
-        PeerServer::new(PeerService {
-            id: self.store.id(),
-            raft: self.raft.clone(),
-            store: self.store.clone(),
-            network: self.network.clone(),
-            callers: self.callers.clone(),
-            machines: self.settings.list.machines(),
-            admission: Arc::clone(&self.admission),
-        })
-        .max_decoding_message_size(PEER_MESSAGE_BYTES)
-        .max_encoding_message_size(PEER_MESSAGE_BYTES)
-    }
-
-    fn metadata_service(
-        &self,
-        proposer: Proposer,
-        reads: ReadBarrier,
-        stop: &CancellationToken,
-    ) -> MetadataServer<MetadataService> {
-        let leases = Leases::new(Arc::clone(&self.settings.elapsed));
-        let keeping = leases.clone().keep(
-            self.raft.clone(),
-            reads.clone(),
-            self.store.clone(),
-            proposer.clone(),
-        );
-        Supervisor::until(stop).spawn("leases", keeping);
-        MetadataServer::new(MetadataService {
-            store: self.store.clone(),
-            proposer,
-            leases,
-            callers: self.callers.clone(),
-            tags: TagRelay::new(self.raft.clone(), reads.clone(), self.store.clone()),
-            reads,
-            last_known: self.last_known.clone(),
-            clock: Arc::clone(&self.settings.clock),
-        })
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES)
-    }
-
-    fn cluster_service(&self, reads: ReadBarrier) -> ClusterServer<ClusterService> {
-        ClusterServer::new(ClusterService {
-            raft: self.raft.clone(),
-            store: self.store.clone(),
-            contacts: self.network.contacts.clone(),
-            group: MembershipAdmin::new(self.raft.clone(), self.network.clone(), reads),
-            admission: Arc::clone(&self.admission),
-            retired: self.retired.clone(),
-            last_known: self.last_known.clone(),
-            started: self.started,
-            clock: Arc::clone(&self.settings.clock),
-        })
+        Routes::new(peer)
+            .add_service(InterceptedService::new(metadata, admit))
+            .add_service(ClusterServer::from_arc(Arc::clone(self)))
     }
 
     /// Hands over leadership, while the member keeps serving.
-    pub(crate) async fn drained(&self, drain: &CancellationToken, proposer: &Proposer) {
+    pub(crate) async fn drained(&self, drain: &CancellationToken) {
         drain.cancelled().await;
-        hand_over(&self.raft, proposer, &self.network, |_any| true).await;
+        hand_over(self, |_any| true).await;
     }
 
     pub(crate) async fn fails(&self) -> MemberFailure {

@@ -92,7 +92,7 @@ pub enum MemberFailure {
 #[debug("Server")]
 pub struct Server {
     identity: ClusterIdentity,
-    member: RaftMember,
+    member: Arc<RaftMember>,
     path: PathBuf,
 }
 
@@ -125,7 +125,7 @@ impl Server {
             import: options.import,
         };
         let connector = Arc::new(identity.clone());
-        let member = RaftMember::start(settings, store, connector).await?;
+        let member = Arc::new(RaftMember::start(settings, store, connector).await?);
         match member.original().await {
             Some(addr) => Err(MemberStartError::Copy(addr)),
             None => Ok(Self {
@@ -138,7 +138,7 @@ impl Server {
 
     /// Metrics and health, also while the member runs.
     pub fn monitor(&self) -> MemberMonitor {
-        self.member.monitor()
+        MemberMonitor(Arc::clone(&self.member))
     }
 
     /// Serves on `listener` until `drain` or until the disk fails.
@@ -158,18 +158,18 @@ impl Server {
         let stop = CancellationToken::new();
         let _stop_helpers = stop.clone().drop_guard();
         let member = self.member;
-        let proposer = member.start_helpers(&stop);
+        member.start_helpers(&stop);
         let (network, raft) = (member.network.clone(), member.raft.clone());
         Supervisor::until(&stop).spawn("releases", network.follow_releases(raft));
         Supervisor::until(&stop).spawn("disk", log_trouble(member.store.clone()));
         let serving = tonic::transport::Server::builder()
             .layer(InterceptorLayer::new(SecretUse::of(&self.identity)))
-            .add_routes(member.routes(proposer.clone(), &stop))
+            .add_routes(member.routes())
             .serve_with_incoming(incoming(listener, &self.identity));
         let ended = tokio::select! {
             served = serving => served.map_err(MemberFailure::from),
             failed = member.fails() => Err(failed),
-            () = member.drained(&drain, &proposer) => Ok(()),
+            () = member.drained(&drain) => Ok(()),
             hanging = hangs_after(&drain, &member.store) => Err(hanging),
             () = member.retired.cancelled() => Err(MemberFailure::Retired),
         };

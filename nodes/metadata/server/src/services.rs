@@ -5,7 +5,4 @@ mod last_known;
 mod metadata;
 mod peer;
 
-pub(crate) use cluster::ClusterService;
 pub(crate) use last_known::LastKnownState;
-pub(crate) use metadata::MetadataService;
-pub(crate) use peer::PeerService;

@@ -5,24 +5,17 @@ use std::time::Duration;
 use roadstead_machine::{Machine, NodeChange, Timestamp, encode_nodes};
 use roadstead_metadata_client::{LEASE, LEASE_MARGIN};
 use roadstead_proto::metadata::v1 as wire;
-use tokio::time::Instant;
 
-use crate::contacts::Contacts;
-use crate::store::{DiskTrouble, MemberStore};
-use crate::types::Raft;
+use crate::raft_member::RaftMember;
+use crate::store::DiskTrouble;
 
 /// An upload without a new byte for this long is taken as left by its client. Its record stays for days.
 const ABANDONED_AFTER: Duration = Duration::from_hours(1);
 
-/// The status of a member that started at `started`; `clock` is its time of day.
-pub(crate) fn status(
-    raft: &Raft,
-    store: &MemberStore,
-    contacts: &Contacts,
-    started: Instant,
-    clock: Timestamp,
-) -> wire::StatusResponse {
-    let metrics = raft.metrics().borrow().clone();
+pub(crate) fn status(own: &RaftMember) -> wire::StatusResponse {
+    let (store, contacts) = (&own.store, &own.network.contacts);
+    let clock = Timestamp::from((own.settings.clock)());
+    let metrics = own.raft.metrics().borrow().clone();
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
     let matched = metrics.replication.as_ref();
@@ -65,7 +58,6 @@ pub(crate) fn status(
         failure: failed.or(stopped).unwrap_or_default(),
         blank,
         slow_disk: trouble(DiskTrouble::Slow).unwrap_or_default(),
-        waiting: String::new(),
         incarnation: store.incarnation().to_vec(),
         // Nodes in memory can always be encoded, and an operator could not act on an error here.
         nodes: encode_nodes(machine.nodes()).unwrap_or_default(),
@@ -73,7 +65,7 @@ pub(crate) fn status(
             .cluster()
             .map(|id| id.to_string())
             .unwrap_or_default(),
-        up_seconds: started.elapsed().as_secs(),
+        up_seconds: own.started.elapsed().as_secs(),
         present: machine.present(clock).0,
         certificates: certificates(machine),
         clock: Some(clock.0),

@@ -1,16 +1,16 @@
 //! A leader steps down if it has no quorum, or if a follower would serve more nodes than it does.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::sleep;
 
-use crate::callers::{CALLED_WITHIN, Callers};
+use crate::callers::CALLED_WITHIN;
 use crate::hand_over::{hand_over, resign};
-use crate::peer_network::PeerNetwork;
-use crate::propose::Proposer;
-use crate::types::{Raft, RaftMetrics};
+use crate::raft_member::RaftMember;
+use crate::types::RaftMetrics;
 
 /// The times below are counted in checks, so that a pause of the process does not count.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -27,14 +27,6 @@ const SEVERAL_MISS_FOR: Duration = Duration::from_millis(500);
 /// A single caller may be at fault itself. After a pause or a lost connection it avoids the leader for two seconds, and
 /// may wait for its next renewal.
 const ONE_MISSES_FOR: Duration = Duration::from_millis(3_500);
-
-/// Watches this member while it leads.
-pub(crate) struct StepDown {
-    pub(crate) raft: Raft,
-    pub(crate) network: PeerNetwork,
-    pub(crate) proposer: Proposer,
-    pub(crate) callers: Callers,
-}
 
 /// For how long each condition has held in the current term.
 #[derive(Default)]
@@ -55,8 +47,9 @@ fn count(time: &mut Duration, holds: bool) -> Duration {
     *time
 }
 
-impl StepDown {
-    pub(crate) async fn run(self) {
+impl RaftMember {
+    /// Watches this member while it leads.
+    pub(crate) async fn watch_leadership(self: Arc<Self>) {
         let mut term = Term::default();
         loop {
             sleep(CHECK_EVERY).await;
@@ -114,7 +107,7 @@ impl StepDown {
             "nodes reach other members, but not this leader: giving up leadership; check metadata.addr, DNS and firewalls"
         );
         let is_heir = |id| most.is_some_and(|most| better.contains(&(id, most)));
-        hand_over(&self.raft, &self.proposer, &self.network, is_heir).await;
+        hand_over(self, is_heir).await;
     }
 }
 

@@ -236,11 +236,11 @@ impl MemberStore {
 
     /// The reason of a failed write, once one has failed.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<String>> {
-        self.0.writer.failure()
+        self.0.writer.status.failure.subscribe()
     }
 
     pub(crate) fn trouble(&self) -> Option<DiskTrouble> {
-        self.0.writer.times.lock().trouble()
+        self.0.writer.status.times.lock().trouble()
     }
 
     pub(crate) fn hangs(&self) -> bool {
@@ -249,7 +249,7 @@ impl MemberStore {
 
     /// Reports the duration of writes to these metrics.
     pub(crate) fn measure(&self, metrics: MemberMetrics) {
-        self.0.writer.measure(metrics);
+        let _others_measure = self.0.writer.status.metrics.set(metrics);
     }
 
     /// Waits until a snapshot is due.

@@ -4,7 +4,6 @@
 //! polled past it, or that time is over. A new leader assumes that its predecessor has just answered every node.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_machine::Machine;
@@ -141,13 +140,11 @@ impl RelayTable {
     }
 }
 
-/// Cheap to clone.
-#[derive(Clone)]
 pub(crate) struct TagRelay {
     raft: Raft,
     reads: ReadBarrier,
     store: MemberStore,
-    table: Arc<watch::Sender<RelayTable>>,
+    table: watch::Sender<RelayTable>,
 }
 
 impl TagRelay {
@@ -156,7 +153,7 @@ impl TagRelay {
             raft,
             reads,
             store,
-            table: Arc::default(),
+            table: watch::Sender::default(),
         }
     }
 

@@ -96,13 +96,12 @@ impl JournalWriter {
     }
 
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), JournalError> {
-        if self.journal.is_none() {
+        let journal = if let Some(journal) = &mut self.journal {
+            journal
+        } else {
             let (journal, machine) = Journal::open(&self.home)?;
             *self.machine.write() = machine;
-            self.journal = Some(journal);
-        }
-        let Some(journal) = &mut self.journal else {
-            return Ok(());
+            self.journal.insert(journal)
         };
         if let Some(home) = journal.move_to_disk(&self.machine.read())? {
             self.home = home;

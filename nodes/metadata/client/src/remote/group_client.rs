@@ -168,20 +168,12 @@ impl GroupClient {
         addr: &str,
         within: Duration,
     ) -> Result<wire::StatusResponse, Status> {
-        let connection = self
-            .connection(addr)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let mut cluster = ClusterClient::new(connection);
+        let mut cluster = ClusterClient::new(self.connection(addr)?);
         let (node, with_reports) = (None, true);
-        match timeout(
-            within,
-            cluster.status(wire::StatusRequest { node, with_reports }),
-        )
-        .await
-        {
-            Ok(answer) => answer.map(tonic::Response::into_inner),
-            Err(_elapsed) => Err(Status::deadline_exceeded("no answer")),
-        }
+        let asking = cluster.status(wire::StatusRequest { node, with_reports });
+        let answer = timeout(within, asking).await;
+        let answer = answer.map_err(|_elapsed| Status::deadline_exceeded("no answer"))?;
+        Ok(answer?.into_inner())
     }
 
     async fn try_until<T, F>(
@@ -199,9 +191,7 @@ impl GroupClient {
         loop {
             let addr = self.target();
             let left = deadline.saturating_duration_since(Instant::now());
-            let connection = self
-                .connection(&addr)
-                .map_err(|error| Status::internal(error.to_string()))?;
+            let connection = self.connection(&addr)?;
             let tried = timeout(attempt_timeout.min(left), ask(connection)).await;
             let status = match tried {
                 Ok(Ok(answer)) => {

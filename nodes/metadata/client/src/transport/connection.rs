@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use tonic::body::Body;
 use tonic::transport::Channel;
-use tower::{BoxError, Service};
+use tower::{BoxError, Service, ServiceExt as _};
 
 use super::refusal_stream::TlsRefusal;
 use super::{ClusterIdentity, InvalidAddress, channel};
@@ -21,32 +21,39 @@ pub trait Connect: fmt::Debug + Send + Sync {
 
 impl Connect for ClusterIdentity {
     fn connect(&self, addr: &str) -> Result<MemberConnection, InvalidAddress> {
-        channel(addr, self)
-            .map(|(channel, refusal)| MemberConnection(MemberTransport::Channel(channel, refusal)))
+        Ok(MemberConnection(Arc::new(channel(addr, self)?)))
     }
 }
 
 type Called = Result<Response<Body>, BoxError>;
 
-/// Carries requests without a network connection.
+/// Carries requests, over a channel or in a simulation.
 pub trait Transport: Send + Sync {
     fn send(&self, request: Request<Body>) -> BoxFuture<'static, Called>;
+}
+
+impl Transport for (Channel, TlsRefusal) {
+    fn send(&self, request: Request<Body>) -> BoxFuture<'static, Called> {
+        let (channel, refusal) = self.clone();
+        Box::pin(async move {
+            let called = channel.oneshot(request).await;
+            called.map_err(|error| {
+                refusal
+                    .take()
+                    .map_or_else(|| BoxError::from(error), BoxError::from)
+            })
+        })
+    }
 }
 
 /// A connection to another process. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("MemberConnection")]
-pub struct MemberConnection(MemberTransport);
-
-#[derive(Clone)]
-enum MemberTransport {
-    Channel(Channel, TlsRefusal),
-    Transport(Arc<dyn Transport>),
-}
+pub struct MemberConnection(Arc<dyn Transport>);
 
 impl MemberConnection {
     pub fn over(transport: Arc<dyn Transport>) -> Self {
-        Self(MemberTransport::Transport(transport))
+        Self(transport)
     }
 }
 
@@ -55,27 +62,11 @@ impl Service<Request<Body>> for MemberConnection {
     type Error = BoxError;
     type Future = BoxFuture<'static, Called>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        match &mut self.0 {
-            MemberTransport::Channel(channel, _) => {
-                channel.poll_ready(context).map_err(BoxError::from)
-            }
-            MemberTransport::Transport(_) => Poll::Ready(Ok(())),
-        }
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        match &mut self.0 {
-            MemberTransport::Channel(channel, refusal) => {
-                let (called, refusal) = (channel.call(request), refusal.clone());
-                Box::pin(async move {
-                    called.await.map_err(|error| match refusal.take() {
-                        Some(failure) => failure.into(),
-                        None => error.into(),
-                    })
-                })
-            }
-            MemberTransport::Transport(transport) => transport.send(request),
-        }
+        self.0.send(request)
     }
 }

@@ -1,50 +1,28 @@
 //! Status of a member, and changes of the group.
 
-use std::sync::Arc;
-
 use roadstead_metadata_client::transport::SecretUse;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::Cluster;
-use roadstead_util::Clock;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use crate::bootstrap::Admission;
-use crate::contacts::Contacts;
-use crate::membership::{MembershipAdmin, incarnation};
-use crate::services::LastKnownState;
+use crate::membership::incarnation;
+use crate::raft_member::RaftMember;
 use crate::status::status;
-use crate::store::MemberStore;
-use crate::types::{Member, Raft};
-
-#[derive(Clone)]
-pub(crate) struct ClusterService {
-    pub(crate) raft: Raft,
-    pub(crate) store: MemberStore,
-    pub(crate) contacts: Contacts,
-    pub(crate) group: MembershipAdmin,
-    pub(crate) admission: Arc<Admission>,
-    pub(crate) retired: CancellationToken,
-    pub(crate) last_known: LastKnownState,
-    pub(crate) started: Instant,
-    pub(crate) clock: Clock,
-}
+use crate::types::Member;
 
 #[async_trait::async_trait]
-impl Cluster for ClusterService {
+impl Cluster for RaftMember {
     async fn status(
         &self,
         request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusResponse>, Status> {
-        let clock = (self.clock)().into();
         Ok(Response::new(wire::StatusResponse {
             secret: SecretUse::status(&request),
             waiting: self.admission.waiting.lock().clone(),
             degraded_nodes: self.last_known.degraded_nodes(),
             reports: self.last_known.reports(request.get_ref()),
             node_clocks: self.last_known.exchange_clocks(request.into_inner().node),
-            ..status(&self.raft, &self.store, &self.contacts, self.started, clock)
+            ..status(self)
         }))
     }
 
@@ -74,7 +52,7 @@ impl Cluster for ClusterService {
         request: Request<wire::RejoinRequest>,
     ) -> Result<Response<wire::RejoinResponse>, Status> {
         let rejoin = request.into_inner();
-        self.contacts.record_call_from(rejoin.id);
+        self.network.contacts.record_call_from(rejoin.id);
         let member = Member {
             addr: rejoin.addr,
             incarnation: incarnation(&rejoin.incarnation)?,
@@ -89,11 +67,8 @@ impl Cluster for ClusterService {
         request: Request<wire::RetireRequest>,
     ) -> Result<Response<wire::RetireResponse>, Status> {
         if request.into_inner().incarnation == self.store.incarnation() {
-            if self
-                .contacts
-                .leader(&self.raft.metrics().borrow())
-                .is_some()
-            {
+            let leader = self.network.contacts.leader(&self.raft.metrics().borrow());
+            if leader.is_some() {
                 return Err(Status::already_exists("its group has a leader again"));
             }
             self.retired.cancel();

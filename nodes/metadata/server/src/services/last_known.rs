@@ -33,27 +33,16 @@ struct Replayed {
     state: wire::LastKnownResponse,
 }
 
-/// Cheap to clone.
-#[derive(Clone)]
+#[derive(Default)]
 pub(crate) struct LastKnownState {
-    store: MemberStore,
-    replayed: Arc<tokio::sync::Mutex<Option<Arc<Replayed>>>>,
+    replayed: tokio::sync::Mutex<Option<Arc<Replayed>>>,
     /// By address: the last call of a node or gateway, and its time.
-    announced: Arc<Mutex<BTreeMap<String, (wire::AnnounceRequest, Instant)>>>,
+    announced: Mutex<BTreeMap<String, (wire::AnnounceRequest, Instant)>>,
     /// By address: the node's last reported clock, and when it arrived.
-    clocks: Arc<Mutex<BTreeMap<String, (wire::NodeClock, Instant)>>>,
+    clocks: Mutex<BTreeMap<String, (wire::NodeClock, Instant)>>,
 }
 
 impl LastKnownState {
-    pub(crate) fn new(store: MemberStore) -> Self {
-        Self {
-            store,
-            replayed: Arc::default(),
-            announced: Arc::default(),
-            clocks: Arc::default(),
-        }
-    }
-
     pub(super) fn announce(&self, mut node: wire::AnnounceRequest) -> Result<(), Status> {
         if node.address.len().max(node.cluster.len()) > TEXT_BYTES {
             return Err(Status::invalid_argument("the address is too long"));
@@ -106,37 +95,30 @@ impl LastKnownState {
 
     pub(super) async fn answer(
         &self,
+        store: &MemberStore,
         request: wire::LastKnownRequest,
     ) -> Result<wire::LastKnownResponse, Status> {
-        let replayed = self.replayed().await?;
-        let announced = self.announced.lock();
+        let replayed = self.replayed(store).await?;
+        let mut state = replayed.state.clone();
         // A node on the storage of another cluster would be refused when it joins.
-        let serving = announced.iter().filter(|(_, (node, at))| {
-            Some(&node.cluster) == replayed.cluster.as_ref() && at.elapsed() < ANNOUNCED_FOR
-        });
-        let state = &replayed.state;
-        let part = |is_requested, bytes: &[u8]| {
-            if is_requested {
-                bytes.to_vec()
-            } else {
-                Vec::new()
-            }
-        };
-        Ok(wire::LastKnownResponse {
-            nodes: state.nodes.clone(),
-            authentication: state.authentication.clone(),
-            announced: serving.map(|(address, _)| address.clone()).collect(),
-            certificates: part(request.with_certificates, &state.certificates),
-            revoked_tokens: part(request.with_revoked_tokens, &state.revoked_tokens),
-        })
+        let cluster = replayed.cluster.as_ref();
+        state.announced =
+            self.recent(|it| (Some(&it.cluster) == cluster).then(|| it.address.clone()));
+        if !request.with_certificates {
+            state.certificates.clear();
+        }
+        if !request.with_revoked_tokens {
+            state.revoked_tokens.clear();
+        }
+        Ok(state)
     }
 
-    async fn replayed(&self) -> Result<Arc<Replayed>, Status> {
+    async fn replayed(&self, store: &MemberStore) -> Result<Arc<Replayed>, Status> {
         let mut last = self.replayed.lock().await;
         if let Some(recent) = last.as_ref().filter(|it| it.at.elapsed() < REPLAYED_FOR) {
             return Ok(Arc::clone(recent));
         }
-        let read = self.store.read_replayed(Replayed::of).await;
+        let read = store.read_replayed(Replayed::of).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Arc::clone(last.insert(Arc::new(read))))

@@ -14,17 +14,11 @@ use roadstead_machine::{
 use roadstead_metadata_client::{MAX_DEFERRED, SealedRecords, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
-use roadstead_util::{Clock, OutdatedProcess, is_outdated, millis};
+use roadstead_util::{OutdatedProcess, is_outdated, millis};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::callers::Callers;
-use crate::leases::Leases;
-use crate::propose::Proposer;
-use crate::read_barrier::ReadBarrier;
-use crate::services::LastKnownState;
-use crate::store::MemberStore;
-use crate::tag_relay::TagRelay;
+use crate::raft_member::RaftMember;
 
 /// Segments or staging keys in one message of a stream: far below its limit.
 const ITEMS: usize = 256;
@@ -42,23 +36,11 @@ const PIECE: usize = 256 << 10;
 const WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-#[derive(Clone)]
-pub(crate) struct MetadataService {
-    pub(crate) store: MemberStore,
-    pub(crate) proposer: Proposer,
-    pub(crate) reads: ReadBarrier,
-    pub(crate) clock: Clock,
-    pub(crate) leases: Leases,
-    pub(crate) last_known: LastKnownState,
-    pub(crate) callers: Callers,
-    pub(crate) tags: TagRelay,
-}
-
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-impl MetadataService {
+impl RaftMember {
     fn present(&self) -> u64 {
-        let clock = Timestamp::from((self.clock)());
+        let clock = Timestamp::from((self.settings.clock)());
         self.store.read(|machine| machine.present(clock)).0
     }
 
@@ -142,18 +124,22 @@ fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
-/// Streams content that may exceed one message.
-fn in_pieces<T: Send + 'static>(
-    content: &[u8],
-    piece: fn(Vec<u8>) -> T,
+/// Streams content that may exceed one message, with `most` items in each.
+fn in_pieces<I: Send + 'static, T: Send + 'static>(
+    content: Vec<I>,
+    most: usize,
+    piece: fn(Vec<I>) -> T,
 ) -> Response<ResponseStream<T>> {
-    let pieces = content.chunks(PIECE).map(|part| Ok(piece(part.to_vec())));
-    let pieces: Vec<_> = pieces.collect();
+    let mut content = content.into_iter();
+    let pieces = std::iter::from_fn(move || {
+        let part: Vec<I> = content.by_ref().take(most).collect();
+        (!part.is_empty()).then(|| Ok(piece(part)))
+    });
     Response::new(Box::pin(stream::iter(pieces)))
 }
 
 #[async_trait::async_trait]
-impl Metadata for MetadataService {
+impl Metadata for RaftMember {
     async fn propose(
         &self,
         request: Request<wire::ProposeRequest>,
@@ -210,21 +196,14 @@ impl Metadata for MetadataService {
         request: Request<wire::SegmentsRequest>,
     ) -> Result<Response<Self::SegmentsStream>, Status> {
         let id = session_id(&request.into_inner().session)?;
-        let held = |machine: &Machine| {
-            machine
-                .session(id)
-                .map(|session| session.segments().to_vec())
-        };
-        let mut segments = self.read(held).await?.unwrap_or_default().into_iter();
-        let pieces = std::iter::from_fn(move || {
-            let piece = segments.by_ref().take(ITEMS).map(|segment| wire::Segment {
-                place: segment.staging_key,
-                length: segment.length,
-            });
-            let segments: Vec<_> = piece.collect();
-            (!segments.is_empty()).then_some(Ok(wire::SegmentsPiece { segments }))
+        let held = |machine: &Machine| Some(machine.session(id)?.segments().to_vec());
+        let segments = self.read(held).await?.unwrap_or_default().into_iter();
+        let segments = segments.map(|segment| wire::Segment {
+            place: segment.staging_key,
+            length: segment.length,
         });
-        Ok(Response::new(Box::pin(stream::iter(pieces))))
+        let piece = |segments| wire::SegmentsPiece { segments };
+        Ok(in_pieces(segments.collect(), ITEMS, piece))
     }
 
     async fn open_sessions(
@@ -243,7 +222,7 @@ impl Metadata for MetadataService {
         request: Request<wire::IsFreshRequest>,
     ) -> Result<Response<wire::IsFreshResponse>, Status> {
         let opened = Timestamp(request.into_inner().opened);
-        let now = Timestamp::from((self.clock)());
+        let now = Timestamp::from((self.settings.clock)());
         let fresh = self.read(|machine| machine.is_fresh(opened, now)).await?;
         Ok(Response::new(wire::IsFreshResponse {
             fresh,
@@ -285,7 +264,7 @@ impl Metadata for MetadataService {
         &self,
         _request: Request<wire::SecretsRequest>,
     ) -> Result<Response<wire::SecretsResponse>, Status> {
-        let clock = Timestamp::from((self.clock)());
+        let clock = Timestamp::from((self.settings.clock)());
         let known = self
             .read(|machine| SigningSecrets::of(machine, clock))
             .await?;
@@ -340,9 +319,8 @@ impl Metadata for MetadataService {
         let is_known = |machine: &Machine| Some(machine.collection().stamp()) == known;
         let encode = |machine: &Machine| encode_collection(machine.collection());
         let content = self.changed(wait, is_known, encode).await?;
-        Ok(in_pieces(&content, |content| wire::CollectionPiece {
-            content,
-        }))
+        let piece = |content| wire::CollectionPiece { content };
+        Ok(in_pieces(content, PIECE, piece))
     }
 
     type InvalidationsStream = ResponseStream<wire::InvalidationsPiece>;
@@ -362,9 +340,8 @@ impl Metadata for MetadataService {
         };
         let encoded = self.read(query).await?.transpose();
         let content = encoded.map_err(internal)?;
-        Ok(in_pieces(&content.unwrap_or_default(), |content| {
-            wire::InvalidationsPiece { content }
-        }))
+        let piece = |content| wire::InvalidationsPiece { content };
+        Ok(in_pieces(content.unwrap_or_default(), PIECE, piece))
     }
 
     type AccessTokensStream = ResponseStream<wire::AccessTokensPiece>;
@@ -377,9 +354,8 @@ impl Metadata for MetadataService {
         let is_known = |machine: &Machine| Some(machine.access_tokens().version()) == known;
         let encode = |machine: &Machine| encode_access_tokens(machine.access_tokens());
         let content = self.changed(wait, is_known, encode).await?;
-        Ok(in_pieces(&content, |content| wire::AccessTokensPiece {
-            content,
-        }))
+        let piece = |content| wire::AccessTokensPiece { content };
+        Ok(in_pieces(content, PIECE, piece))
     }
 
     type CertificatesStream = ResponseStream<wire::CertificatesPiece>;
@@ -392,17 +368,16 @@ impl Metadata for MetadataService {
         let is_known = |machine: &Machine| Some(machine.certificates().version()) == known;
         let encode = |machine: &Machine| Ok(SealedRecords::of(machine).encode());
         let content = self.changed(wait, is_known, encode).await?;
-        Ok(in_pieces(&content, |content| wire::CertificatesPiece {
-            content,
-        }))
+        let piece = |content| wire::CertificatesPiece { content };
+        Ok(in_pieces(content, PIECE, piece))
     }
 
     async fn last_known(
         &self,
         request: Request<wire::LastKnownRequest>,
     ) -> Result<Response<wire::LastKnownResponse>, Status> {
-        let answer = self.last_known.answer(request.into_inner()).await?;
-        Ok(Response::new(answer))
+        let answer = self.last_known.answer(&self.store, request.into_inner());
+        Ok(Response::new(answer.await?))
     }
 
     async fn announce(
@@ -449,16 +424,10 @@ impl Metadata for MetadataService {
             for held in machine.staging_keys() {
                 staging_keys.remove(held);
             }
-            staging_keys
+            Vec::from_iter(staging_keys)
         };
-        let found = self.store.read_slowly(query).await;
-        let mut unheld = found.map_err(internal)?.into_iter();
-        let pieces = std::iter::from_fn(move || {
-            let staging_keys: Vec<String> = unheld.by_ref().take(ITEMS).collect();
-            (!staging_keys.is_empty()).then_some(Ok(wire::UnheldPiece {
-                places: staging_keys,
-            }))
-        });
-        Ok(Response::new(Box::pin(stream::iter(pieces))))
+        let unheld = self.store.read_slowly(query).await.map_err(internal)?;
+        let piece = |places| wire::UnheldPiece { places };
+        Ok(in_pieces(unheld, ITEMS, piece))
     }
 }

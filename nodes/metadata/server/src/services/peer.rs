@@ -12,34 +12,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::bootstrap::Admission;
-use crate::callers::Callers;
 use crate::election::{VoterState, answer_pre_vote};
-use crate::peer_network::PeerNetwork;
+use crate::raft_member::RaftMember;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::store::MemberStore;
-use crate::types::{Raft, SnapshotMeta, TypeConfig, Vote, decode, encode};
+use crate::types::{SnapshotMeta, TypeConfig, Vote, decode, encode};
 
 /// Bytes of a snapshot at most: it is held in memory.
 const SNAPSHOT_BYTES: usize = 1 << 30;
 
-#[derive(Clone)]
-pub(crate) struct PeerService {
-    pub(crate) id: u64,
-    pub(crate) raft: Raft,
-    pub(crate) store: MemberStore,
-    pub(crate) network: PeerNetwork,
-    pub(crate) callers: Callers,
-    pub(crate) machines: Vec<String>,
-    pub(crate) admission: Arc<Admission>,
-}
-
-impl PeerService {
+impl RaftMember {
     fn check(&self, to: Option<&wire::Addressee>) -> Result<(), Status> {
         let to = to.ok_or_else(|| Status::invalid_argument("the addressee is missing"))?;
-        if to.id != self.id {
-            let text = format!("this is member {}, not {}", self.id, to.id);
+        if to.id != self.store.id() {
+            let text = format!("this is member {}, not {}", self.store.id(), to.id);
             return Err(Status::failed_precondition(text));
         }
         #[cfg(test)]
@@ -82,7 +68,7 @@ fn failed(error: impl std::fmt::Display) -> Status {
 }
 
 #[async_trait::async_trait]
-impl Peer for PeerService {
+impl Peer for RaftMember {
     async fn identify(
         &self,
         request: Request<wire::IdentifyRequest>,
@@ -104,10 +90,10 @@ impl Peer for PeerService {
         }
         let addresses = group.nodes().map(|(_, it)| self.network.locate(it));
         Ok(Response::new(wire::IdentifyResponse {
-            id: self.id,
+            id: self.store.id(),
             incarnation: self.store.incarnation().to_vec(),
             blank: self.store.is_blank(),
-            machines: self.machines.clone(),
+            machines: self.settings.list.machines(),
             invited: self.admission.is_invited.load(Ordering::Relaxed),
             hangs: self.store.hangs(),
             addresses: addresses.collect(),

@@ -1,6 +1,5 @@
 //! The layout of the database file, and how it is loaded.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use redb::{Database, ReadableDatabase as _, TableDefinition};
@@ -85,11 +84,9 @@ impl Disk {
     /// Loads log and state.
     pub(super) fn load(&self) -> Result<(LogCache, StoredState), MemberStoreError> {
         let mut log = LogCache {
-            entries: BTreeMap::new(),
             purged: self.value::<LogId>(PURGED)?,
             vote: self.value::<Vote>(VOTE)?,
-            since_snapshot: 0,
-            snapshot: 0,
+            ..LogCache::default()
         };
         let mut state = StoredState::default();
         if let Some(snapshot) = self.snapshot()? {

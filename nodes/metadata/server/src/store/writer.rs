@@ -43,9 +43,16 @@ type WriteRequest = (LogWrite, Option<Completion>);
 pub(super) struct LogWriter {
     requests: Option<mpsc::UnboundedSender<WriteRequest>>,
     thread: Option<JoinHandle<()>>,
-    failed: watch::Receiver<Option<String>>,
-    metrics: Arc<OnceLock<MemberMetrics>>,
-    pub(super) times: Arc<Mutex<WriteTimes>>,
+    pub(super) status: Arc<WriterStatus>,
+}
+
+/// The thread's reports.
+#[derive(Debug, Default)]
+pub(super) struct WriterStatus {
+    /// The reason of the first failed write. None follows it.
+    pub(super) failure: watch::Sender<Option<String>>,
+    pub(super) metrics: OnceLock<MemberMetrics>,
+    pub(super) times: Mutex<WriteTimes>,
 }
 
 impl LogWriter {
@@ -78,32 +85,18 @@ impl LogWriter {
 
     fn of(disk: Arc<Disk>) -> (Self, WriterThread) {
         let (requests, queue) = mpsc::unbounded_channel();
-        let (failed, failure) = watch::channel(None);
-        let metrics = Arc::<OnceLock<_>>::default();
+        let status = Arc::default();
         let this = Self {
             requests: Some(requests),
             thread: None,
-            failed: failure,
-            metrics: Arc::clone(&metrics),
-            times: Arc::default(),
+            status: Arc::clone(&status),
         };
         let writer = WriterThread {
             disk,
             queue,
-            failure: None,
-            failed,
-            metrics,
-            times: Arc::clone(&this.times),
+            status,
         };
         (this, writer)
-    }
-
-    pub(super) fn measure(&self, metrics: MemberMetrics) {
-        let _others_measure = self.metrics.set(metrics);
-    }
-
-    pub(super) fn failure(&self) -> watch::Receiver<Option<String>> {
-        self.failed.clone()
     }
 
     /// Queues a write, after all earlier ones.
@@ -157,10 +150,7 @@ impl Completion {
 struct WriterThread {
     disk: Arc<Disk>,
     queue: mpsc::UnboundedReceiver<WriteRequest>,
-    failure: Option<String>,
-    failed: watch::Sender<Option<String>>,
-    metrics: Arc<OnceLock<MemberMetrics>>,
-    times: Arc<Mutex<WriteTimes>>,
+    status: Arc<WriterStatus>,
 }
 
 impl WriterThread {
@@ -168,21 +158,20 @@ impl WriterThread {
     fn write(&mut self, first: WriteRequest) {
         let more = std::iter::from_fn(|| self.queue.try_recv().ok()).take(BATCH - 1);
         let (tasks, waiting): (Vec<LogWrite>, Vec<_>) = std::iter::once(first).chain(more).unzip();
-        self.times.lock().begin();
-        let committed = self.failure.is_none().then(|| commit(&self.disk, &tasks));
-        let took = self.times.lock().end();
-        if let Some(Err(error)) = committed {
-            let reason = error.to_string();
-            tracing::error!(error = %reason, "cannot write the raft log: this member stops");
-            self.failed.send_replace(Some(reason.clone()));
-            self.failure = Some(reason);
-        } else if self.failure.is_none()
-            && let Some(metrics) = self.metrics.get()
-        {
-            metrics.synced(took);
+        let (status, mut failure) = (&self.status, self.status.failure.borrow().clone());
+        if failure.is_none() {
+            status.times.lock().begin();
+            failure = commit(&self.disk, &tasks).err().map(|it| it.to_string());
+            let took = status.times.lock().end();
+            if let Some(reason) = &failure {
+                tracing::error!(error = %reason, "cannot write the raft log: this member stops");
+                status.failure.send_replace(failure.clone());
+            } else if let Some(metrics) = status.metrics.get() {
+                metrics.synced(took);
+            }
         }
         for waiting in waiting.into_iter().flatten() {
-            let failure = self.failure.clone().map(io::Error::other);
+            let failure = failure.clone().map(io::Error::other);
             waiting.complete(failure.map_or(Ok(()), Err));
         }
     }

@@ -15,6 +15,7 @@ use super::disk::Disk;
 use super::net::{Net, Process};
 use super::{Mutant, chance, truth};
 use crate::bootstrap::MemberList;
+use crate::monitor::MemberMonitor;
 use crate::raft_member::{MemberSettings, RaftMember};
 use crate::store::MemberStore;
 use crate::types::Vote;
@@ -106,16 +107,12 @@ impl Member {
         };
         let member = RaftMember::start(settings, store, net.from(&process)).await;
         let member = Arc::new(member.expect("a member"));
-        let proposer = member.start_helpers(&process.crashed);
-        net.listen(&process, member.routes(proposer.clone(), &process.crashed));
+        member.start_helpers(&process.crashed);
+        net.listen(&process, member.routes());
         let drain = CancellationToken::new();
         let (drained, until, crashed) =
             (Arc::clone(&member), drain.clone(), process.crashed.clone());
-        tokio::spawn(async move {
-            crashed
-                .run_until_cancelled(drained.drained(&until, &proposer))
-                .await
-        });
+        tokio::spawn(async move { crashed.run_until_cancelled(drained.drained(&until)).await });
         self.running = Some(Running {
             process,
             drain,
@@ -198,7 +195,11 @@ impl Member {
     /// The answer of `/readyz`.
     pub(super) fn is_ready(&self) -> bool {
         let running = self.running.as_ref();
-        running.is_some_and(|running| running.member.monitor().problem().is_none())
+        running.is_some_and(|running| {
+            MemberMonitor(Arc::clone(&running.member))
+                .problem()
+                .is_none()
+        })
     }
 
     pub(super) fn check(&self) {
