@@ -17,23 +17,21 @@ use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Sec
 use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{
-    BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseRenewer,
-    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
+    BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, LeaseHooks, LeaseRenewer,
+    NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
-use roadstead_telemetry::metrics::LeaseStatus;
 use roadstead_util::spawn_worker;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::storage::{self, BucketStart, OpenStorage, SharedStorage};
+use super::storage::{self, OpenStorage};
 use crate::wiring::metadata;
 use claiming::StorageClaiming;
 pub use cold_start::{ColdNode, ColdStart};
 use record_writer::RecordWriter;
-use start_records::SecretsCopy;
 use storage_proof::StorageProof;
 use user_comparison::UserComparison;
 
@@ -54,9 +52,6 @@ const MARK_BYTES: usize = 64;
 /// The interval of attempts while the metadata service is not available. It may start after its nodes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reads the state of a node's lease.
-pub type LeaseReader = Box<dyn Fn() -> LeaseStatus + Send + Sync>;
-
 /// A node that has opened the storage.
 #[derive(derive_more::Debug)]
 #[debug("StartingNode")]
@@ -69,6 +64,7 @@ pub struct StartingNode {
     /// Ends that renewal, for a [`recovery`].
     pub claim_given_up: CancellationToken,
     pub cold_start: ColdStart,
+    /// The metadata service, also before the storage is claimed.
     pub remote: Arc<RemoteMetadata>,
     /// Takes writes without the claim.
     pub driver: Arc<dyn Driver>,
@@ -79,16 +75,13 @@ pub struct StartingNode {
 #[derive(derive_more::Debug)]
 #[debug("JoiningNode")]
 pub struct JoiningNode {
-    metadata: Arc<dyn Metadata>,
+    claiming: Box<StorageClaiming>,
     pub cluster: ClusterId,
     /// The storage driver, and the id of the storage.
     store: String,
-    driver: Arc<dyn Driver>,
     proof: StorageProof,
-    secrets: SecretsCopy,
-    start: Option<BucketStart>,
     /// The claim, if it has to wait for the end of an outage, or for room.
-    postponed: Option<Box<(StorageClaiming, oneshot::Sender<Claim>)>>,
+    postponed: Option<oneshot::Sender<Claim>>,
 }
 
 /// Opens the storage that the nodes share. Waits without a time limit until it is claimed, or a cold start is possible.
@@ -99,12 +92,8 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     // At once, so that the time to open the storage does not add to the time for the answer.
     let first_check = tokio::spawn(cold_start::has_quorum(Arc::clone(&remote)));
-    let SharedStorage {
-        driver,
-        lock,
-        start,
-        events,
-    } = storage::shared(config).await?;
+    let (driver, lock, start) = storage::shared(config).await?;
+    let events = storage::event_file::of_node(config)?;
     let bucket = start.as_ref().map(|start| start.driver.clone());
     let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
     let gate = Arc::new(remote.closed());
@@ -154,30 +143,6 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
     })
 }
 
-impl StartingNode {
-    /// The metadata service, also before the storage is claimed.
-    pub fn metadata(&self) -> Arc<dyn Metadata> {
-        Arc::<RemoteMetadata>::clone(&self.remote)
-    }
-
-    /// Reads the state of the lease, for metrics.
-    pub fn lease_reader(&self, lease: Lease) -> LeaseReader {
-        let remote = Arc::clone(&self.remote);
-        Box::new(move || {
-            let (stats, last) = (remote.stats(), lease.last_renewal());
-            LeaseStatus {
-                is_held: lease.is_held(),
-                epoch: last.map_or(0, |(epoch, _)| epoch),
-                renewed: last.map(|(_, since)| since),
-                is_draining: lease.is_draining(),
-                retries: stats.retries,
-                leader_changes: stats.leader_changes,
-                clock_offset: remote.clock_offset(),
-            }
-        })
-    }
-}
-
 impl JoiningNode {
     /// Joins the cluster. Waits for the metadata service without a time limit; fails if the configuration differs
     /// from that of the other nodes.
@@ -185,7 +150,7 @@ impl JoiningNode {
         let config = &*backend.config;
         backend.collection.set_cluster_id(self.cluster.0);
         let id = self.proof.node;
-        let (keys, copy) = (backend.keys.clone(), self.secrets.clone());
+        let (keys, copy) = (backend.keys.clone(), self.claiming.secrets.clone());
         let update_keys: SecretsHook = Arc::new(move |secrets| copy.update(secrets, &keys));
         let hooks = LeaseHooks {
             has_ended: Some(Arc::new(node_id::has_ended)),
@@ -202,10 +167,10 @@ impl JoiningNode {
             let joining = async {
                 if hooks.secrets.is_some() {
                     // The first node of a cluster creates the secret.
-                    SigningKeys::adopt(&*self.metadata).await?;
+                    SigningKeys::adopt(&*self.claiming.remote).await?;
                 }
                 let description = self.description(backend, config, address).await;
-                let (lease, metadata) = (&backend.lease, Arc::clone(&self.metadata));
+                let (lease, metadata) = (&backend.lease, self.claiming.metadata());
                 LeaseRenewer::join_for(lease, metadata, id, description, hooks.clone()).await
             };
             match joining.await {
@@ -230,10 +195,10 @@ impl JoiningNode {
     /// To be called while the lease is renewed. From then on, the node writes under it, answers joining nodes, and keeps the
     /// records for cold starts.
     pub async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
-        if let Some((claiming, claimed)) = self.postponed.take().map(|boxed| *boxed) {
-            let joined_as = Some(self.store.as_str());
-            (_, self.proof) =
-                Box::pin(claiming.claim(self.cluster, joined_as, &mut Some(claimed))).await?;
+        if self.postponed.is_some() {
+            let (claiming, joined_as) = (&self.claiming, Some(self.store.as_str()));
+            let claim = claiming.claim(self.cluster, joined_as, &mut self.postponed);
+            (_, self.proof) = Box::pin(claim).await?;
         }
         let has_others = self.proof.after_joining().await?;
         let (proof, own) = (self.proof, backend.clone());
@@ -243,10 +208,11 @@ impl JoiningNode {
             proof.answer(own.wakeup).await;
         });
         backend.lease.confirm();
-        if let Some(start) = &self.start {
+        if let Some(start) = &self.claiming.start {
             start.complete(&self.cluster.to_string(), &self.store);
         }
-        let writer = RecordWriter::new(backend.clone(), self.cluster.to_string(), &self.secrets);
+        let secrets = &self.claiming.secrets;
+        let writer = RecordWriter::new(backend.clone(), self.cluster.to_string(), secrets);
         writer.start().await;
         Ok(())
     }
@@ -257,8 +223,8 @@ impl JoiningNode {
                 file: path.clone(),
                 address,
                 cluster: self.cluster.to_string(),
-                store: Arc::clone(&self.driver),
-                metadata: Arc::clone(&self.metadata),
+                store: self.claiming.claimed_driver(),
+                metadata: self.claiming.metadata(),
             };
             spawn_worker("user comparison", users.compare(backend.is_on_bucket()));
         }

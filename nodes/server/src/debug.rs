@@ -6,14 +6,14 @@ use anyhow::Result;
 use roadstead_api::{Debug, Health, Registry};
 use roadstead_config::{DebugServer, HostPort};
 use roadstead_listen::Listener;
+use roadstead_metadata_client::RemoteMetadata;
 use roadstead_metadata_server::MemberMonitor;
 use roadstead_mirror::MirrorAdmin;
-use roadstead_telemetry::metrics::{EndpointFigures, Metrics, MirrorSpace};
+use roadstead_telemetry::metrics::{EndpointFigures, LeaseStatus, Metrics, MirrorSpace};
 use roadstead_telemetry::startup;
 use roadstead_webhooks::{EndpointStats, Events};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::LeaseReader;
 use crate::wiring::{listeners, side_server};
 
 /// The sources of the debug server.
@@ -23,8 +23,8 @@ pub(crate) struct DebugSources {
     pub(crate) commands: roadstead_jobs::Dispatcher,
     pub(crate) metrics: Metrics,
     pub(crate) events: Events,
-    /// The lease of the node, in a cluster.
-    pub(crate) lease_reader: Option<LeaseReader>,
+    /// The metadata service of a node.
+    pub(crate) remote: Option<Arc<RemoteMetadata>>,
 }
 
 /// Serves `http.debug` in the background until the drain.
@@ -85,7 +85,7 @@ fn vars(events: &Events) -> serde_json::Value {
 /// Renders the metrics. Counters of other components are updated before.
 fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
     let (metrics, events, health) = (sources.metrics, sources.events, sources.health);
-    let (registry, lease_reader) = (sources.registry, sources.lease_reader);
+    let (registry, remote) = (sources.registry, sources.remote);
     Arc::new(move || {
         for now in events.stats() {
             metrics.set_endpoint(&now.name, figures(&now));
@@ -97,8 +97,18 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
             metrics.set_problem(kind, count);
         }
         metrics.set_orphaned_events(events.orphaned());
-        if let Some(lease_reader) = &lease_reader {
-            metrics.set_lease_status(lease_reader());
+        if let Some(remote) = &remote {
+            let lease = &registry.content.backend.lease;
+            let (stats, last) = (remote.stats(), lease.last_renewal());
+            metrics.set_lease_status(LeaseStatus {
+                is_held: lease.is_held(),
+                epoch: last.map_or(0, |(epoch, _)| epoch),
+                renewed: last.map(|(_, since)| since),
+                is_draining: lease.is_draining(),
+                retries: stats.retries,
+                leader_changes: stats.leader_changes,
+                clock_offset: remote.clock_offset(),
+            });
         }
         let mirrors = MirrorAdmin::new(&registry.mirrors).space();
         let unmanaged = mirrors.iter().flat_map(|mirror| &mirror.unmanaged);

@@ -24,7 +24,6 @@ use roadstead_telemetry::startup;
 use roadstead_util::Supervisor;
 use roadstead_web::{CommandRunner, Web};
 
-use crate::cluster::StartingNode;
 use crate::debug::{self, DebugSources};
 use crate::signals::{self, Signals};
 use crate::storage::{self, OpenStorage};
@@ -137,14 +136,13 @@ async fn serve_from(
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
     let (workers, accepts, file) = (&signals.workers.clone(), process.accepts, &process.file);
     let mut backend = open_backend(&store, config, role, telemetry, redirects).await?;
-    let shared = store.node.as_ref().map(StartingNode::metadata);
     let (deliveries, events) = notifications::build(config, file.as_deref(), &store).await?;
     // The log of a single registry is closed when its last reference is dropped.
     drop(store.metadata);
     let (upstreams, peers) = upstreams(config, metrics).await?;
     let log = logins::read_only_log(config, role).await?;
     let listeners = listeners::bind_http(&config.http, process.inherited).await?;
-    let mut membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
+    let membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
     if membership.has_failed_to_start {
         return membership.leave().await.map(|()| DrainOutcome::Complete);
     }
@@ -167,7 +165,7 @@ async fn serve_from(
     let sockets = open_sockets(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(content, metrics, workers).await;
-    let cluster = outages::start(config.cluster.as_ref().zip(shared), &registry, workers)?;
+    let cluster = outages::start(&membership, &registry, workers)?;
     certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     (process.watch_pushes)(&content.backend, store.bucket, workers);
     wiring::health_checks::start(&content.backend, &health, workers);
@@ -177,7 +175,7 @@ async fn serve_from(
         commands: jobs.dispatcher.clone(),
         metrics: metrics.clone(),
         events,
-        lease_reader: membership.lease_reader.take(),
+        remote: membership.node.as_ref().map(|it| Arc::clone(&it.remote)),
     };
     debug::serve(config.http.debug.as_ref(), sources, drain.clone()).await?;
     let jobs = jobs.start(sockets).await?;
@@ -275,7 +273,7 @@ fn server_options(
         connections: config.limits.connections.min(open_files::connections()),
         proxy_protocol: None,
         metrics: Some(metrics.clone()),
-        node: membership.identity.clone(),
+        node: membership.node.as_ref().map(|it| Arc::clone(&it.identity)),
         workers: None,
     }
 }

@@ -11,7 +11,7 @@ use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::claim::{
     Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
 };
-use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, StoreError};
 use roadstead_util::system_clock;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,7 +24,7 @@ pub use root_lock::RootLock;
 use session_directory::SessionDirectory;
 
 mod bucket_start;
-mod event_file;
+pub(crate) mod event_file;
 pub mod full;
 pub mod log_copy;
 mod root_lock;
@@ -65,7 +65,29 @@ pub async fn open(config: &Config, instance: &str) -> Result<OpenStorage> {
     open_for(Writers::Command, config, instance).await
 }
 
-/// The same for a single registry.
+/// Fails like [`open`] if a registry serves the storage, but opens it read-only, and leaves the claim as it is.
+pub async fn open_for_dry_run(config: &Config, instance: &str) -> Result<OpenStorage> {
+    if config.storage.read_only {
+        return open(config, instance).await;
+    }
+    let driver = open_unclaimed(config).await?;
+    let (mut lock, mut directory) = (None, None);
+    match &config.storage.driver {
+        DriverKind::Filesystem { root, .. } => lock = Some(RootLock::alone(root)?),
+        _ => directory = session_directory(config, true)?,
+    }
+    let claimant = claimant(directory.as_ref(), instance, Liveness::Answers, true);
+    match Claim::wait_until_free(&*driver, &claimant).await {
+        // A server cannot be asked then, and reading beside one does no harm.
+        Err(ClaimError::Store(StoreError::Full(_))) => {}
+        free => free.context("the storage")?,
+    }
+    let storage =
+        with_sessions_in_memory(Arc::new(ClaimedDriver::new(driver, ClaimLease::pending())))?;
+    Ok(OpenStorage { lock, ..storage })
+}
+
+/// As [`open`], for a single registry.
 pub async fn open_to_serve(config: &Config, instance: &str) -> Result<OpenStorage> {
     open_for(Writers::One, config, instance).await
 }
@@ -174,36 +196,23 @@ pub async fn content_to_read(config: &Config) -> Result<Arc<Content>> {
     Ok(Content::open(storage.driver, storage.metadata, config).await?)
 }
 
-/// Storage that the nodes of a cluster share.
-pub(crate) struct SharedStorage {
-    pub(crate) driver: Arc<dyn Driver>,
-    pub(crate) lock: Option<RootLock>,
-    pub(crate) start: Option<BucketStart>,
-    /// The file for this node's notifications.
-    pub(crate) events: Option<PathBuf>,
-}
-
-pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
-    let (mut lock, mut start) = (None, None);
-    let driver: Arc<dyn Driver> = match &config.storage.driver {
+/// Opens the storage that the nodes of a cluster share: a directory with its lock, or a bucket.
+pub(crate) async fn shared(
+    config: &Config,
+) -> Result<(Arc<dyn Driver>, Option<RootLock>, Option<BucketStart>)> {
+    match &config.storage.driver {
+        DriverKind::Unnamed => bail!(NO_DRIVER),
         DriverKind::InMemory => bail!(bucket::NOT_SHARED),
         DriverKind::Filesystem { root, .. } => {
             let driver = FilesystemDriver::open(root)?;
-            lock = Some(RootLock::shared(root, config.machine().is_some()).await?);
-            Arc::new(driver)
+            let lock = RootLock::shared(root, config.machine().is_some()).await?;
+            Ok((Arc::new(driver), Some(lock), None))
         }
-        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) | DriverKind::Unnamed => {
-            let (driver, begun) = BucketStart::connect(config, Writers::Several).await?;
-            start = Some(begun);
-            driver
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
+            let (driver, start) = BucketStart::connect(config, Writers::Several).await?;
+            Ok((driver, None, Some(start)))
         }
-    };
-    Ok(SharedStorage {
-        driver,
-        lock,
-        start,
-        events: event_file::of_node(config)?,
-    })
+    }
 }
 
 /// With a log of upload sessions in memory.
@@ -257,33 +266,48 @@ async fn claim_after_cluster(
     if !Claim::is_made(&**driver).await? {
         return Ok(None);
     }
-    let claimant = Claimant {
-        owner: None,
+    let claimant = claimant(
+        None,
+        instance,
+        Liveness::Renews,
+        writers == Writers::Command,
+    );
+    Claim::take(Arc::clone(driver), claimant).await.map(Some)
+}
+
+fn claimant(
+    directory: Option<&SessionDirectory>,
+    instance: &str,
+    liveness: Liveness,
+    is_command: bool,
+) -> Claimant {
+    Claimant {
+        owner: directory.map(|it| it.owner.clone()),
         instance: instance.to_owned(),
         host: super::host_name(),
-        liveness: Liveness::Renews,
-        is_command: writers == Writers::Command,
-    };
-    Claim::take(Arc::clone(driver), claimant).await.map(Some)
+        liveness,
+        is_command,
+    }
+}
+
+/// A command leaves no directory behind in the place where it is run.
+fn session_directory(config: &Config, is_command: bool) -> Result<Option<SessionDirectory>> {
+    let named = config.metadata_dir.as_deref();
+    if config.storage.read_only || (is_command && named.is_none() && !default_directory().is_dir())
+    {
+        return Ok(None);
+    }
+    SessionDirectory::open(named)
 }
 
 async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
     let (driver, start) = BucketStart::connect(config, writers).await?;
     let bucket = Some(start.driver.clone());
     let may_write = !config.storage.read_only;
-    let (named, is_command) = (config.metadata_dir.as_deref(), writers == Writers::Command);
-    // A command leaves no directory behind in the place where it is run.
-    let has_directory =
-        may_write && (!is_command || named.is_some() || default_directory().is_dir());
-    let directory = has_directory.then(|| SessionDirectory::open(named));
-    let directory = directory.transpose()?.flatten();
-    let claimant = may_write.then(|| Claimant {
-        owner: directory.as_ref().map(|it| it.owner.clone()),
-        instance: instance.to_owned(),
-        host: super::host_name(),
-        liveness: Liveness::Answers,
-        is_command,
-    });
+    let is_command = writers == Writers::Command;
+    let directory = session_directory(config, is_command)?;
+    let claimant =
+        may_write.then(|| claimant(directory.as_ref(), instance, Liveness::Answers, is_command));
     let lease = ClaimLease::pending();
     let claiming = claim_or_postpone(start, Arc::clone(&driver), claimant, lease.clone());
     let (claim, postponed) = Box::pin(claiming).await?;

@@ -265,3 +265,38 @@ fn a_cluster_names_a_log_time_that_is_ahead_and_sets_it_back() {
         uploads,
     );
 }
+
+#[test]
+fn a_secret_from_a_clock_that_was_ahead_outranks_no_later_one_in_a_cold_start() {
+    shorten_protocol_times();
+    let clock = WrongClock::new(TWO_DAYS);
+    let mut group = Group::new([1]);
+    group.variables = clock.variables();
+    group.start_all();
+    let cluster = Cluster::around(group, 2);
+    // A cold start takes the record with the highest version: the time of the rotation, in milliseconds.
+    let rotate_at = |offset: i64| {
+        let began = now().saturating_add_signed(offset);
+        cluster.command(&["rotate-secret"]).ok();
+        wait_until("the new secret has the highest version", DEADLINE, || {
+            let records = std::fs::read_dir(cluster.root().join("roadstead/cold-start"));
+            let versions = records.expect("the records").filter_map(|record| {
+                let name = record.ok()?.file_name().into_string().ok()?;
+                name.strip_prefix("secrets.")?
+                    .split('.')
+                    .nth(1)?
+                    .parse::<u64>()
+                    .ok()
+            });
+            versions
+                .max()
+                .is_some_and(|it| (began..began + 86_400).contains(&(it / 1000)))
+        });
+    };
+    rotate_at(TWO_DAYS);
+    clock.step_to(0);
+    wait_until("the time is set back", DEADLINE, || {
+        (0..2).any(|n| cluster.node(n).has_logged(SET_BACK))
+    });
+    rotate_at(0);
+}

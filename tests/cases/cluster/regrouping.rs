@@ -1,9 +1,12 @@
 //! Changes of the list of machines, and the recovery from the loss of the metadata service.
 
+use std::os::unix::net::UnixDatagram;
+
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::registry::built;
 use roadstead_tests::{
-    Client, Image, Machines, Run, Seaweed, free_port, shorten_protocol_times, wait_for, wait_until,
+    Client, Image, Machines, Run, Seaweed, free_port, scratch, shorten_protocol_times, wait_for,
+    wait_until,
 };
 use rustix::process::Signal;
 
@@ -169,4 +172,34 @@ fn the_list_of_a_node_removes_no_member() {
     let apply = Run::new(built("roadstead")).args(["cluster", "apply", "--config"]);
     let output = apply.arg(cluster.node_with("", None)).fails().printed();
     assert!(output.contains("needs the whole list"), "{output}");
+}
+
+#[test]
+fn a_node_with_a_quorum_removes_the_flag_of_an_interrupted_recovery() {
+    let mut cluster = Cluster::start(1);
+    cluster.stop(0);
+    let flag = cluster.root().join("roadstead/recovery");
+    std::fs::write(&flag, "").expect("a flag");
+    cluster.restart(0);
+    wait_until("the flag is gone", DEADLINE, || !flag.is_file());
+    takes_pushes(&cluster.node(0).client());
+}
+
+#[test]
+fn a_node_under_systemd_exits_after_a_recovery_to_get_its_socket_again() {
+    let (mut cluster, home) = (Cluster::start(0), scratch());
+    let socket = home.path().join("notify").display().to_string();
+    let _systemd = UnixDatagram::bind(&socket).expect("a socket");
+    cluster.variables.push(("NOTIFY_SOCKET".to_owned(), socket));
+    cluster.add();
+    takes_pushes(&cluster.node(0).client());
+    cluster.stop_metadata();
+    let logs = |words: &str| wait_until(words, DEADLINE, || cluster.node(0).has_logged(words));
+    logs("the lease is not renewed");
+    let flag = cluster.root().join("roadstead/recovery");
+    std::fs::write(&flag, "").expect("a flag");
+    logs("giving up the claim");
+    std::fs::remove_file(flag).expect("the flag");
+    let output = cluster.failure(0);
+    assert!(output.contains("so that systemd starts"), "{output}");
 }

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 
 use super::group::{DEADLINE, Group, SECRET, Stream};
 use crate::cluster::figures::debug_of;
+use crate::collecting::full::SmallDisk;
 use crate::durability::disk::Disk;
 
 type SetFault = fn(&PowerCut, bool);
@@ -121,6 +122,27 @@ fn a_machine_serves_pulls_after_the_disk_of_its_member_has_failed() {
     let upload = app.open_upload();
     disk.power().fail_sync(true);
     app.patch(&upload, b"a").expect_status(503);
+    app.manifest("v1").expect_status(200);
+    app.blob(&image.blobs()[1].digest).expect_status(200);
+    let log = machines.process(0).log();
+    assert!(log.contains("serves without its member"), "{log}");
+}
+
+#[test]
+fn a_machine_starts_and_serves_pulls_while_the_disk_of_its_member_is_full() {
+    let (mut machines, image) = (Machines::start(1, ""), Image::new(1).build());
+    let app = machines.client(0).repository("app");
+    wait_until("it takes pushes", DEADLINE, || {
+        app.client().post("/v2/app/blobs/uploads/").status == 202
+    });
+    app.push("v1", &image);
+    machines.stop(0);
+    let disk = SmallDisk::with_inodes(1000);
+    let directory = disk.root().display().to_string();
+    disk.fill();
+    machines.variables[0].push(("REGISTRY_METADATA_DIR".to_owned(), directory));
+    machines.run([0]);
+    let app = machines.client(0).repository("app");
     app.manifest("v1").expect_status(200);
     app.blob(&image.blobs()[1].digest).expect_status(200);
     let log = machines.process(0).log();

@@ -1,5 +1,6 @@
 //! Identifies the cluster, and claims the storage for it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,14 +70,11 @@ impl StorageClaiming {
         };
         self.gate.open();
         Ok(JoiningNode {
-            metadata: Arc::<RemoteMetadata>::clone(&self.remote),
+            claiming: Box::new(self),
             cluster,
             store,
-            driver: self.claimed_driver(),
             proof,
-            secrets: self.secrets.clone(),
-            start: self.start.clone(),
-            postponed: unclaimed.map(|claimed| Box::new((self, claimed))),
+            postponed: unclaimed,
         })
     }
 
@@ -99,7 +97,11 @@ impl StorageClaiming {
         (found == cluster.to_string()).then(|| self.store_id(&mark))
     }
 
-    fn claimed_driver(&self) -> Arc<dyn Driver> {
+    pub(super) fn metadata(&self) -> Arc<dyn Metadata> {
+        Arc::<RemoteMetadata>::clone(&self.remote)
+    }
+
+    pub(super) fn claimed_driver(&self) -> Arc<dyn Driver> {
         Arc::new(ClaimedDriver::new(
             Arc::clone(&self.driver),
             self.lease.clone(),
@@ -107,9 +109,13 @@ impl StorageClaiming {
     }
 
     fn proof(&self) -> StorageProof {
-        let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&self.remote);
-        let setting = root_setting(&self.config.storage.driver);
-        StorageProof::new(self.node, &self.driver, &metadata, setting)
+        StorageProof {
+            node: self.node,
+            store: Arc::clone(&self.driver),
+            metadata: self.metadata(),
+            setting: root_setting(&self.config.storage.driver),
+            witnesses: BTreeSet::new(),
+        }
     }
 
     /// Returns the driver with the id of the storage, which has to be `joined_as` if the node has joined already.

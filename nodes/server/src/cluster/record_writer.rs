@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::start_records::{
     AUTH, NO_AUTH, RecordContent, RecordKey, RecordName, SECRETS, SecretsCopy, TOKENS,
+    secrets_version,
 };
 use super::{RETRY_INTERVAL, kind};
 
@@ -96,7 +97,7 @@ impl RecordWriter {
                 .access_tokens(self.tokens_read, POLL_TIMEOUT);
             let read = tokio::select! {
                 () = sleep_until(self.next_check) => {
-                    if !(is_routine && self.backend.wakeup.may_leave_to_leader(checked)) {
+                    if !(is_routine && self.backend.wakeup.may_skip_check(checked)) {
                         return;
                     }
                     self.next_check += CHECK_INTERVAL;
@@ -148,6 +149,7 @@ impl RecordWriter {
         let keys = RecordKey::all_of(&self.backend.config).await?;
         let key = keys.first().context("cluster.secret is missing")?;
         let mut found = RecordName::list(store).await?;
+        self.remove_postdated(&mut found, secrets.version).await?;
         // The record of the secrets is also written empty: it shows a starting node that its credentials are the cluster's.
         let tokens = Some((TOKENS, self.tokens.clone())).filter(|(_, it)| it.version > 0);
         for (kind, content) in [(SECRETS, secrets)].into_iter().chain(tokens) {
@@ -176,6 +178,23 @@ impl RecordWriter {
                     || (has_key && found.iter().any(is_replaced)))
             {
                 store.remove_if_exists(&name.path()?).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The version of the secrets is a time of the log, and falls when that is set back. If a quorum confirms the `own`
+    /// version after the listing, the records above it are from before, and would outrank later secrets.
+    async fn remove_postdated(&self, found: &mut Vec<RecordName>, own: u64) -> Result<()> {
+        let is_above = |name: &RecordName| name.kind == SECRETS && name.version > own;
+        if own == 0 || !found.iter().any(is_above) {
+            return Ok(());
+        }
+        let current = timeout(ANSWER_WITHIN, self.backend.metadata.secrets()).await??;
+        if secrets_version(&current) == own {
+            while let Some(index) = found.iter().position(is_above) {
+                let path = found.swap_remove(index).path()?;
+                self.backend.store.remove_if_exists(&path).await?;
             }
         }
         Ok(())

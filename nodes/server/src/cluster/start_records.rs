@@ -152,7 +152,7 @@ impl SecretsCopy {
     /// Takes over the secrets of the metadata service.
     pub(super) fn update(&self, secrets: &SigningSecrets, keys: &SigningKeys) {
         self.0.send_replace(RecordContent {
-            version: secrets.since.0.saturating_add(1),
+            version: secrets_version(secrets),
             bytes: encode_secrets(secrets, system_clock()()),
         });
         keys.update(secrets);
@@ -166,6 +166,10 @@ impl SecretsCopy {
             keys.update(secrets);
         }
     }
+}
+
+pub(super) fn secrets_version(secrets: &SigningSecrets) -> u64 {
+    secrets.since.0.saturating_add(1)
 }
 
 /// A secret, when it became the newest, and when it expires.

@@ -44,30 +44,15 @@ const WAKEUP_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct StorageProof {
     pub(super) node: NodeId,
-    store: Arc<dyn Driver>,
-    metadata: Arc<dyn Metadata>,
+    pub(super) store: Arc<dyn Driver>,
+    pub(super) metadata: Arc<dyn Metadata>,
     /// The setting that names the storage.
-    setting: String,
+    pub(super) setting: String,
     /// The nodes that served when the proof succeeded.
-    witnesses: BTreeSet<NodeId>,
+    pub(super) witnesses: BTreeSet<NodeId>,
 }
 
 impl StorageProof {
-    pub(super) fn new(
-        node: NodeId,
-        store: &Arc<dyn Driver>,
-        metadata: &Arc<dyn Metadata>,
-        setting: String,
-    ) -> Self {
-        Self {
-            node,
-            store: Arc::clone(store),
-            metadata: Arc::clone(metadata),
-            setting,
-            witnesses: BTreeSet::new(),
-        }
-    }
-
     /// To be called before this node writes the claim.
     pub(super) async fn before_joining(&mut self) -> Result<()> {
         self.witnesses = self.prove().await?;

@@ -7,13 +7,14 @@ use roadstead_content::Backend;
 use roadstead_gateway::proof_key;
 use roadstead_http_server::NodeIdentity;
 use roadstead_listen::{Listener, NodeTls};
+use roadstead_metadata_client::RemoteMetadata;
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_storage_driver::Driver;
 use roadstead_util::Supervisor;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{ColdNode, JoiningNode, LeaseReader, StartingNode, recovery};
+use crate::cluster::{ColdNode, JoiningNode, StartingNode, recovery};
 use crate::wiring::listeners;
 
 /// The tasks of a membership. A single registry has none.
@@ -27,21 +28,23 @@ pub(super) struct ClusterMembership {
     pub(super) has_failed_to_start: bool,
     /// Set if the node serves before it has joined.
     pub(super) cold: Option<ColdNode>,
-    /// The node's address for gateways, and its storage without the claim's guard.
-    pub(super) node: Option<(String, Arc<dyn Driver>)>,
-    /// For the metrics of the debug server.
-    pub(super) lease_reader: Option<LeaseReader>,
-    /// Proves the membership to gateways.
-    pub(super) identity: Option<Arc<NodeIdentity>>,
+    pub(super) node: Option<NodeHandles>,
+}
+
+/// The means by which a node reaches the rest of its cluster.
+pub(super) struct NodeHandles {
+    /// The node's address, and its proof of membership for gateways.
+    pub(super) identity: Arc<NodeIdentity>,
     /// For connections to other nodes.
-    pub(super) credentials: Option<ClusterIdentity>,
+    pub(super) credentials: ClusterIdentity,
+    pub(super) remote: Arc<RemoteMetadata>,
+    /// The storage without the claim's guard.
+    pub(super) store: Arc<dyn Driver>,
 }
 
 /// The state of the task that joins.
 struct MembershipTask {
     backend: Backend,
-    /// The node's address for gateways.
-    address: String,
     identity: Arc<NodeIdentity>,
     joined: CancellationToken,
     drain: CancellationToken,
@@ -61,23 +64,24 @@ impl ClusterMembership {
         let Some(node) = node else {
             return membership;
         };
-        membership.lease_reader = Some(node.lease_reader(backend.lease.clone()));
         let address = listeners::advertised(&backend.config, listeners);
         let tls = Some(NodeTls(node.credentials.server_config()));
         let identity = NodeIdentity::new(proof_key(&backend.config), address.clone(), tls);
-        membership.credentials = Some(node.credentials);
-        membership.identity = Some(Arc::clone(&identity));
-        membership.node = Some((address.clone(), node.driver));
+        membership.node = Some(NodeHandles {
+            identity: Arc::clone(&identity),
+            credentials: node.credentials,
+            remote: Arc::clone(&node.remote),
+            store: node.driver,
+        });
         let (joined, mut cold_start) = (membership.joined.clone(), node.cold_start);
         let task = MembershipTask {
             backend: backend.clone(),
-            address,
             identity: Arc::clone(&identity),
             joined: joined.clone(),
             drain: drain.clone(),
             ended: membership.ended.clone(),
         };
-        let clocks = Arc::clone(&node.remote).follow_clocks(task.address.clone());
+        let clocks = Arc::clone(&node.remote).follow_clocks(address);
         let (remote, has_joined) = (Arc::clone(&node.remote), joined.clone().cancelled_owned());
         let following =
             recovery::follow(backend.clone(), remote, node.claim_given_up, drain.clone());
@@ -131,7 +135,7 @@ impl MembershipTask {
         let joining = Box::pin(async {
             let node = claiming.await?;
             self.identity.add_cluster(node.cluster.to_string());
-            let renewer = node.join(&self.backend, &self.address).await?;
+            let renewer = node.join(&self.backend, self.identity.address()).await?;
             anyhow::Ok((node, renewer))
         });
         let Some(joined) = self.drain.run_until_cancelled(joining).await else {

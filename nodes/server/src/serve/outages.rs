@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use roadstead_api::{Announcer, ApiService, Registry};
-use roadstead_config::{ClusterSettings, Config};
-use roadstead_metadata_client::{BUDGET, Metadata};
+use roadstead_config::Config;
+use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_util::Supervisor;
 
 use super::membership::ClusterMembership;
@@ -14,14 +14,14 @@ use crate::wiring::{acme, metadata};
 
 /// Until the drain, a node keeps the copy of the ACME state in the storage. Returns its cluster, for its own certificate.
 pub(super) fn start<'a>(
-    cluster: Option<(&'a ClusterSettings, Arc<dyn Metadata>)>,
-    registry: &Registry,
+    membership: &ClusterMembership,
+    registry: &'a Registry,
     workers: &Supervisor,
 ) -> Result<Option<acme::Cluster<'a>>> {
-    let Some((settings, shared)) = cluster else {
+    let (backend, config) = (&registry.content.backend, registry.config());
+    let Some((settings, node)) = config.cluster.as_ref().zip(membership.node.as_ref()) else {
         return Ok(None);
     };
-    let (backend, config) = (&registry.content.backend, registry.config());
     // Its calls name no cluster: a member that has started without a quorum may not have applied its cluster's id yet.
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     let copy = KeptCopy::Storage(Arc::clone(&backend.store));
@@ -30,7 +30,7 @@ pub(super) fn start<'a>(
     }
     Ok(Some(acme::Cluster {
         settings,
-        metadata: shared,
+        metadata: Arc::<RemoteMetadata>::clone(&node.remote),
         copies: vec![Arc::new(copy), Arc::new(MemberCopies(remote))],
     }))
 }
@@ -42,12 +42,12 @@ pub(super) fn announce(
     config: &Config,
     workers: &Supervisor,
 ) -> Result<()> {
-    if let Some((address, store)) = membership.node.clone() {
+    if let Some(node) = &membership.node {
         let announcer = Announcer {
             service: service.clone(),
             remote: Arc::new(metadata::client(config, BUDGET)?),
-            store,
-            address,
+            store: Arc::clone(&node.store),
+            address: node.identity.address().to_owned(),
         };
         workers.spawn("announcement", announcer.run());
     }

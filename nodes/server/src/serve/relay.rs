@@ -40,13 +40,13 @@ pub(super) async fn start(
     telemetry: &Telemetry,
     workers: &Supervisor,
 ) -> Result<Option<Arc<Relay>>> {
-    let (Some(node), Some(credentials)) = (&membership.identity, &membership.credentials) else {
+    let Some(node) = &membership.node else {
         return Ok(None);
     };
-    let (config, address) = (&*backend.config, node.address().to_owned());
+    let (config, address) = (&*backend.config, node.identity.address().to_owned());
     let (settings, is_machine) = (settings(config), config.machine().is_some());
     let mut connector = UpstreamConnector::load(config, &settings)?;
-    connector.as_node = Some((credentials.clone(), Arc::clone(node)));
+    connector.as_node = Some((node.credentials.clone(), Arc::clone(&node.identity)));
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     let mut nodes = ClusterNodes::new(remote, metadata::members(config)?, &settings, None);
     let store = Arc::clone(&backend.store);
@@ -58,7 +58,7 @@ pub(super) async fn start(
         settings,
         receipts: wiring::receipts(config),
         readiness: readiness.clone(),
-        node: Some(Arc::clone(node)),
+        node: Some(Arc::clone(&node.identity)),
     };
     let telemetry = GatewayTelemetry {
         metrics: GatewayMetrics::new(roadstead_telemetry::program_version(), system_clock()()),

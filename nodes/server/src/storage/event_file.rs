@@ -9,7 +9,7 @@ use roadstead_config::Config;
 use super::{EVENTS, local_directory};
 
 /// The file for a cluster node's queues of notifications, if there are endpoints.
-pub(super) fn of_node(config: &Config) -> Result<Option<PathBuf>> {
+pub(crate) fn of_node(config: &Config) -> Result<Option<PathBuf>> {
     if config.notifications.endpoints.is_empty() {
         return Ok(None);
     }

@@ -33,32 +33,26 @@ pub(crate) async fn build(
     } else if let Some(lease) = lease {
         options.trusted_while = TrustedWhile::new(move || lease.is_held());
     }
-    match config.storage.cache {
-        Some(CacheKind::InMemory { .. }) => startup::descriptor_cache("inmemory"),
-        Some(CacheKind::Redis) => startup::descriptor_cache("redis"),
-        None => {}
-    }
     Ok(Cache::build(options, Some(metrics)).await)
 }
 
 fn options(config: &Config) -> Result<CacheOptions> {
-    let default = CacheOptions::default();
-    Ok(match (config.storage.cache, &config.redis) {
-        (None, _) => default,
-        (Some(CacheKind::InMemory { size }), _) => CacheOptions {
-            descriptors: Some(Descriptors {
+    let mut options = CacheOptions::default();
+    match config.storage.cache {
+        Some(CacheKind::InMemory { size }) => {
+            options.descriptors = Some(Descriptors {
                 count: size,
                 ..Descriptors::default()
-            }),
-            ..default
-        },
-        (Some(CacheKind::Redis), redis) => CacheOptions {
-            descriptors: Some(Descriptors::default()),
-            redis: redis
-                .as_ref()
-                .map(crate::wiring::redis::options)
-                .transpose()?,
-            ..default
-        },
-    })
+            });
+            startup::descriptor_cache("inmemory");
+        }
+        Some(CacheKind::Redis) => {
+            options.descriptors = Some(Descriptors::default());
+            let redis = config.redis.as_ref().map(super::redis::options);
+            options.redis = redis.transpose()?;
+            startup::descriptor_cache("redis");
+        }
+        None => {}
+    }
+    Ok(options)
 }
