@@ -14,6 +14,7 @@ mod cluster;
 mod collecting;
 mod command_line;
 mod connections;
+mod cost;
 mod crate_dependencies;
 mod documents;
 mod doubtful;

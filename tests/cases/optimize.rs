@@ -12,8 +12,8 @@ fn stand_in(path: &Path, script: &str) {
     std::fs::set_permissions(path, Permissions::from_mode(0o755)).expect("permissions");
 }
 
-/// Runs the script with a rustc of LLVM 99, and an `llvm-profdata` of this version. Stand-ins print their steps.
-fn optimize(home: &Path, profdata: &str, benchmark: &str) -> Output {
+/// The script with a rustc of LLVM 99, and an `llvm-profdata` of this version. Stand-ins print their steps.
+fn optimize(home: &Path, profdata: &str, benchmark: &str) -> Run {
     let (bin, target) = (home.join("bin"), home.join("my target"));
     let rustc = r#"case "$*" in *host-tuple) echo host ;; *) echo "LLVM version: 99.1.2" ;; esac"#;
     stand_in(&bin.join("rustc"), rustc);
@@ -27,7 +27,6 @@ fn optimize(home: &Path, profdata: &str, benchmark: &str) -> Output {
     Run::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/optimize"))
         .env("PATH", format!("{}:/usr/bin:/bin", bin.display()))
         .env("CARGO_TARGET_DIR", target)
-        .output()
 }
 
 fn steps(output: &Output) -> Vec<&str> {
@@ -39,7 +38,7 @@ fn steps(output: &Output) -> Vec<&str> {
 #[test]
 fn the_program_is_built_with_the_profile_of_a_benchmark() {
     let home = scratch();
-    let output = optimize(home.path(), "99.1.8", r#"echo "step: benchmark $2""#);
+    let output = optimize(home.path(), "99.1.8", r#"echo "step: benchmark $2""#).output();
     assert!(output.status.success(), "{}", output.printed());
     let home = home.path().canonicalize().expect("a directory");
     let work = format!("{}/my target/pgo", home.display());
@@ -56,8 +55,18 @@ fn the_program_is_built_with_the_profile_of_a_benchmark() {
 }
 
 #[test]
+fn only_the_final_program_is_linked_for_an_older_glibc() {
+    let home = scratch();
+    let script = optimize(home.path(), "99.1.8", "true");
+    stand_in(&home.path().join("bin/cargo"), r#"echo "step: $1 $8""#);
+    let output = script.args(["--glibc", "2.17"]).ok();
+    let expected = ["build", "build host", "merge", "zigbuild host.2.17"];
+    assert_eq!(steps(&output), expected);
+}
+
+#[test]
 fn another_version_of_llvm_is_refused_before_the_first_build() {
-    let output = optimize(scratch().path(), "19.1.7", "true");
+    let output = optimize(scratch().path(), "19.1.7", "true").output();
     assert!(!output.status.success());
     assert!(steps(&output).is_empty(), "{}", output.printed());
     let remedy = "llvm-profdata 99 is not installed: rustup component add llvm-tools";
@@ -66,7 +75,7 @@ fn another_version_of_llvm_is_refused_before_the_first_build() {
 
 #[test]
 fn a_failed_benchmark_gives_no_program() {
-    let output = optimize(scratch().path(), "99.1.8", "exit 1");
+    let output = optimize(scratch().path(), "99.1.8", "exit 1").output();
     assert!(!output.status.success());
     assert_eq!(steps(&output).len(), 2, "{}", output.printed());
     assert_eq!(output.text(), "");

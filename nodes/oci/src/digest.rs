@@ -124,11 +124,9 @@ impl FromStr for Digest {
         if hex.len() != algorithm.hex_len() {
             return Err(DigestError::WrongLength);
         }
-        // Counted, not searched: digits and letters alternate at random, which defeats branch prediction.
-        let digits = hex
-            .bytes()
-            .filter(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        if digits.count() != hex.len() {
+        // Without a branch: digits and letters alternate at random, and the compiler checks 16 at a time.
+        let is_digit = |b: u8| (b.wrapping_sub(b'0') < 10) | (b.wrapping_sub(b'a') < 6);
+        if !hex.bytes().fold(true, |all, b| all & is_digit(b)) {
             return Err(DigestError::NotHex);
         }
         let text = text.into();

@@ -8,7 +8,7 @@ mod entry;
 use std::io::Write;
 use std::time::Duration;
 
-use crate::line_writer::{LIMITS, LineWriter, QueueLimits, WriteProblem};
+use crate::line_writer::{LIMITS, LineWriter, QueueLimits, WriteProblem, with_line};
 pub use entry::AccessEntry;
 
 /// Writes the access log. Cheap to clone. Its thread runs until [`AccessLog::finish`].
@@ -27,7 +27,7 @@ impl AccessLog {
 
     /// Logs a completed request. Never blocks.
     pub fn log(&self, access: &AccessEntry<'_>) {
-        self.0.push(&access.to_line());
+        with_line(|out| access.write(out), |line| self.0.push(line));
     }
 
     /// Lines dropped since the start.

@@ -4,6 +4,7 @@
 //! shutdown must not wait for them. The queue is bounded: lines beyond it, and lines that the output refuses, are
 //! dropped and counted.
 
+use std::cell::Cell;
 use std::io::{Error, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,6 +47,20 @@ const BATCH: usize = 64 * 1024;
 /// The pause after a smaller batch. The first line is written at once, and the lines of a busy server in groups.
 /// Otherwise each of ten thousand lines per second would wake the thread, which costs more than the request itself.
 const PAUSE: Duration = Duration::from_millis(5);
+
+/// Formats a line in this thread's buffer, and outputs it. The buffer is taken out meanwhile, since both may log.
+pub(crate) fn with_line(format: impl FnOnce(&mut String), output: impl FnOnce(&str)) {
+    /// A larger buffer is released after its line.
+    const KEPT: usize = 16 * 1024;
+    thread_local!(static BUFFER: Cell<String> = const { Cell::new(String::new()) });
+    let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
+    buffer.clear();
+    format(&mut buffer);
+    output(&buffer);
+    if buffer.capacity() <= KEPT {
+        let _at_exit = BUFFER.try_with(|kept| kept.set(buffer));
+    }
+}
 
 /// A problem of the output.
 #[derive(Debug)]
@@ -124,9 +139,11 @@ impl LineWriter {
         self.queue.finish(timeout).is_closed()
     }
 
-    /// Confirms the previous batch, then waits for lines and returns all of them with their number. `None` once the
-    /// queue is closed.
-    fn next_batch(&self) -> Option<(String, usize)> {
+    /// Confirms the previous batch, then waits for lines and puts them in its place. Returns their number; `None` once
+    /// the queue is closed.
+    fn next_batch(&self, batch: &mut String) -> Option<usize> {
+        batch.clear();
+        batch.shrink_to(4 * BATCH);
         let mut queued = self.queue.lock();
         queued.work.is_writing = false;
         if queued.work.is_all_written() {
@@ -141,13 +158,13 @@ impl LineWriter {
             return None;
         }
         lines.is_writing = true;
-        let text = std::mem::replace(&mut lines.text, String::with_capacity(BATCH));
-        Some((text, std::mem::take(&mut lines.count)))
+        std::mem::swap(&mut lines.text, batch);
+        Some(std::mem::take(&mut lines.count))
     }
 
     fn write(&self, mut out: impl Write, report: fn(&WriteProblem)) {
-        let (mut reported, mut is_refused) = (0, false);
-        while let Some((batch, lines)) = self.next_batch() {
+        let (mut reported, mut is_refused, mut batch) = (0, false, String::new());
+        while let Some(lines) = self.next_batch(&mut batch) {
             let masked = roadstead_util::mask_tokens(&batch);
             let written = out.write_all(masked.as_bytes()).and_then(|()| out.flush());
             if batch.len() < BATCH {

@@ -9,6 +9,7 @@ mod fields;
 mod json;
 mod layer;
 pub(crate) mod line;
+mod order;
 mod quote;
 mod terminal;
 mod text;
@@ -99,7 +100,7 @@ impl LogHandle {
             severity: Severity::Fatal,
             message: why,
             caller: None,
-            fields: Vec::new(),
+            fields: &[],
             own: &[],
         };
         for mailer in &*self.mailers {

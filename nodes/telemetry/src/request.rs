@@ -139,9 +139,10 @@ pub struct ResponseError<'a> {
 
 impl ResponseFields<'_> {
     /// Logs a successful request.
-    pub fn completed(&self) {
+    pub fn completed(&self, request: &Span) {
         let duration = GoDuration(self.duration);
         tracing::info!(
+            parent: request,
             http.response.contenttype = self.content_type,
             http.response.duration = %duration,
             http.response.status = self.status,

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::arrival::{Arrival, RequestKind};
 use crate::client::Client;
 use crate::pace::{Demand, Meter, OVERTAKEN_BY, Pace, Pacer, SAMPLE_EVERY};
+use crate::passes::Passes;
 use crate::rate::Rate;
 use crate::refusal::Refusal;
 use crate::report::Reporter;
@@ -52,6 +53,7 @@ struct Shared {
     /// With a random key, so that no client can choose the id of another.
     ids: RandomState,
     state: Mutex<State>,
+    passes: Passes,
     paused: Semaphore,
     /// Each request outside of the shares holds a clone.
     spare: Arc<()>,
@@ -113,6 +115,7 @@ impl Admission {
                 histories: LruCache::sparse(REMEMBERED),
                 is_making_room: false,
             }),
+            passes: Passes::new(),
             paused: Semaphore::new(PAUSED),
             spare: Arc::default(),
             reporter: Reporter::new(metrics),
@@ -123,12 +126,21 @@ impl Admission {
     /// Admits a request, at once unless the process is overloaded or the client exceeds a limit.
     pub async fn admit(&self, arrival: &Arrival<'_>) -> Result<Permit, Refusal> {
         let entry = self.0.entry(arrival);
+        if let Some(permit) = self.0.pass(&entry) {
+            return Ok(permit);
+        }
         let demand = self.0.demand(&entry);
         let (pace, rate) = {
             let state = &mut *self.0.state.lock();
             let new = || History::new(entry.at);
             let history = state.histories.get_or_insert_mut(entry.id, new);
+            let passed = self.0.passes.replace(entry.id, entry.at, 0);
+            state.pacer.passed(&mut history.meter, passed);
             let pace = state.pacer.arrive(demand, &mut history.meter, entry.at);
+            if state.slots.free() >= SPARE_FROM {
+                let passes = state.pacer.passes(&history.meter);
+                self.0.passes.replace(entry.id, entry.at, passes);
+            }
             let rate = self.0.reserve_rate(&entry, history, WAIT);
             if (pace, rate) == (Pace::Go, Ok(Duration::ZERO))
                 && let Some(permit) = self.0.take_slot(&mut state.slots, &entry)
@@ -183,6 +195,23 @@ impl Shared {
             is_limited,
             at: Instant::now(),
         }
+    }
+
+    /// Admits a small request without the lock, if its client has a pass.
+    fn pass(&self, entry: &Entry<'_>) -> Option<Permit> {
+        let permit = match entry.class {
+            None => Permit::default(),
+            Some(Class::Other) if !entry.is_limited || self.rate.is_none() => self.spare()?,
+            Some(_) => return None,
+        };
+        self.passes.take(entry.id, entry.at).then_some(permit)
+    }
+
+    fn spare(&self) -> Option<Permit> {
+        (Arc::strong_count(&self.spare) <= SPARE).then(|| Permit {
+            slot: None,
+            _spare: Some(Arc::clone(&self.spare)),
+        })
     }
 
     /// Unverified requests are exempt: a stranger could use up the limit that the users at the same address need.
@@ -250,12 +279,9 @@ impl Shared {
         slots.set_capacity(arrival.slots());
         if class == Class::Other
             && slots.free() >= SPARE_FROM
-            && Arc::strong_count(&self.spare) <= SPARE
+            && let Some(permit) = self.spare()
         {
-            return Some(Permit {
-                slot: None,
-                _spare: Some(Arc::clone(&self.spare)),
-            });
+            return Some(permit);
         }
         if slots.obstacle(entry.id, class).is_some() {
             return None;
@@ -311,6 +337,8 @@ impl Shared {
         let Some(History { meter, .. }) = state.histories.get_mut(&entry.id) else {
             return;
         };
+        let passed = self.passes.replace(entry.id, Instant::now(), 0);
+        state.pacer.passed(meter, passed);
         let is_queued =
             meter.requests >= requests + OVERTAKEN_BY || state.slots.has_waiting_lists(entry.id);
         if state

@@ -9,6 +9,7 @@ mod arrival;
 mod client;
 mod known_credentials;
 mod pace;
+mod passes;
 mod rate;
 mod refusal;
 mod report;

@@ -124,6 +124,19 @@ struct RequestLoop {
 }
 
 impl Pacer {
+    /// The number of small requests that the client may make without [`arrive`](Self::arrive).
+    pub(crate) fn passes(&self, meter: &Meter) -> u8 {
+        let before_sample = (SAMPLE_EVERY - 1).saturating_sub(meter.work);
+        u8::try_from(before_sample).unwrap_or(0) * u8::from(self.loops.is_empty())
+    }
+
+    /// Counts such requests afterwards.
+    pub(crate) fn passed(&mut self, meter: &mut Meter, requests: u8) {
+        self.work += u64::from(requests);
+        meter.requests += u64::from(requests);
+        meter.work = meter.work.saturating_add(requests.into());
+    }
+
     pub(crate) fn arrive(&mut self, demand: Demand, meter: &mut Meter, now: Instant) -> Pace {
         self.work += u64::from(demand.work);
         self.loops
@@ -147,7 +160,7 @@ impl Pacer {
             }
             self.present[0] = Some((demand.client, now));
         }
-        if (has_others || loops > 0) && meter.count(demand.work, now) {
+        if meter.count(demand.work, now) && (has_others || loops > 0) {
             return Pace::Sample(meter.requests);
         }
         Pace::Go

@@ -31,10 +31,9 @@ use tokio_util::task::TaskTracker;
 
 use connection::Connection;
 use connection_limit::ConnectionLimiter;
-pub use hangup::ClientClosed;
 use http_connection::HttpBuilders;
-pub use http_service::HttpService;
 use http_service::SharedService;
+pub use http_service::{HttpService, routed};
 pub use request_handle::{RequestHandle, WaitingRequest};
 pub use response_body::FileBody;
 

@@ -55,6 +55,16 @@ impl Body {
         }
     }
 
+    /// Allocates nothing.
+    pub fn empty() -> Self {
+        Self {
+            pieces: futures::stream::empty().boxed(),
+            idle: LINGER,
+            is_sending: false,
+            front: None,
+        }
+    }
+
     /// Whether the client may be sending: it does not wait for `100 Continue`, and the body has not ended.
     pub fn is_sending(&self) -> bool {
         self.is_sending

@@ -19,8 +19,8 @@ mod workers;
 mod write_gate;
 
 pub use accept::{
-    ClientClosed, DrainOutcome, FileBody, HttpService, RequestHandle, ServerOptions,
-    WaitingRequest, serve,
+    DrainOutcome, FileBody, HttpService, RequestHandle, ServerOptions, WaitingRequest, routed,
+    serve,
 };
 pub use acme_challenge::acme_challenge_router;
 pub use attempt_budget::{

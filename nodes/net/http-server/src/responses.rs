@@ -1,9 +1,11 @@
 //! Responses that the registry and the gateway have in common.
 
+use std::cell::RefCell;
 use std::fmt::Display;
 
 use axum::body::Body;
 use axum::response::IntoResponse as _;
+use bytes::BytesMut;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 pub const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
@@ -26,6 +28,22 @@ pub fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
 /// Sets a header, unless the value is invalid: no value of this registry has control characters.
 pub fn set(response: &mut Response<Body>, name: HeaderName, value: impl AsRef<str>) {
     if let Ok(value) = HeaderValue::from_str(value.as_ref()) {
+        response.headers_mut().insert(name, value);
+    }
+}
+
+/// As [`set`], for the headers of each pull: their values share a buffer, which is freed with the last of them.
+pub fn set_joined(response: &mut Response<Body>, name: HeaderName, parts: &[&str]) {
+    /// Enough for twenty responses.
+    const BYTES: usize = 4096;
+    thread_local!(static VALUES: RefCell<BytesMut> = RefCell::new(BytesMut::with_capacity(BYTES)));
+    let value = VALUES.with_borrow_mut(|buffer| {
+        for part in parts {
+            buffer.extend_from_slice(part.as_bytes());
+        }
+        buffer.split().freeze()
+    });
+    if let Ok(value) = HeaderValue::from_maybe_shared(value) {
         response.headers_mut().insert(name, value);
     }
 }

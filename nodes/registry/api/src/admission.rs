@@ -1,6 +1,5 @@
 //! The admission of a request, once its client is known: see [`roadstead_admission`].
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -9,10 +8,10 @@ use roadstead_admission::{Arrival, CLIENT, Client, IDENTIFY, Refusal, RequestKin
 
 use crate::error::ErrorResponse;
 use crate::list_response::ListKey;
-use crate::request::{ApiRequest, RequestFacts};
+use crate::request::{ApiRequest, RequestContext};
+use crate::route::ApiEndpoint;
 use crate::route::ApiEndpoint::Repository;
 use crate::route::Resource::{Blob, Referrers, Tags, Upload, Uploads};
-use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::Api;
 
 /// Waits until a request for this endpoint may be handled. Hold the result until the response is made: it is the request
@@ -21,10 +20,12 @@ pub(crate) async fn enter_endpoint(
     api: &Api,
     request: &ApiRequest,
     endpoint: &ApiEndpoint,
-) -> Result<Option<Arc<RequestFacts>>, ErrorResponse> {
+) -> Result<Option<Arc<RequestContext>>, ErrorResponse> {
     let (kind, is_blob) = match endpoint {
         // The web UI enters by itself, when it knows its visitor.
-        _ if is_health_check(request, endpoint) || endpoint.admits_itself() => return Ok(None),
+        _ if endpoint.is_probe() || request.is_gateway_check() || endpoint.admits_itself() => {
+            return Ok(None);
+        }
         Repository(_, Blob(_)) if request.method != Method::GET => (RequestKind::Other, true),
         Repository(_, Blob(_) | Uploads) => (RequestKind::Transfer, true),
         Repository(_, Upload(_)) => (RequestKind::BegunUpload, true),
@@ -46,13 +47,13 @@ async fn enter_list(
     api: &Api,
     request: &ApiRequest,
     key: ListKey,
-) -> Result<Option<Arc<RequestFacts>>, ErrorResponse> {
+) -> Result<Option<Arc<RequestContext>>, ErrorResponse> {
     let equal = api.lists.admitted_equal(&key);
     if equal.is_some() {
         enter(api, request, RequestKind::Other, false).await?;
     } else {
         enter(api, request, RequestKind::List, false).await?;
-        api.lists.record_admitted(key, &request.facts);
+        api.lists.record_admitted(key, &request.context);
     }
     Ok(equal)
 }
@@ -64,83 +65,52 @@ pub async fn enter(
     kind: RequestKind,
     is_blob: bool,
 ) -> Result<(), ErrorResponse> {
-    let (facts, address) = (&request.facts, request.via.client);
-    let client = facts.client.get_or_init(|| match &request.granted {
+    let address = request.via.client;
+    let client = request.client.get_or_init(|| match &request.granted {
         Some(granted) => Client::verified(granted.user(), granted.token(), address),
         None => Client::unverified(address),
     });
-    let arrival = arrival(api, facts, client, address, kind);
+    let arrival = arrival(request, client, kind);
     let permit = api.admission.admit(&arrival).await.map_err(|refusal| {
         let error = ErrorResponse::new(Refusal::code(is_blob), refusal.message());
         let headers = refusal.headers().into_iter();
         let error = headers.fold(error, |error, (name, value)| error.with_header(name, value));
         error.with_message(refusal.message())
     })?;
-    let _once = facts.permit.set(permit);
+    let _once = request.permit.set(permit);
     Ok(())
 }
 
-fn arrival<'a>(
-    api: &Api,
-    facts: &'a RequestFacts,
-    client: &'a Client,
-    address: Option<IpAddr>,
-    kind: RequestKind,
-) -> Arrival<'a> {
+fn arrival<'a>(request: &'a RequestContext, client: &'a Client, kind: RequestKind) -> Arrival<'a> {
     Arrival {
         client,
-        address,
+        address: request.via.client,
         kind,
-        handle: &facts.handle,
-        capacity: api.registry.config().limits.requests,
+        handle: &request.handle,
+        capacity: request.api.registry.config().limits.requests,
     }
 }
 
-/// A probe, or a gateway's check of this node.
-fn is_health_check(request: &ApiRequest, endpoint: &ApiEndpoint) -> bool {
-    endpoint.is_probe() || request.is_gateway_check()
-}
-
-/// The last step of each request, prepared before its handler takes it.
-#[derive(Debug)]
-pub(crate) struct Exit {
-    facts: Arc<RequestFacts>,
-    address: Option<IpAddr>,
-    /// The kind of the request if it never enters.
-    kind: RequestKind,
-    names_client: bool,
-}
-
-impl Exit {
-    pub(crate) fn of(request: &ApiRequest, path: &PathMatch) -> Self {
-        Self {
-            facts: Arc::clone(&request.facts),
-            address: request.via.client,
-            kind: match path {
-                PathMatch::Endpoint(endpoint) if is_health_check(request, endpoint) => {
-                    RequestKind::HealthCheck
-                }
-                _ => RequestKind::Answered,
-            },
-            names_client: request.headers.contains_key(IDENTIFY),
-        }
-    }
-
-    /// Names the client to a gateway that asks. Paces a loop of requests that never entered, such as denied ones.
-    pub(crate) async fn pass(self, api: &Api, response: &mut Response<Body>) {
-        let Some(client) = self.facts.client.get() else {
-            let client = Client::unverified(self.address);
-            let arrival = arrival(api, &self.facts, &client, self.address, self.kind);
-            let _never_refused = api.admission.admit(&arrival).await;
-            return;
+/// The last step of each request. Names the client to a gateway that asks, and paces a loop of requests that never
+/// entered, such as denied ones.
+pub(crate) async fn leave(request: &RequestContext, is_probe: bool, response: &mut Response<Body>) {
+    let Some(client) = request.client.get() else {
+        let kind = if is_probe || request.is_gateway_check() {
+            RequestKind::HealthCheck
+        } else {
+            RequestKind::Answered
         };
-        if let Some(permit) = self.facts.permit.get() {
-            permit.answered();
-        }
-        if self.names_client
-            && let Some(name) = client.to_header()
-        {
-            response.headers_mut().insert(CLIENT, name);
-        }
+        let client = Client::unverified(request.via.client);
+        let arrival = arrival(request, &client, kind);
+        let _never_refused = request.api.admission.admit(&arrival).await;
+        return;
+    };
+    if let Some(permit) = request.permit.get() {
+        permit.answered();
+    }
+    if request.headers.contains_key(IDENTIFY)
+        && let Some(name) = client.to_header()
+    {
+        response.headers_mut().insert(CLIENT, name);
     }
 }

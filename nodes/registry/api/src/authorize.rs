@@ -66,7 +66,7 @@ pub fn record(request: &mut ApiRequest, granted: Granted) {
     }
     if let Some(user) = granted.user() {
         telemetry::authorized(&Span::current(), user);
-        let _once = request.facts.user.set(user.to_owned());
+        let _once = request.logged_user.set(user.to_owned());
     }
     request.granted = Some(granted);
 }
@@ -96,7 +96,7 @@ pub fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResponse {
                 reason: ChallengeReason::Missing,
                 ..
             } => {
-                request.facts.is_challenged.store(true, Ordering::Relaxed);
+                request.is_challenged.store(true, Ordering::Relaxed);
                 telemetry::challenged(&denied.to_string());
             }
             _ => telemetry::unauthorized(&denied.to_string()),
@@ -181,7 +181,7 @@ fn required_access(path: &PathMatch, request: &ApiRequest) -> Option<RequiredAcc
         | PathMatch::SlashRedirect(_)
         | PathMatch::CleanRedirect(_) => {
             return request
-                .path
+                .path()
                 .starts_with("/v2/")
                 .then(RequiredAccess::nothing);
         }

@@ -1,64 +1,58 @@
 //! The path of a request: parse, authorize, admit, call a handler, respond.
 
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::Request;
 use http::{HeaderValue, Method, Response};
 use roadstead_admission::RequestKind;
 use roadstead_config::ProbeMode;
 use roadstead_content::client;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::responses::{API_VERSION, DEGRADED, live};
-use roadstead_http_server::{ClientClosed, GATEWAY_REPORT, GatewayReport};
+use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
 use roadstead_storage_driver::budget;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::{self, Exit};
-use crate::budget::PendingRequest;
+use crate::budget::within_deadline;
 use crate::error::ErrorResponse;
-use crate::request::ApiRequest;
+use crate::request::{ApiRequest, RequestContext};
 use crate::request_log::RequestLog;
 use crate::route::{ApiEndpoint, PathMatch, Resource};
-use crate::state::{Api, HttpOptions};
+use crate::state::Api;
 use crate::{
-    acme_state, authorize, blobs, error, listings, login, manifests, mirror, probes, referrers,
-    replication, responses, uploads,
+    acme_state, admission, authorize, blobs, error, listings, login, manifests, mirror, probes,
+    referrers, replication, responses, uploads,
 };
 
-/// Parses a request, responds to it and logs it.
-pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
-    let has_host = roadstead_http_server::names_its_host(&request);
-    let closed = request.extensions().get::<ClientClosed>().cloned();
-    let HttpOptions {
-        receipts,
-        telemetry,
-        ..
-    } = &api.options;
-    let (mut request, body) =
-        ApiRequest::parse(api.registry.config(), receipts.as_ref(), telemetry, request);
-    let path = match &request.clean_path {
-        Some(path) => PathMatch::CleanRedirect(path.clone()),
-        None => PathMatch::parse(&request.path),
-    };
-    let path = mirror::route(&api, &mut request, path);
+/// Responds to a request and logs it.
+pub(crate) async fn answer(
+    context: Arc<RequestContext>,
+    has_host: bool,
+    body: Incoming,
+) -> Result<Response<Body>, Infallible> {
+    let (api, mut request) = (&context.api, ApiRequest::of(&context));
+    let path = mirror::route(api, &mut request, context.route());
     let namespace = mirror::namespace(&request);
-    let request_log = RequestLog::open(&api, &request, &path);
-    let exit = Exit::of(&request, &path);
+    let log = RequestLog::open(&context, &path);
+    let is_probe = matches!(&path, PathMatch::Endpoint(it) if it.is_probe());
     let mut response = if has_host {
-        let pending = PendingRequest::new(&request, closed);
-        let responding = std::pin::pin!(respond(&api, request, path, body));
-        tracing::Instrument::instrument(pending.respond(responding), request_log.span()).await
+        let responding = pin!(respond(api, request, path, body));
+        let mut limited = pin!(within_deadline(&context, responding));
+        poll_fn(|task| log.span.in_scope(|| limited.as_mut().poll(task))).await
     } else {
         responses::no_host()
     };
-    exit.pass(&api, &mut response).await;
+    admission::leave(&context, is_probe, &mut response).await;
     if let Some(namespace) = namespace {
         mirror::answer_for(&namespace, &mut response);
     }
-    add_common_headers(&api, &mut response);
-    request_log.attach_to(response)
+    add_common_headers(api, &mut response);
+    responses::frame(&context.method, &mut response);
+    Ok(log.attach_to(response))
 }
 
 /// The path of a request to its handler.
@@ -99,7 +93,7 @@ async fn respond(
     let endpoint = match path {
         PathMatch::Endpoint(endpoint) => endpoint,
         PathMatch::SlashRedirect(path) => {
-            let prefix = request.prefix.trim_end_matches('/');
+            let prefix = request.prefix().trim_end_matches('/');
             return responses::moved(&request, &format!("{prefix}{path}"));
         }
         PathMatch::CleanRedirect(path) => return responses::moved(&request, &path),
@@ -227,7 +221,7 @@ fn spawn_write(
     ))
 }
 
-/// The handler of each endpoint. They are boxed, or each request would copy the state of the largest.
+/// The handler of each endpoint. All but the most frequent are boxed, or each request would copy the state of the largest.
 async fn handle(
     api: &Arc<Api>,
     request: ApiRequest,
@@ -252,7 +246,7 @@ async fn handle(
                 Box::pin(referrers::list(api, &request, &name, &digest)).await
             }
             Resource::Manifest(reference) => {
-                Box::pin(manifests::answer(api, &request, &name, &reference, body)).await
+                manifests::answer(api, &request, &name, &reference, body).await
             }
             Resource::Blob(digest) => Box::pin(blobs::answer(api, &request, &name, &digest)).await,
             Resource::Uploads => Box::pin(uploads::open(api, &request, &name, body)).await,

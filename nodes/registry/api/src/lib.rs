@@ -59,7 +59,7 @@ pub use gateways::{GatewayStatus, Gateways};
 pub use list_response::ListResponses;
 pub use login::form as read_form;
 pub use query::Query;
-pub use request::ApiRequest;
+pub use request::{ApiRequest, RequestContext};
 pub use responses::page_not_found;
 pub use route::UI_PATH;
 pub use visibility::Viewer;

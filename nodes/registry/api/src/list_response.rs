@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::error::ErrorResponse;
-use crate::request::{ApiRequest, RequestFacts};
+use crate::request::{ApiRequest, RequestContext};
 use crate::responses::json_line;
 
 /// KiB of long lists that are being sent.
@@ -41,7 +41,7 @@ impl ListKey {
     pub(crate) fn of_repository(request: &ApiRequest) -> Self {
         let mirrored = request.mirrored.as_ref();
         Self {
-            path: request.path.clone(),
+            path: request.path().to_owned(),
             query: request.uri.query().map(str::to_owned),
             mirrored: mirrored.map(|it| it.repository.name.clone()),
             is_from_peer: request.is_from_peer(),
@@ -71,7 +71,7 @@ pub struct ListResponses {
     memory: MemoryBudget,
     calls: Option<SharedCalls<ListKey, ListBody, ErrorResponse>>,
     /// Requests that were admitted as lists, with the time. There are no more than places for lists.
-    admitted: Mutex<HashMap<ListKey, (Weak<RequestFacts>, Instant)>>,
+    admitted: Mutex<HashMap<ListKey, (Weak<RequestContext>, Instant)>>,
 }
 
 impl ListResponses {
@@ -88,16 +88,16 @@ impl ListResponses {
     }
 
     /// An equal request that has just been admitted. It keeps its place while the result exists.
-    pub(crate) fn admitted_equal(&self, key: &ListKey) -> Option<Arc<RequestFacts>> {
+    pub(crate) fn admitted_equal(&self, key: &ListKey) -> Option<Arc<RequestContext>> {
         let admitted = self.admitted.lock();
-        let (facts, at) = admitted.get(key)?;
-        (at.elapsed() < PLACE_SHARED_FOR).then(|| facts.upgrade())?
+        let (request, at) = admitted.get(key)?;
+        (at.elapsed() < PLACE_SHARED_FOR).then(|| request.upgrade())?
     }
 
-    pub(crate) fn record_admitted(&self, key: ListKey, facts: &Arc<RequestFacts>) {
+    pub(crate) fn record_admitted(&self, key: ListKey, request: &Arc<RequestContext>) {
         let mut admitted = self.admitted.lock();
-        admitted.retain(|_, (facts, _)| facts.strong_count() > 0);
-        admitted.insert(key, (Arc::downgrade(facts), Instant::now()));
+        admitted.retain(|_, (request, _)| request.strong_count() > 0);
+        admitted.insert(key, (Arc::downgrade(request), Instant::now()));
     }
 
     /// The result of `make`, or of an equal request's that begins from now on.

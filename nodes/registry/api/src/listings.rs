@@ -147,7 +147,7 @@ pub(crate) fn page(
         .filter_map(pair)
         .collect::<Vec<_>>()
         .join("&");
-    let (prefix, path) = (request.prefix.trim_end_matches('/'), &request.path);
+    let (prefix, path) = (request.prefix().trim_end_matches('/'), request.path());
     let link = format!("<{prefix}{path}?{query}>; rel=\"next\"");
     set(&mut response, header::LINK, link);
     response

@@ -42,25 +42,18 @@ pub(crate) fn of_upload(api: &Api, request: &ApiRequest, upload: &UploadSession)
 /// The URL of the token service. `None` if it is off, or if the client did not name a host.
 pub(crate) fn of_token_service(api: &Api, request: &ApiRequest) -> Option<String> {
     api.options.authenticator.token_service()?;
-    let base = match (request.base.as_str(), &request.via.host) {
-        // `relativeurls`: a challenge cannot have a relative URL.
-        ("", Some(host)) => format!("{}://{host}", request.via.scheme),
-        ("", None) => return None,
-        (base, _) => base.to_owned(),
-    };
-    let prefix = request.prefix.trim_end_matches('/');
+    // Even with `relativeurls`: a challenge cannot have a relative URL.
+    let base = request.absolute_base(true)?;
+    let prefix = request.prefix().trim_end_matches('/');
     Some(format!("{base}{prefix}{TOKEN_PATH}"))
 }
 
 /// A URL for notifications: with scheme and host, even if clients get relative URLs.
 pub(crate) fn absolute_url(request: &ApiRequest, path: &str) -> String {
-    let base = match &request.via.host {
-        Some(host) if request.base.is_empty() => format!("{}://{host}", request.via.scheme),
-        _ => request.base.clone(),
-    };
-    format!("{base}{}v2/{path}", request.prefix)
+    let base = request.absolute_base(true).unwrap_or_default();
+    format!("{base}{}v2/{path}", request.prefix())
 }
 
 fn at(request: &ApiRequest, path: &str) -> String {
-    format!("{}{}v2/{path}", request.base, request.prefix)
+    format!("{}{}v2/{path}", request.base(), request.prefix())
 }

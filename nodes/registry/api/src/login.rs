@@ -29,7 +29,7 @@ const FORM_BYTES: usize = 16 << 10;
 
 /// Whether the request is for the token service. Without one, the path has no special meaning.
 pub(crate) fn is_token_request(api: &Api, request: &ApiRequest) -> bool {
-    request.path == TOKEN_PATH && api.options.authenticator.token_service().is_some()
+    request.path() == TOKEN_PATH && api.options.authenticator.token_service().is_some()
 }
 
 pub(crate) async fn answer(api: &Api, request: ApiRequest, body: Incoming) -> Response<Body> {

@@ -25,7 +25,7 @@ impl ApiRequest {
         Actor {
             request: EventRequest {
                 id: self.id.to_string(),
-                addr: self.remote(),
+                addr: self.remote().to_owned(),
                 host: self.via.host.clone().unwrap_or_default(),
                 method: self.method.to_string(),
                 user_agent: self.header(USER_AGENT).unwrap_or_default().to_owned(),

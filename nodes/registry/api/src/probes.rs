@@ -40,7 +40,7 @@ pub(crate) fn root(api: &Api, request: &ApiRequest) -> Response<Body> {
     } else if config.ui.enabled && is_browser(&request.headers) {
         let (path, trusted) = (request.uri.path(), &config.proxies.trusted);
         let removed = forwarded_prefix(&request.headers, path, request.other_end, trusted);
-        to_web_ui(&[removed.unwrap_or_default(), &request.prefix].concat())
+        to_web_ui(&[removed.unwrap_or_default(), request.prefix()].concat())
     } else {
         empty(StatusCode::OK)
     })

@@ -1,10 +1,9 @@
 //! A parsed request.
 
-use std::fmt::Write as _;
-use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -14,7 +13,6 @@ use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
 use roadstead_admission::{Client, Permit};
 use roadstead_auth::Granted;
-use roadstead_config::Config;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 use roadstead_http_server::{
     ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest, RequestHandle,
@@ -23,53 +21,59 @@ use roadstead_mirror::MirroredRepository;
 use uuid::{Builder, Uuid};
 
 use crate::query::Query;
-use crate::route::clean_path;
-use crate::telemetry::RequestTelemetry;
+use crate::route::{PathMatch, clean_path};
+use crate::state::Api;
 
 /// All of a request except its body.
 #[derive(Debug)]
 pub struct ApiRequest {
-    pub method: Method,
-    /// The request target, not decoded.
-    pub uri: Uri,
-    pub(crate) version: Version,
-    /// Also sent to the client.
-    pub id: Uuid,
-    pub(crate) facts: Arc<RequestFacts>,
-    /// The whole path without empty segments, `.` and `..`, if it has any.
-    pub(crate) clean_path: Option<String>,
-    /// Decoded, and below the configured prefix, except for probes. Empty if it is outside of the prefix, or not text.
-    pub(crate) path: String,
-    pub query: Query,
-    pub headers: HeaderMap,
-    /// Scheme and host for URLs in responses: `http://host:port`. Empty if the client sent no host, or for relative
-    /// URLs.
-    pub base: String,
-    /// The prefix of all routes: `/`, or `/path/`.
-    pub prefix: String,
-    pub via: ClientOrigin,
-    pub other_end: ConnectionInfo,
-    /// The time at which a gateway of the cluster received the request, if its signature is valid.
-    pub(crate) received_at: Option<SystemTime>,
+    pub(crate) context: Arc<RequestContext>,
     /// Set if the repository is another registry's.
     pub(crate) mirrored: Option<MirrorRequest>,
     /// The user and the access rights. Absent before the authorization, and for requests that need none.
     pub granted: Option<Granted>,
 }
 
-/// Facts about a request that become known while it is answered.
-#[derive(Debug, Default)]
-pub(crate) struct RequestFacts {
-    /// The authenticated user.
-    pub user: OnceLock<String>,
+/// The state of a request, which its handler, its admission and its log share until the response is sent.
+#[derive(derive_more::Debug)]
+#[debug("RequestContext({id})")]
+pub struct RequestContext {
+    pub(crate) api: Arc<Api>,
+    pub method: Method,
+    /// The request target, not decoded.
+    pub uri: Uri,
+    pub(crate) version: Version,
+    /// Also sent to the client.
+    pub id: Uuid,
+    /// The path, if it has escapes. Empty if it is not text.
+    decoded: Option<String>,
+    pub query: Query,
+    pub headers: HeaderMap,
+    pub via: ClientOrigin,
+    pub other_end: ConnectionInfo,
+    /// The client's address as text, if a proxy has named it.
+    forwarded_for: Option<String>,
+    pub(crate) arrived_at: SystemTime,
+    /// The time at which a gateway of the cluster received the request, if its signature is valid.
+    pub(crate) received_at: Option<SystemTime>,
+    pub(crate) handle: RequestHandle,
+    /// The authenticated user, for the access log.
+    pub(crate) logged_user: OnceLock<String>,
     /// The client has sent no login, and is asked for one.
     pub(crate) is_challenged: AtomicBool,
     /// Received bytes of the body.
     pub(crate) received: AtomicU64,
-    pub(crate) handle: RequestHandle,
     /// The client in whose share the request counts, and its slot there.
     pub(crate) client: OnceLock<Client>,
     pub(crate) permit: OnceLock<Permit>,
+}
+
+impl Deref for ApiRequest {
+    type Target = RequestContext;
+
+    fn deref(&self) -> &RequestContext {
+        &self.context
+    }
 }
 
 /// A request for another registry's repository.
@@ -81,63 +85,97 @@ pub(crate) struct MirrorRequest {
 }
 
 impl ApiRequest {
-    pub(crate) fn parse(
-        config: &Config,
-        receipts: Option<&ReceiptKey>,
-        telemetry: &RequestTelemetry,
-        request: Request,
-    ) -> (Self, Incoming) {
-        let (mut parts, body) = request.into_parts();
-        let decoded = percent_decode_str(parts.uri.path()).decode_utf8();
-        let decoded = decoded.unwrap_or_default();
-        let path = path_below(&config.http.prefix, &decoded);
-        let clean_path = clean_path(&decoded);
-        let authority = parts.uri.authority().map(http::uri::Authority::as_str);
-        let host = parts
-            .headers
-            .get(header::HOST)
-            .and_then(|host| host.to_str().ok());
-        let peer = parts
-            .extensions
-            .get::<ConnectionInfo>()
-            .copied()
-            .unwrap_or_default();
-        let via = ClientOrigin::of(
-            &parts.headers,
-            authority.or(host),
-            peer,
-            &config.proxies.trusted,
-        );
-        let base = match (&config.http.host, &via.host) {
-            (Some(configured), _) => configured.trim_end_matches('/').to_owned(),
-            (None, Some(host)) if !config.http.relative_urls => [via.scheme, "://", host].concat(),
-            (None, _) => String::new(),
-        };
-        let received_at = receipts.and_then(|key| received_at(key, telemetry.now(), &parts));
-        let facts = Arc::new(RequestFacts {
-            handle: parts.extensions.remove().unwrap_or_default(),
-            ..RequestFacts::default()
-        });
-        let request = Self {
-            method: parts.method,
-            version: parts.version,
-            id: id(),
-            facts,
-            path,
-            clean_path,
-            query: Query::parse(parts.uri.query().unwrap_or_default()),
-            uri: parts.uri,
-            headers: parts.headers,
-            base,
-            prefix: config.http.prefix.clone(),
-            via,
-            other_end: peer,
-            received_at,
+    pub(crate) fn of(context: &Arc<RequestContext>) -> Self {
+        Self {
+            context: Arc::clone(context),
             mirrored: None,
             granted: None,
-        };
-        let body = incoming(&request, body, config.limits.body_idle);
-        (request, body)
+        }
+    }
+
+    /// The authenticated user.
+    pub fn user(&self) -> Option<&str> {
+        self.granted.as_ref().and_then(Granted::user)
+    }
+
+    /// The name of the access token, if the client used one.
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.granted.as_ref().and_then(Granted::token)
+    }
+}
+
+impl RequestContext {
+    pub(crate) fn parse(api: Arc<Api>, request: Request) -> (Arc<Self>, Incoming) {
+        let (mut parts, body) = request.into_parts();
+        let handle: RequestHandle = parts.extensions.remove().unwrap_or_default();
+        let (path, other_end) = (parts.uri.path(), handle.connection());
+        let decode = || percent_decode_str(path).decode_utf8().unwrap_or_default();
+        let authority = parts.uri.authority().map(http::uri::Authority::as_str);
+        let host = authority.or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
+        let trusted = &api.registry.config().proxies.trusted;
+        let via = ClientOrigin::of(&parts.headers, host, other_end, trusted);
+        let is_direct = via.client == other_end.address.map(|it| it.ip().to_canonical());
+        let client = || via.client.map(|it| it.to_string()).unwrap_or_default();
+        let (receipts, arrived_at) = (api.options.receipts.as_ref(), api.options.telemetry.now());
+        let context = Arc::new(Self {
+            received_at: receipts.and_then(|key| received_at(key, arrived_at, &parts)),
+            decoded: path.contains('%').then(|| decode().into_owned()),
+            query: parts.uri.query().map(Query::parse).unwrap_or_default(),
+            forwarded_for: (!is_direct).then(client),
+            id: id(),
+            method: parts.method,
+            uri: parts.uri,
+            version: parts.version,
+            headers: parts.headers,
+            api,
+            via,
+            other_end,
+            arrived_at,
+            handle,
+            logged_user: OnceLock::new(),
+            is_challenged: AtomicBool::new(false),
+            received: AtomicU64::new(0),
+            client: OnceLock::new(),
+            permit: OnceLock::new(),
+        });
+        let body = incoming(&context, body);
+        (context, body)
+    }
+
+    /// The prefix of all routes: `/`, or `/path/`.
+    pub fn prefix(&self) -> &str {
+        &self.api.registry.config().http.prefix
+    }
+
+    fn whole_path(&self) -> &str {
+        self.decoded.as_deref().unwrap_or_else(|| self.uri.path())
+    }
+
+    /// Decoded, and below the prefix, except for probes. Empty if it is outside of the prefix, or not text.
+    pub(crate) fn path(&self) -> &str {
+        path_below(self.prefix(), self.whole_path())
+    }
+
+    pub(crate) fn route(&self) -> PathMatch {
+        match clean_path(self.whole_path()) {
+            Some(path) => PathMatch::CleanRedirect(path),
+            None => PathMatch::parse(self.path()),
+        }
+    }
+
+    /// Scheme and host for URLs in responses: `http://host:port`. Empty if the client sent no host, or for relative URLs.
+    pub fn base(&self) -> String {
+        let is_relative = self.api.registry.config().http.relative_urls;
+        self.absolute_base(!is_relative).unwrap_or_default()
+    }
+
+    /// `http.host`, or else the host that the client asked for, if that is wanted.
+    pub(crate) fn absolute_base(&self, or_requested: bool) -> Option<String> {
+        match (&self.api.registry.config().http.host, &self.via.host) {
+            (Some(configured), _) => Some(configured.trim_end_matches('/').to_owned()),
+            (None, Some(host)) if or_requested => Some([self.via.scheme, "://", host].concat()),
+            (None, _) => None,
+        }
     }
 
     /// The text of a header. `None` if it is absent or not text.
@@ -147,7 +185,7 @@ impl ApiRequest {
 
     /// Whether a gateway checks this node's health: every few seconds, and without credentials.
     pub(crate) fn is_gateway_check(&self) -> bool {
-        matches!(self.path.as_str(), "/v2/" | "/readyz")
+        matches!(self.path(), "/v2/" | "/readyz")
             && self.header(header::USER_AGENT) == Some(roadstead_http_server::GATEWAY_AGENT)
             && !self.headers.contains_key(header::AUTHORIZATION)
     }
@@ -164,28 +202,10 @@ impl ApiRequest {
             .and_then(|length| length.parse().ok())
     }
 
-    /// The authenticated user.
-    pub fn user(&self) -> Option<&str> {
-        self.granted.as_ref().and_then(Granted::user)
-    }
-
-    /// The name of the access token, if the client used one.
-    pub(crate) fn token(&self) -> Option<&str> {
-        self.granted.as_ref().and_then(Granted::token)
-    }
-
     /// The client's address, with its port if the client connected directly.
-    pub fn remote(&self) -> String {
-        // The longest IPv6 address with brackets and a port.
-        let mut text = String::with_capacity(47);
-        let _infallible = match (self.other_end.address, self.via.client) {
-            (Some(address), Some(client)) if address.ip().to_canonical() == client => {
-                write!(text, "{}", SocketAddr::new(client, address.port()))
-            }
-            (_, Some(client)) => write!(text, "{client}"),
-            (_, None) => Ok(()),
-        };
-        text
+    pub fn remote(&self) -> &str {
+        let forwarded = self.forwarded_for.as_deref();
+        forwarded.unwrap_or_else(|| self.handle.peer_text())
     }
 
     /// Whether a browser asks if a page of another origin may send a request. Such a request never has credentials
@@ -227,39 +247,39 @@ fn received_at(receipts: &ReceiptKey, now: SystemTime, parts: &Parts) -> Option<
 /// These paths ignore the prefix.
 const PROBES: [&str; 3] = ["/", "/livez", "/readyz"];
 
-fn path_below(prefix: &str, path: &str) -> String {
-    if PROBES.contains(&path) {
-        return path.to_owned();
+fn path_below<'a>(prefix: &str, path: &'a str) -> &'a str {
+    if prefix == "/" || PROBES.contains(&path) {
+        return path;
     }
-    path.strip_prefix(prefix.trim_end_matches('/'))
-        .unwrap_or_default()
-        .to_owned()
+    let below = path.strip_prefix(prefix.trim_end_matches('/'));
+    below.unwrap_or_default()
 }
 
-fn incoming(request: &ApiRequest, body: Body, idle: Duration) -> Incoming {
+fn incoming(request: &Arc<RequestContext>, body: Body) -> Incoming {
+    let idle = request.api.registry.config().limits.body_idle;
     if http_body::Body::is_end_stream(&body) {
-        return Incoming::new(futures::stream::empty(), idle, false);
+        return Incoming::empty();
     }
     let is_sending = request.header(header::EXPECT).is_none();
     // The rest of an unwanted body is read after the response, and must not keep the request's slot.
-    let facts = Arc::downgrade(&request.facts);
+    let context = Arc::downgrade(request);
     let pieces = body
         .into_data_stream()
         .inspect_ok(move |piece| {
-            if let Some(facts) = facts.upgrade() {
+            if let Some(context) = context.upgrade() {
                 let length = piece.len() as u64;
-                facts.received.fetch_add(length, Ordering::Relaxed);
+                context.received.fetch_add(length, Ordering::Relaxed);
             }
         })
         .map_err(|_cut_off| BodyError::Aborted);
-    Incoming::new(request.facts.handle.watch(pieces), idle, is_sending)
+    Incoming::new(request.handle.watch(pieces), idle, is_sending)
 }
 
 /// Whether the client has this content already. Clients write the digest with quotes or without; `*` matches any
 /// content (RFC 9110, section 13.1.2).
 pub(crate) fn etag_matches(request: &ApiRequest, digest: &str) -> bool {
-    let held = request.header(header::IF_NONE_MATCH).unwrap_or_default();
-    held.split(',')
+    let held = request.header(header::IF_NONE_MATCH).into_iter();
+    held.flat_map(|held| held.split(','))
         .map(|etag| etag.trim().trim_start_matches("W/").trim_matches('"'))
         .any(|etag| etag == digest || etag == "*")
 }

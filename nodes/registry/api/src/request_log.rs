@@ -4,14 +4,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
 use axum::body::Body;
-use http::{HeaderName, HeaderValue, Method, Response, Uri, Version, header};
+use http::{HeaderName, HeaderValue, Method, Response, Uri, header};
 use http_body::Body as _;
 use roadstead_http_server::FileBody;
 use roadstead_http_server::body::count_bytes;
-use roadstead_http_server::responses::{CLIENT_CLOSED, REQUEST_ID};
+use roadstead_http_server::responses::{CLIENT_CLOSED, REQUEST_ID, set_joined};
 use roadstead_telemetry::access::AccessEntry;
 use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
@@ -21,27 +20,15 @@ use tracing::Span;
 use uuid::Uuid;
 
 use crate::error::LoggedError;
-use crate::request::{ApiRequest, RequestFacts};
+use crate::request::RequestContext;
 use crate::route::{ApiEndpoint, PathMatch, Resource};
-use crate::state::Api;
 
 /// The log of one request. It is written when this is dropped.
 pub(crate) struct RequestLog {
-    api: Arc<Api>,
-    span: Span,
+    request: Arc<RequestContext>,
+    pub(crate) span: Span,
     handler: Option<Handler>,
-    facts: Arc<RequestFacts>,
-    received_at: SystemTime,
     began: Instant,
-    method: Method,
-    uri: Uri,
-    version: Version,
-    referer: Option<HeaderValue>,
-    user_agent: Option<HeaderValue>,
-    id: Uuid,
-    /// With the port, if the client connected directly.
-    remote: String,
-    is_gateway_check: bool,
     _in_flight: Option<GaugeGuard>,
     answer: LoggedResponse,
 }
@@ -64,65 +51,41 @@ impl LoggedResponse {
 }
 
 impl RequestLog {
-    pub(crate) fn open(api: &Arc<Api>, request: &ApiRequest, path: &PathMatch) -> Self {
-        let (telemetry, handler) = (&api.options.telemetry, handler(path));
-        let measured = telemetry.metrics.as_ref().zip(handler);
-        let header = |name: HeaderName| request.headers.get(name).cloned();
-        let remote = request.remote();
-        let request_log = Self {
-            span: request::RequestFields {
-                host: request.via.host.as_deref().unwrap_or_default(),
-                id: request
-                    .id
-                    .hyphenated()
-                    .encode_lower(&mut Uuid::encode_buffer()),
-                method: request.method.as_str(),
-                remote_addr: &remote,
-                uri: &target(&request.uri),
-                user_agent: request.header(header::USER_AGENT),
-                referer: request.header(header::REFERER),
-                content_type: request.header(header::CONTENT_TYPE),
-                route: vars(path),
-            }
-            .span(),
-            api: Arc::clone(api),
+    pub(crate) fn open(request: &Arc<RequestContext>, path: &PathMatch) -> Self {
+        let (handler, id) = (handler(path), &mut Uuid::encode_buffer());
+        let measured = request.api.options.telemetry.metrics.as_ref().zip(handler);
+        let fields = request::RequestFields {
+            host: request.via.host.as_deref().unwrap_or_default(),
+            id: request.id.hyphenated().encode_lower(id),
+            method: request.method.as_str(),
+            remote_addr: request.remote(),
+            uri: &target(&request.uri),
+            user_agent: request.header(header::USER_AGENT),
+            referer: request.header(header::REFERER),
+            content_type: request.header(header::CONTENT_TYPE),
+            route: vars(path),
+        };
+        let span = fields.span();
+        traces::continue_from(&span, &request.headers);
+        Self {
+            request: Arc::clone(request),
+            span,
             _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
             handler,
-            facts: Arc::clone(&request.facts),
-            received_at: telemetry.now(),
             began: Instant::now(),
-            method: request.method.clone(),
-            uri: request.uri.clone(),
-            version: request.version,
-            referer: header(header::REFERER),
-            user_agent: header(header::USER_AGENT),
-            id: request.id,
-            remote,
-            is_gateway_check: request.is_gateway_check(),
             // Without a response, the client closed the connection before.
             answer: LoggedResponse {
                 status: CLIENT_CLOSED,
                 ..LoggedResponse::default()
             },
-        };
-        traces::continue_from(&request_log.span, &request.headers);
-        request_log
-    }
-
-    pub(crate) fn span(&self) -> Span {
-        self.span.clone()
+        }
     }
 
     /// Attaches the log to the body of the response, so that it is written at its end.
     pub(crate) fn attach_to(mut self, mut answer: Response<Body>) -> Response<Body> {
-        if let Ok(id) = self
-            .id
-            .hyphenated()
-            .encode_lower(&mut Uuid::encode_buffer())
-            .parse()
-        {
-            answer.headers_mut().insert(REQUEST_ID, id);
-        }
+        let buffer = &mut Uuid::encode_buffer();
+        let id = self.request.id.hyphenated().encode_lower(buffer);
+        set_joined(&mut answer, REQUEST_ID, &[id]);
         self.answer = LoggedResponse {
             status: answer.status().as_u16(),
             content_type: answer.headers().get(header::CONTENT_TYPE).cloned(),
@@ -138,7 +101,7 @@ impl RequestLog {
 
     fn log(&self, answer: &LoggedResponse) {
         // Passed checks would fill the log of an idle node. The access log has them.
-        if self.is_gateway_check && matches!(answer.status, 200 | 401) {
+        if self.request.is_gateway_check() && matches!(answer.status, 200 | 401) {
             return;
         }
         let content_type = answer.content_type.as_ref();
@@ -148,16 +111,17 @@ impl RequestLog {
             content_type: content_type.and_then(|value| value.to_str().ok()),
             duration: self.began.elapsed(),
         };
-        self.span.in_scope(|| match &answer.error {
-            None => response.completed(),
-            Some(error) => response.completed_with_error(&ResponseError {
-                code: &error.code,
-                message: &error.message,
-                detail: error.detail.as_deref(),
-                cause: error.cause,
-                explanation: error.explanation,
-                is_normal: self.is_normal(answer.status),
-            }),
+        let Some(error) = &answer.error else {
+            return response.completed(&self.span);
+        };
+        let _entered = self.span.enter();
+        response.completed_with_error(&ResponseError {
+            code: &error.code,
+            message: &error.message,
+            detail: error.detail.as_deref(),
+            cause: error.cause,
+            explanation: error.explanation,
+            is_normal: self.is_normal(answer.status),
         });
     }
 
@@ -165,27 +129,31 @@ impl RequestLog {
     /// it, and look for signatures under a tag.
     fn is_normal(&self, status: u16) -> bool {
         match status {
-            401 => self.facts.is_challenged.load(Ordering::Relaxed),
-            404 => self.method == Method::HEAD || self.uri.path().contains("/manifests/sha256-"),
+            401 => self.request.is_challenged.load(Ordering::Relaxed),
+            404 => {
+                self.request.method == Method::HEAD
+                    || self.request.uri.path().contains("/manifests/sha256-")
+            }
             _ => false,
         }
     }
 
     fn log_access(&self, answer: &LoggedResponse) {
-        let Some(log) = &self.api.options.telemetry.access_log else {
+        let Some(log) = &self.request.api.options.telemetry.access_log else {
             return;
         };
+        let header = |name: HeaderName| self.request.headers.get(name);
         log.log(&AccessEntry {
-            remote: without_port(&self.remote),
-            user: self.facts.user.get().map(String::as_str),
-            time: self.received_at,
-            method: self.method.as_str(),
-            uri: &target(&self.uri),
-            version: self.version,
+            remote: without_port(self.request.remote()),
+            user: self.request.logged_user.get().map(String::as_str),
+            time: self.request.arrived_at,
+            method: self.request.method.as_str(),
+            uri: &target(&self.request.uri),
+            version: self.request.version,
             status: answer.status,
             written: answer.written(),
-            referer: self.referer.as_ref().map_or(&[], HeaderValue::as_bytes),
-            user_agent: self.user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
+            referer: header(header::REFERER).map_or(&[], HeaderValue::as_bytes),
+            user_agent: header(header::USER_AGENT).map_or(&[], HeaderValue::as_bytes),
             more: "",
         });
     }
@@ -194,19 +162,20 @@ impl RequestLog {
 impl Drop for RequestLog {
     fn drop(&mut self) {
         // A gateway asks every few seconds, and logs the changes.
-        if self.is_gateway_check && self.uri.path() == "/readyz" {
+        if self.request.is_gateway_check() && self.request.uri.path() == "/readyz" {
             return;
         }
         let answer = &self.answer;
-        if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
+        if let (Some(metrics), Some(handler)) =
+            (&self.request.api.options.telemetry.metrics, self.handler)
         {
             let finished = CompletedRequest {
                 status: answer.status,
                 took: self.began.elapsed(),
-                received: self.facts.received.load(Ordering::Relaxed),
+                received: self.request.received.load(Ordering::Relaxed),
                 sent: answer.written(),
             };
-            metrics.http_finished(handler, self.method.as_str(), &finished);
+            metrics.http_finished(handler, self.request.method.as_str(), &finished);
         }
         self.log(answer);
         self.log_access(answer);

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody as _};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 pub use roadstead_http_server::responses::page_not_found;
+use roadstead_http_server::responses::set_joined;
 pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
 use roadstead_oci::Digest;
 use serde::Serialize;
@@ -73,20 +74,33 @@ pub(crate) fn with_content(
         Cow::Borrowed(known) => set_shared(&mut response, header::CONTENT_TYPE, known),
         Cow::Owned(other) => set_shared(&mut response, header::CONTENT_TYPE, other),
     }
+    set_length(&mut response, length);
     response
-        .headers_mut()
-        .insert(header::CONTENT_LENGTH, length.into());
-    response
+}
+
+fn set_length(response: &mut Response<Body>, length: u64) {
+    let mut digits = itoa::Buffer::new();
+    set_joined(response, header::CONTENT_LENGTH, &[digits.format(length)]);
 }
 
 /// Sets the headers that identify content.
 pub(crate) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
-    set_shared(
-        response,
-        header::ETAG,
-        ["\"", digest.as_str(), "\""].concat(),
-    );
-    set(response, CONTENT_DIGEST, digest.as_str());
+    set_joined(response, header::ETAG, &["\"", digest.as_str(), "\""]);
+    set_joined(response, CONTENT_DIGEST, &[digest.as_str()]);
+}
+
+/// `HEAD` gets the length without the body, a successful `CONNECT` neither (RFC 9110, sections 9.3.2 and 9.3.6).
+pub(crate) fn frame(method: &Method, response: &mut Response<Body>) {
+    let is_tunnel = method == Method::CONNECT && response.status().is_success();
+    if !is_tunnel
+        && !response.headers().contains_key(header::CONTENT_LENGTH)
+        && let Some(length) = response.size_hint().exact()
+    {
+        set_length(response, length);
+    }
+    if is_tunnel || method == Method::HEAD {
+        *response.body_mut() = Body::empty();
+    }
 }
 
 /// Fails the health check of a gateway from before 1.0.0, which logs the status.

@@ -18,6 +18,7 @@
 
 use http::Method;
 use roadstead_oci::Name;
+use smallvec::SmallVec;
 
 /// The paths of the web UI and of the token service, below the prefix.
 pub const UI_PATH: &str = "/ui";
@@ -94,10 +95,11 @@ impl PathMatch {
         let Some(rest) = path.strip_prefix("/v2/") else {
             return Self::outside_api(path);
         };
-        let segments: Vec<&str> = rest.split('/').collect();
+        let segments: SmallVec<[&str; 8]> = rest.split('/').collect();
         let of_repository = |name: &[&str], resource| {
-            let name = name.join("/");
-            ApiEndpoint::Repository(name.parse().map_err(|_malformed| name), resource)
+            let with_slashes: usize = name.iter().map(|it| it.len() + 1).sum();
+            let (name, _) = rest.split_at(with_slashes - 1);
+            ApiEndpoint::Repository(name.parse().map_err(|_malformed| name.to_owned()), resource)
         };
         Self::Endpoint(match *segments {
             [""] => ApiEndpoint::Base,

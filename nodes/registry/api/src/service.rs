@@ -7,11 +7,12 @@ use std::task::{Context, Poll};
 use axum::BoxError;
 use axum::body::{Body, Bytes, HttpBody};
 use futures::future::BoxFuture;
-use http::{Method, Request, Response, header};
+use http::{Request, Response};
 use roadstead_jobs::StatusSource;
 
 use crate::dispatch::answer;
 use crate::registry::Registry;
+use crate::request::RequestContext;
 use crate::state::{Api, HttpOptions, PageHandler};
 
 /// The HTTP API of a registry. Cheap to clone.
@@ -34,8 +35,9 @@ impl ApiService {
         &self,
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
-        let (api, method) = (Arc::clone(&self.0), request.method().clone());
-        Box::pin(async move { Ok(framed(&method, answer(api, request).await)) })
+        let has_host = roadstead_http_server::names_its_host(&request);
+        let (context, body) = RequestContext::parse(Arc::clone(&self.0), request);
+        Box::pin(answer(context, has_host, body))
     }
 }
 
@@ -66,17 +68,4 @@ impl StatusSource for StatusPage {
             Some(api.pages.as_ref()?.status(&api).await)
         })
     }
-}
-
-/// `HEAD` gets the length without the body, a successful `CONNECT` neither (RFC 9110, sections 9.3.2 and 9.3.6).
-fn framed(method: &Method, mut response: Response<Body>) -> Response<Body> {
-    let is_tunnel = method == Method::CONNECT && response.status().is_success();
-    if let Some(length) = response.size_hint().exact().filter(|_| !is_tunnel) {
-        let header = response.headers_mut().entry(header::CONTENT_LENGTH);
-        header.or_insert_with(|| length.into());
-    }
-    if is_tunnel || method == Method::HEAD {
-        *response.body_mut() = Body::empty();
-    }
-    response
 }

@@ -3,6 +3,7 @@
 use roadstead_config::AccessAction;
 use roadstead_oci::Name;
 use serde::Serialize;
+use smallvec::{SmallVec, smallvec};
 
 /// The object of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, derive_more::Display)]
@@ -36,7 +37,7 @@ impl Resource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct RequiredAccess(
     /// Each resource once, with its actions: at least one, sorted, without duplicates.
-    Vec<(Resource, Vec<AccessAction>)>,
+    SmallVec<[(Resource, SmallVec<[AccessAction; 4]>); 1]>,
 );
 
 impl RequiredAccess {
@@ -62,7 +63,10 @@ impl RequiredAccess {
 
     /// `_catalog`.
     pub fn catalog() -> Self {
-        Self(vec![(Resource::Catalog, vec![AccessAction::Catalog])])
+        Self(smallvec![(
+            Resource::Catalog,
+            smallvec![AccessAction::Catalog]
+        )])
     }
 
     /// This access and `other`, as for a push to one repository with a mount from another.
@@ -115,7 +119,10 @@ impl RequiredAccess {
     }
 
     fn repository(name: &Name, actions: &[AccessAction]) -> Self {
-        Self(vec![(Resource::Repository(name.clone()), actions.to_vec())])
+        Self(smallvec![(
+            Resource::Repository(name.clone()),
+            actions.into()
+        )])
     }
 }
 

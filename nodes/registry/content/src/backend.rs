@@ -220,12 +220,12 @@ impl Backend {
     pub(crate) async fn known_to_exist(
         &self,
         key: &CacheKey,
-        link: StorePath,
+        link: fn(&Name, &Digest) -> StorePath,
     ) -> Result<Option<CachedDescriptor>, RegistryError> {
         let Some(known) = self.cache.find(key) else {
             return Ok(None);
         };
-        let paths = [link, layout::blob_data(&key.digest)];
+        let paths = [link(&key.name, &key.digest), layout::blob_data(&key.digest)];
         if self.store.are_still_there(&paths).await? {
             return Ok(Some(known));
         }

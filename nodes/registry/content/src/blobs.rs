@@ -16,7 +16,6 @@ use crate::backend::Backend;
 use crate::backend::gc_guard::{
     GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects, data, layer,
 };
-use crate::backend::links::link_digest;
 use crate::backend::removal::end_announced_removal;
 use crate::error::RegistryError;
 use crate::in_flight::InFlightGuard;
@@ -117,11 +116,10 @@ impl Blobs {
         guard: &GcGuard,
     ) -> Result<FoundBlob, RegistryError> {
         let (key, generation) = (CacheKey::blob(name, digest), guard.read_generation());
-        let link = layout::layer_link(name, digest);
         // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
         let damage = &self.backend.damage;
         damage.catch_up().await;
-        let known = self.backend.known_to_exist(&key, link);
+        let known = self.backend.known_to_exist(&key, layout::layer_link);
         let leased = || {
             self.backend
                 .cache
@@ -221,7 +219,7 @@ impl Blobs {
         let linked = if is_pull {
             self.backend.pull_link(&link, key, generation).await?
         } else {
-            link_digest(&link, self.backend.reads.link(&link, None).await)?
+            self.backend.shared_link(&link, None).await?
         };
         let linked = linked.ok_or_else(|| unknown(Missing::NotInRepository))?;
         let opened = self.backend.reads.open(&linked, shared).await;

@@ -102,24 +102,42 @@ impl Manifests {
             Reference::Digest(digest) => Some(digest.clone()),
         };
         let requested = requested.ok_or_else(|| unknown(Missing::TagUnknown))?;
-        let mut guard = self
-            .backend
-            .register_lookup(manifest_objects(name, &requested));
-        for _ in 0..GUARD_ATTEMPTS {
-            if !self.backend.admit(&mut guard).await?.is_empty() {
-                return Err(unknown(Missing::BeingCollected));
-            }
-            let stored = self.stored_manifest(name, &requested, guard.read_generation());
-            let stored = stored.await?.map_err(|why| match (why, reference) {
-                (Missing::NotInRepository, Reference::Tag(_)) => {
-                    unknown(Missing::TagWithoutManifest)
-                }
-                (why, _) => unknown(why),
-            })?;
-            let is_wider = stored.digest != requested && guard.add_objects([data(&stored.digest)]);
-            if !is_wider && self.backend.is_valid(&guard)? {
-                self.backend.disk.keep(&stored.digest, &stored.content);
+        let stored = self.guarded_manifest(name, &requested).await?;
+        let stored = stored.map_err(|why| match (why, reference) {
+            (Missing::NotInRepository, Reference::Tag(_)) => unknown(Missing::TagWithoutManifest),
+            (why, _) => unknown(why),
+        })?;
+        self.backend.disk.keep(&stored.digest, &stored.content);
+        Ok(stored)
+    }
+
+    /// Looks a manifest up, safe from the garbage collection.
+    async fn guarded_manifest(
+        &self,
+        name: &Name,
+        requested: &Digest,
+    ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
+        let backend = &self.backend;
+        let generation = backend.cache.read_generation();
+        if let before @ Some(_) = backend.unguarded_state() {
+            let stored = self.stored_manifest(name, requested, generation).await?;
+            if backend.unguarded_state() == before {
                 return Ok(stored);
+            }
+        }
+        let mut guard = backend.register_lookup(manifest_objects(name, requested));
+        for _ in 0..GUARD_ATTEMPTS {
+            if !backend.admit(&mut guard).await?.is_empty() {
+                return Ok(Err(Missing::BeingCollected));
+            }
+            let stored = self.stored_manifest(name, requested, guard.read_generation());
+            let stored = match stored.await? {
+                Ok(stored) => stored,
+                missing => return Ok(missing),
+            };
+            let is_wider = stored.digest != *requested && guard.add_objects([data(&stored.digest)]);
+            if !is_wider && backend.is_valid(&guard)? {
+                return Ok(Ok(stored));
             }
         }
         Err(attempts_exhausted())
@@ -132,9 +150,8 @@ impl Manifests {
         generation: ReadGeneration,
     ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
         let key = CacheKey::manifest(name, requested);
-        let link = layout::revision_link(name, requested);
-        let known = self.backend.known_to_exist(&key, link).await?;
-        if known.is_some() {
+        let known = self.backend.known_to_exist(&key, layout::revision_link);
+        if known.await?.is_some() {
             if let Ok(content) = self.sound_content(requested).await? {
                 return Ok(Ok(StoredManifest::of(requested.clone(), content)));
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_oci::Digest;
 use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, Operation, StoreError, StorePath,
 };
@@ -108,6 +109,10 @@ impl Problems {
 struct RefusalWatch(Arc<Problems>);
 
 impl Interceptor for RefusalWatch {
+    fn link_at_hand(&self, driver: &dyn Driver, link: &StorePath) -> Option<Digest> {
+        driver.link_at_hand(link)
+    }
+
     fn ended(&self, call: &DriverCall<'_>, result: Result<(), &StoreError>) {
         use Operation as Op;
         let is_file = matches!(

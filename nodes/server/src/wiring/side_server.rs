@@ -48,6 +48,7 @@ pub(crate) fn spawn(listeners: Vec<Listener>, router: Router, drain: Cancellatio
         node: None,
         workers: None,
     };
+    let router = http_server::routed(router);
     let serving = http_server::serve(listeners, None::<ServerTls>, router, options, drain);
     spawn_worker("side server", serving);
 }

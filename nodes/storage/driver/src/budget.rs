@@ -5,9 +5,11 @@
 
 mod shared_work;
 
-use std::pin::pin;
+use std::cell::RefCell;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,7 +28,37 @@ const LEAST_RETRY: Duration = Duration::from_secs(1);
 const PAUSED: Duration = Duration::from_secs(2);
 
 tokio::task_local! {
-    static CURRENT: Option<RequestBudget>;
+    static CURRENT: RefCell<TaskBudget>;
+}
+
+/// Most pulls from a disk never wait, so a request's budget is made at its first use.
+struct TaskBudget {
+    unused: Option<BudgetOptions>,
+    made: Option<RequestBudget>,
+}
+
+/// Runs a request; `None` at its deadline. `budget` is set as soon as the request waits, or has used its budget.
+pub async fn run_request<T>(
+    options: BudgetOptions,
+    budget: &mut Option<RequestBudget>,
+    mut work: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
+    let running = async {
+        if let Poll::Ready(done) = futures::poll!(&mut work) {
+            *budget = CURRENT.with(|it| it.borrow().made.clone());
+            return Some(done);
+        }
+        let budget = budget.insert(RequestBudget::current()?);
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = budget.expired() => None,
+        }
+    };
+    let (unused, made) = (Some(options), None);
+    CURRENT
+        .scope(TaskBudget { unused, made }.into(), running)
+        .await
 }
 
 /// The limits of a request.
@@ -79,7 +111,7 @@ struct BudgetState {
 
 /// Runs work within the budget of the current task, if that has one.
 pub fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    CURRENT.scope(RequestBudget::current(), work)
+    RequestBudget::scope(RequestBudget::current(), work)
 }
 
 /// Lets the current request run to its end without its client.
@@ -120,12 +152,19 @@ impl RequestBudget {
 
     /// The budget of the current task.
     pub fn current() -> Option<Self> {
-        CURRENT.try_with(Clone::clone).ok().flatten()
+        let current = CURRENT.try_with(|task| {
+            let mut task = task.borrow_mut();
+            if let Some(options) = task.unused.take() {
+                task.made = Some(Self::new(options));
+            }
+            task.made.clone()
+        });
+        current.ok().flatten()
     }
 
     /// Runs work within a budget, or without any.
-    pub fn scope<F: Future>(budget: Option<Self>, work: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(budget, work)
+    pub fn scope<F: Future>(made: Option<Self>, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(TaskBudget { unused: None, made }.into(), work)
     }
 
     pub fn options(&self) -> &BudgetOptions {

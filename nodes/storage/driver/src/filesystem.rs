@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use roadstead_oci::Digest;
 
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
 use crate::{DiskSpace, StoreError, StorePath};
@@ -114,6 +115,10 @@ impl FileStore for FilesystemDriver {
         }
         let path = path.clone();
         self.look_up(move |tree| tree.get(&path, limit)).await
+    }
+
+    fn link_at_hand(&self, link: &StorePath) -> Option<Digest> {
+        self.tree.link_cached(link)
     }
 
     async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use roadstead_oci::Digest;
 use tokio::time::Instant;
 
 use crate::driver::{
@@ -116,6 +117,10 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
         let content = self.driver.get(path, limit);
         self.measure(self.one(Op::Get, path), content, |it| (0, it.len()))
             .await
+    }
+
+    fn link_at_hand(&self, link: &StorePath) -> Option<Digest> {
+        self.interceptor.link_at_hand(&*self.driver, link)
     }
 
     async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {

@@ -6,8 +6,9 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use roadstead_oci::Digest;
 
-use crate::{StoreError, StorePath};
+use crate::{Driver, StoreError, StorePath};
 
 /// Sees the calls of a driver.
 pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
@@ -31,6 +32,11 @@ pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
         _result: &CallStats,
     ) -> impl Future<Output = ()> + Send {
         ready(())
+    }
+
+    /// An interceptor that never delays or refuses reads may pass this one on, which the other hooks do not see.
+    fn link_at_hand(&self, _driver: &dyn Driver, _link: &StorePath) -> Option<Digest> {
+        None
     }
 
     /// Learns the result of a call that was not refused.

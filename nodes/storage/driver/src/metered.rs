@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Driver;
+use roadstead_oci::Digest;
+use tokio::time::Instant;
+
 use crate::intercepted::Intercepted;
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation};
+use crate::{Driver, StorePath};
 
 /// Receives the driver's name, the action, and the duration of each call.
 pub type DriverMeter = Arc<dyn Fn(&'static str, &'static str, Duration) + Send + Sync>;
@@ -23,6 +26,12 @@ impl MeteredDriver {
 pub struct CallTimer(DriverMeter);
 
 impl Interceptor for CallTimer {
+    fn link_at_hand(&self, driver: &dyn Driver, link: &StorePath) -> Option<Digest> {
+        let (began, digest) = (Instant::now(), driver.link_at_hand(link)?);
+        (self.0)(driver.name(), action(Operation::Get)?, began.elapsed());
+        Some(digest)
+    }
+
     async fn after(&self, call: &DriverCall<'_>, stats: &CallStats) {
         if let Some(action) = action(call.operation) {
             (self.0)(call.driver, action, stats.took);

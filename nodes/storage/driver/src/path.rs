@@ -60,7 +60,7 @@ impl StorePath {
     }
 
     fn valid(path: String) -> Self {
-        debug_assert!(path.parse::<Self>().is_ok(), "{path}");
+        debug_assert!(is_path(&path), "{path}");
         Self(path.into())
     }
 }
@@ -69,16 +69,20 @@ impl FromStr for StorePath {
     type Err = PathError;
 
     fn from_str(text: &str) -> Result<Self, PathError> {
-        let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-        let component = |part: &str| {
-            !matches!(part, "" | "." | "..") && part.len() <= 255 && part.bytes().all(allowed)
-        };
-        match text.strip_prefix('/') {
-            Some("") => Ok(Self::root()),
-            Some(rest) if rest.split('/').all(component) => Ok(Self(text.to_owned().into())),
-            _ => Err(PathError(text.to_owned())),
+        if !is_path(text) {
+            return Err(PathError(text.to_owned()));
         }
+        Ok(Self(text.to_owned().into()))
     }
+}
+
+fn is_path(text: &str) -> bool {
+    let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
+    let component = |part: &str| {
+        !matches!(part, "" | "." | "..") && part.len() <= 255 && part.bytes().all(allowed)
+    };
+    let rest = text.strip_prefix('/');
+    rest.is_some_and(|rest| rest.is_empty() || rest.split('/').all(component))
 }
 
 #[cfg(test)]

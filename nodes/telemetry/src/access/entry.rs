@@ -40,33 +40,31 @@ pub struct AccessEntry<'a> {
 }
 
 impl AccessEntry<'_> {
-    /// The line, with a newline at its end and no other.
-    pub(crate) fn to_line(self) -> String {
-        let mut out = String::with_capacity(512);
-        word(&mut out, self.remote);
+    /// Writes the line, with a newline at its end and no other.
+    pub(crate) fn write(&self, out: &mut String) {
+        word(out, self.remote);
         out.push_str(" - ");
-        word(&mut out, self.user.unwrap_or_default());
+        word(out, self.user.unwrap_or_default());
         out.push_str(" [");
-        write_common_log(&mut out, self.time);
+        write_common_log(out, self.time);
         out.push_str("] \"");
-        escape(&mut out, self.method.as_bytes());
+        escape(out, self.method.as_bytes());
         out.push(' ');
-        escape(&mut out, redact::uri(self.uri).as_bytes());
+        escape(out, redact::uri(self.uri).as_bytes());
         out.extend([" ", protocol(self.version), "\" "]);
         out.extend([itoa::Buffer::new().format(self.status), " "]);
         out.extend([itoa::Buffer::new().format(self.written), " \""]);
         // A referer is a URL, which may contain secrets.
         let referer = String::from_utf8_lossy(self.referer);
-        escape(&mut out, redact::uri(&referer).as_bytes());
+        escape(out, redact::uri(&referer).as_bytes());
         out.push_str("\" \"");
-        escape(&mut out, self.user_agent);
+        escape(out, self.user_agent);
         out.push('"');
         if !self.more.is_empty() {
             out.push(' ');
-            escape(&mut out, self.more.as_bytes());
+            escape(out, self.more.as_bytes());
         }
         out.push('\n');
-        out
     }
 }
 

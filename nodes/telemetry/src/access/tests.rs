@@ -213,3 +213,11 @@ fn a_blocked_output_does_not_block_the_shutdown() {
     assert!(log.finish(TIMEOUT), "the writer ends with its output");
     assert_eq!(*taken.lock(), "");
 }
+
+impl AccessEntry<'_> {
+    fn to_line(self) -> String {
+        let mut line = String::new();
+        self.write(&mut line);
+        line
+    }
+}

@@ -1,22 +1,30 @@
 //! The recorded fields of a span or an event. All texts share one buffer, since each request has some twenty.
 
+use std::cell::RefCell;
 use std::fmt::{self, Write as _};
+use std::mem::take;
 use std::ops::Range;
 
 use tracing::field::{Field, Visit};
 
 use super::line::Value;
 
-/// Enough for the line of a usual request.
-const TEXT_BYTES: usize = 768;
-const FIELDS: usize = 16;
+/// Each thread keeps so many buffers for reuse, unless they have grown far beyond the line of a usual request.
+const KEPT: usize = 8;
+const KEPT_BYTES: usize = 4096;
+
+type NamedValues = Vec<(&'static str, RecordedValue)>;
+
+thread_local! {
+    static UNUSED: RefCell<Vec<(String, NamedValues)>> = const { RefCell::new(Vec::new()) };
+}
 
 /// Fields in the order of their recording. A name may be repeated: the last value counts.
 #[derive(Debug)]
 pub(crate) struct RecordedFields {
     texts: String,
     message: Range<usize>,
-    named: Vec<(&'static str, RecordedValue)>,
+    named: NamedValues,
 }
 
 #[derive(Debug)]
@@ -28,10 +36,13 @@ enum RecordedValue {
 
 impl RecordedFields {
     pub(crate) fn new() -> Self {
+        let unused = UNUSED.try_with(|it| it.borrow_mut().pop()).ok().flatten();
+        let (texts, named) =
+            unused.unwrap_or_else(|| (String::with_capacity(768), Vec::with_capacity(16)));
         Self {
-            texts: String::with_capacity(TEXT_BYTES),
+            texts,
             message: 0..0,
-            named: Vec::with_capacity(FIELDS),
+            named,
         }
     }
 
@@ -39,12 +50,16 @@ impl RecordedFields {
         self.text(&self.message)
     }
 
-    /// All fields but the message.
-    pub(crate) fn named(&self) -> impl Iterator<Item = (&str, Value<'_>)> {
-        self.named.iter().map(|(name, value)| match value {
-            RecordedValue::Text(range) => (*name, Value::Text(self.text(range))),
-            RecordedValue::Plain(value) => (*name, *value),
-        })
+    /// The names of all fields but the message.
+    pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &'static str> {
+        self.named.iter().map(|it| it.0)
+    }
+
+    pub(crate) fn value(&self, index: usize) -> Value<'_> {
+        match &self.named[index].1 {
+            RecordedValue::Text(range) => Value::Text(self.text(range)),
+            RecordedValue::Plain(value) => *value,
+        }
     }
 
     /// Adds the fields of a span.
@@ -84,6 +99,19 @@ impl RecordedFields {
         } else if is_logged(field) {
             self.named.push((field.name(), RecordedValue::Plain(value)));
         }
+    }
+}
+
+impl Drop for RecordedFields {
+    fn drop(&mut self) {
+        self.texts.clear();
+        self.named.clear();
+        let _at_exit = UNUSED.try_with(|unused| {
+            let mut unused = unused.borrow_mut();
+            if unused.len() < KEPT && self.texts.capacity() <= KEPT_BYTES {
+                unused.push((take(&mut self.texts), take(&mut self.named)));
+            }
+        });
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn write(
     let location = line.caller.as_ref().map(super::line::Caller::location);
 
     let mut members = BTreeMap::<&str, Value<'_>>::new();
-    for (name, value) in &line.fields {
+    for (name, value) in line.fields {
         members.insert(name, *value);
     }
     for (name, text) in more {

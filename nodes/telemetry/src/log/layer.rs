@@ -1,12 +1,11 @@
 //! Converts events to lines: collects the fields of the process, the spans and the event, then writes and mails the
 //! line.
 
-use std::borrow::Cow;
-use std::cell::Cell;
 use std::sync::Arc;
 
 use roadstead_config::LogFormat;
 use roadstead_util::Clock;
+use smallvec::SmallVec;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
@@ -14,17 +13,12 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
 use super::fields::RecordedFields;
-use super::line::{Caller, LogLine, Severity, Value, normalize_fields};
+use super::line::{Caller, LogLine, Severity, Value};
+use super::order::FieldOrder;
+use super::quote::plain_name;
 use super::{LogOptions, Output, json, terminal, text};
+use crate::line_writer::with_line;
 use crate::mail::LogMailer;
-
-/// A larger buffer is released after its line.
-const KEPT: usize = 16 * 1024;
-
-thread_local! {
-    /// A line buffer per thread, which saves an allocation per line.
-    static BUFFER: Cell<String> = const { Cell::new(String::new()) };
-}
 
 /// Writes each event as a line.
 pub(crate) struct LogLayer {
@@ -32,7 +26,7 @@ pub(crate) struct LogLayer {
     is_terminal: bool,
     report_caller: bool,
     /// The fields of the process, on each line.
-    own: Vec<(String, String)>,
+    own: Arc<[(String, String)]>,
     clock: Clock,
     output: Output,
     mailers: Arc<[LogMailer]>,
@@ -58,36 +52,33 @@ impl LogLayer {
             format: options.settings.formatter,
             is_terminal: options.is_terminal,
             report_caller: options.settings.report_caller,
-            own,
+            own: own.into(),
             clock,
             output,
             mailers,
         }
     }
 
+    /// A field's name as it is written. Names that the format uses itself get the prefix `fields.`.
+    fn written_name(&self, name: &str) -> String {
+        let is_reserved = match self.format {
+            LogFormat::Logstash => json::is_reserved_by_logstash(name, self.report_caller),
+            LogFormat::Text | LogFormat::Json => text::is_reserved(name, self.report_caller),
+        };
+        match self.format {
+            _ if is_reserved => format!("fields.{name}"),
+            LogFormat::Text => plain_name(name),
+            LogFormat::Json | LogFormat::Logstash => name.to_owned(),
+        }
+    }
+
     /// Writes the line in the configured format.
-    fn write(&self, out: &mut String, line: &mut LogLine<'_>) {
-        let callers = self.report_caller;
-        normalize_fields(&mut line.fields, |name| match self.format {
-            LogFormat::Logstash => json::is_reserved_by_logstash(name, callers),
-            LogFormat::Text | LogFormat::Json => text::is_reserved(name, callers),
-        });
+    fn write(&self, out: &mut String, line: &LogLine<'_>) {
         match self.format {
             LogFormat::Text if self.is_terminal => terminal::write(out, line),
             LogFormat::Text => text::write(out, line),
             LogFormat::Json => json::write(out, line, &json::LOGRUS, &[]),
             LogFormat::Logstash => json::write(out, line, &json::LOGSTASH, &[("@version", "1")]),
-        }
-    }
-
-    /// Formats the line and outputs it. The buffer is taken out meanwhile, since a formatter or output may log itself.
-    fn emit(&self, line: &mut LogLine<'_>) {
-        let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
-        buffer.clear();
-        self.write(&mut buffer, line);
-        (self.output)(&buffer);
-        if buffer.capacity() <= KEPT {
-            let _at_exit = BUFFER.try_with(|kept| kept.set(buffer));
         }
     }
 }
@@ -118,12 +109,13 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
             inherit(&mut recorded, &span);
         }
         event.record(&mut recorded);
-        let own = self.own.iter();
-        let fields = own
-            .map(|(name, value)| (name.as_str(), Value::Text(value)))
-            .chain(recorded.named())
-            .map(|(name, value)| (Cow::Borrowed(name), value))
-            .collect();
+        let order = FieldOrder::of(&self.own, &recorded, |name| self.written_name(name));
+        let value = |index: usize| match self.own.get(index) {
+            Some((_, text)) => Value::Text(text),
+            None => recorded.value(index - self.own.len()),
+        };
+        let mut fields = SmallVec::<[_; 32]>::new();
+        fields.extend(order.sorted.iter().map(|it| (it.0.as_str(), value(it.1))));
 
         let metadata = event.metadata();
         let caller = self.report_caller.then(|| Caller {
@@ -131,15 +123,15 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
             file: metadata.file().unwrap_or_default(),
             line: metadata.line().unwrap_or_default(),
         });
-        let mut line = LogLine {
+        let line = LogLine {
             time: (self.clock)(),
             severity: Severity::of(metadata),
             message: recorded.message(),
             caller,
-            fields,
+            fields: &fields,
             own: &self.own,
         };
-        self.emit(&mut line);
+        with_line(|out| self.write(out, &line), &*self.output);
         for mailer in &*self.mailers {
             mailer.offer(&line);
         }

@@ -1,6 +1,5 @@
 //! A log line before it is formatted.
 
-use std::borrow::Cow;
 use std::time::SystemTime;
 
 use tracing::Metadata;
@@ -59,7 +58,7 @@ pub(crate) struct LogLine<'a> {
     /// The source location, if callers are reported.
     pub(crate) caller: Option<Caller<'a>>,
     /// Sorted by name, without duplicates.
-    pub(crate) fields: Vec<(Cow<'a, str>, Value<'a>)>,
+    pub(crate) fields: &'a [(&'a str, Value<'a>)],
     /// The fields of the process, which `fields` contains too.
     pub(crate) own: &'a [(String, String)],
 }
@@ -77,25 +76,4 @@ impl Caller<'_> {
     pub(crate) fn location(&self) -> String {
         format!("{}:{}", self.file, self.line)
     }
-}
-
-/// Sorts the fields for a [`LogLine`]. Names that the format reserves get the prefix `fields.`, and the last of several
-/// equal names stays.
-pub(crate) fn normalize_fields(
-    fields: &mut Vec<(Cow<'_, str>, Value<'_>)>,
-    reserved: impl Fn(&str) -> bool,
-) {
-    for (name, _) in fields.iter_mut() {
-        if reserved(name) {
-            *name = Cow::Owned(format!("fields.{name}"));
-        }
-    }
-    fields.sort_by(|one, other| one.0.cmp(&other.0));
-    fields.dedup_by(|later, earlier| {
-        let is_repeated = later.0 == earlier.0;
-        if is_repeated {
-            earlier.1 = later.1;
-        }
-        is_repeated
-    });
 }

@@ -7,9 +7,6 @@ use crate::byte_set::{ByteSet, UNESCAPED};
 /// Characters that logrus writes without quotes.
 static UNQUOTED: ByteSet = ByteSet::alphanumeric_and(b"-._/@^+");
 
-/// Characters that cannot end a name.
-static IN_NAMES: ByteSet = ByteSet::printable_except(b" =\"\\");
-
 /// Writes a value like logrus: without quotes where possible, else quoted like Go's strings.
 pub(crate) fn write_value(out: &mut String, text: &str) {
     if UNQUOTED.prefix(text.as_bytes()) == text.len() {
@@ -46,16 +43,12 @@ pub(crate) fn write_words(out: &mut String, text: &str) {
     }
 }
 
-/// Writes a name, with `_` in place of characters that could end it. Names come from the program and its configuration.
-pub(crate) fn write_name(out: &mut String, name: &str) {
-    if IN_NAMES.contains_all(name.as_bytes()) {
-        out.push_str(name);
-        return;
-    }
-    for character in name.chars() {
-        let breaks = matches!(character, ' ' | '=' | '"' | '\\') || !is_printable(character);
-        out.push(if breaks { '_' } else { character });
-    }
+/// The name with `_` in place of characters that could end it. Names come from the program and its configuration.
+pub(crate) fn plain_name(name: &str) -> String {
+    name.replace(
+        |it| matches!(it, ' ' | '=' | '"' | '\\') || !is_printable(it),
+        "_",
+    )
 }
 
 fn write_escaped(out: &mut String, character: char) {

@@ -1,7 +1,7 @@
 //! The short format for a terminal: time, level, message, and the fields that differ between lines.
 
 use super::line::{LogLine, Severity, Value};
-use super::quote::write_words;
+use super::quote::{plain_name, write_words};
 use super::text::pair;
 use crate::time_format::write_time_of_day;
 
@@ -21,9 +21,10 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
     write_time_of_day(out, line.time);
     out.extend([RESET, " ", colour, name, RESET, " "]);
     write_words(out, line.message);
-    for (name, value) in &line.fields {
-        let same_on_all =
-            |(own, same): &(String, String)| own == name && Value::Text(same) == *value;
+    for (name, value) in line.fields {
+        let same_on_all = |(own, same): &(String, String)| {
+            plain_name(own) == *name && Value::Text(same) == *value
+        };
         if !line.own.iter().any(same_on_all) {
             pair(out, name, &value.to_string());
         }

@@ -78,7 +78,7 @@ fn whole_request() {
         content_type: Some("application/json; charset=utf-8"),
         duration: Duration::from_nanos(1_028_549),
     };
-    response.completed();
+    response.completed(&tracing::Span::current());
     response.completed_with_error(&ResponseError {
         code: "manifest unknown",
         message: "manifest unknown",

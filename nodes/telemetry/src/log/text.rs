@@ -1,7 +1,7 @@
 //! The text format of logrus: `time="…" level=info msg="…" key=value`, with sorted fields.
 
 use super::line::{LogLine, Value};
-use super::quote::{write_name, write_value};
+use super::quote::write_value;
 use crate::time_format::write_rfc3339;
 
 /// Names that the format uses itself.
@@ -22,7 +22,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
         pair(out, "func", caller.module);
         pair(out, "file", &caller.location());
     }
-    for (name, value) in &line.fields {
+    for (name, value) in line.fields {
         match value {
             Value::Text(text) => pair(out, name, text),
             Value::Unsigned(number) => pair(out, name, itoa::Buffer::new().format(*number)),
@@ -34,7 +34,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
 
 pub(crate) fn pair(out: &mut String, name: &str, value: &str) {
     out.push(' ');
-    write_name(out, name);
+    out.push_str(name);
     out.push('=');
     write_value(out, value);
 }

@@ -27,7 +27,7 @@ impl MailMessage {
         // A line end would start another header.
         let subject = subject.replace(char::is_control, " ");
         let mut body = format!("\n\t{}\n\n\t", line.message);
-        for (name, value) in &line.fields {
+        for (name, value) in line.fields {
             // Writing to a `String` cannot fail.
             let _infallible = write!(body, "\n\t{name}: {value}\n\t");
         }
@@ -55,20 +55,19 @@ fn cut(text: &mut String, longest: usize) {
 
 #[cfg(test)]
 mod tests {
-    use std::borrow::Cow;
     use std::time::UNIX_EPOCH;
 
     use super::*;
     use crate::log::line::{Severity, Value};
 
     fn message(message: &str) -> MailMessage {
-        let field = |name, value| (Cow::Borrowed(name), Value::Text(value));
+        let field = |name, value| (name, Value::Text(value));
         let line = LogLine {
             time: UNIX_EPOCH,
             severity: Severity::Warning,
             message,
             caller: None,
-            fields: vec![field("instance.id", "one"), field("service", "registry")],
+            fields: &[field("instance.id", "one"), field("service", "registry")],
             own: &[],
         };
         MailMessage::about(&line, "mail.example")

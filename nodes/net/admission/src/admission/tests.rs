@@ -258,3 +258,22 @@ async fn few_small_requests_run_outside_of_the_shares() {
         assert_eq!(2 * SPARE_FROM - free, held.len() - SPARE);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unloaded_process_admits_most_small_requests_without_its_lock() {
+    for (capacity, expected) in [(3000, 15), (100, 0)] {
+        let (process, client) = (process(capacity, &ClientLimits::default()), user("a"));
+        for _ in 0..3 * SAMPLE_EVERY {
+            process.ask(&client, Other).await.unwrap();
+        }
+        let (shared, handle) = (&process.admission.0, RequestHandle::default());
+        let passes = |client: &Client, kind| {
+            let arrival = process.arrival(client, kind, &handle);
+            std::iter::from_fn(|| shared.pass(&shared.entry(&arrival))).count()
+        };
+        let _locked = shared.state.lock();
+        assert_eq!(passes(&user("b"), Other), 0);
+        assert_eq!(passes(&client, Transfer), 0);
+        assert_eq!(passes(&client, Other), expected);
+    }
+}

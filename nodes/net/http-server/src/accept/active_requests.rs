@@ -14,10 +14,11 @@ use bytes::Buf as _;
 use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
 use parking_lot::Mutex;
+use roadstead_util::SMALL_BUFFER;
 use tokio::time::{Instant, sleep};
 
 use super::request_handle::{RequestHandle, SharedConnection};
-use super::response_body::{BodyChunk, ResponseBody};
+use super::response_body::{BodyChunk, ResponseBody, content_length};
 use crate::WriteGate;
 
 /// Checks per timeout.
@@ -36,6 +37,8 @@ struct RequestActivity {
     /// When the last request ended.
     idle_since: Instant,
     bodies: Vec<Arc<Mutex<SendingBody>>>,
+    /// The handle of the last request, which saves the next one an allocation.
+    handle: Option<RequestHandle>,
 }
 
 /// A response body that is being sent.
@@ -55,6 +58,7 @@ impl ActiveRequests {
             total: 0,
             idle_since: Instant::now(),
             bodies: Vec::new(),
+            handle: None,
         };
         Self(Arc::new(Mutex::new(activity)), Arc::new(connection))
     }
@@ -85,8 +89,9 @@ impl ActiveRequests {
         let mut state = self.0.lock();
         state.requests += 1;
         state.total += 1;
-        drop(state);
-        ActiveRequest(self.clone(), RequestHandle::on(&self.1))
+        let reused = state.handle.take().and_then(RequestHandle::reused);
+        let handle = reused.unwrap_or_else(|| RequestHandle::on(&self.1));
+        ActiveRequest(self.clone(), state.handle.insert(handle).clone())
     }
 
     /// Drops bodies that the client has not read for this long, and those that were ended. Returns when all requests of
@@ -145,11 +150,38 @@ impl ActiveRequest {
         self.0.connection().evicted.is_cancelled()
     }
 
+    /// Ends the request now if its body is one small chunk: a client that does not read that holds no slot and no file.
+    /// Only for HTTP/1, where a connection has one response at a time.
+    pub(super) fn watch_unless_small(
+        self,
+        mut response: Response<ResponseBody>,
+        context: &mut Context<'_>,
+    ) -> Response<TrackedBody> {
+        let length = content_length(&response).unwrap_or(0);
+        let body = response.body_mut();
+        if !(1..=SMALL_BUFFER as u64).contains(&length) || body.is_end_stream() {
+            return self.watch(response);
+        }
+        let Poll::Ready(frame) = Pin::new(body).poll_frame(context) else {
+            return self.watch(response);
+        };
+        let first = frame.and_then(|it| it.map(|frame| frame.into_data().ok()).transpose());
+        let first = first.unwrap_or_else(|| Err(axum::Error::new("the body ended early")));
+        let mut response = match &first {
+            Ok(chunk) if chunk.remaining() as u64 == length => {
+                response.map(|_| TrackedBody::default())
+            }
+            _ => self.watch(response),
+        };
+        response.body_mut().first = Some(first);
+        response
+    }
+
     /// The response, tracked to its end.
     pub(super) fn watch(self, response: Response<ResponseBody>) -> Response<TrackedBody> {
         response.map(|body| {
             if body.is_end_stream() {
-                return TrackedBody(None);
+                return TrackedBody::default();
             }
             let now = Instant::now();
             let sending = Arc::new(Mutex::new(SendingBody {
@@ -159,11 +191,12 @@ impl ActiveRequest {
             }));
             self.1.wait_for_client(now);
             (self.0).0.lock().bodies.push(Arc::clone(&sending));
-            TrackedBody(Some(BodyTracker {
+            let rest = Some(BodyTracker {
                 sending,
                 request: self,
                 gate: WriteGate::default(),
-            }))
+            });
+            TrackedBody { first: None, rest }
         })
     }
 }
@@ -178,9 +211,13 @@ impl Drop for ActiveRequest {
     }
 }
 
-/// A response body; `None` for an empty one.
-#[derive(Debug)]
-pub(super) struct TrackedBody(Option<BodyTracker>);
+/// A response body.
+#[derive(Debug, Default)]
+pub(super) struct TrackedBody {
+    /// A chunk that was taken from the body already.
+    first: Option<Result<BodyChunk, axum::Error>>,
+    rest: Option<BodyTracker>,
+}
 
 #[derive(Debug)]
 struct BodyTracker {
@@ -202,7 +239,11 @@ impl http_body::Body for TrackedBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<BodyChunk>, axum::Error>>> {
-        let Some(tracker) = &mut self.get_mut().0 else {
+        let this = self.get_mut();
+        if let Some(first) = this.first.take() {
+            return Poll::Ready(Some(first.map(Frame::data)));
+        }
+        let Some(tracker) = &mut this.rest else {
             return Poll::Ready(None);
         };
         let mut sending = tracker.sending.lock();
@@ -236,18 +277,23 @@ impl http_body::Body for TrackedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|tracker| {
-            let sending = tracker.sending.lock();
-            sending
-                .body
-                .as_ref()
-                .is_some_and(ResponseBody::is_end_stream)
-        })
+        self.first.is_none()
+            && self.rest.as_ref().is_none_or(|tracker| {
+                let sending = tracker.sending.lock();
+                sending
+                    .body
+                    .as_ref()
+                    .is_some_and(ResponseBody::is_end_stream)
+            })
     }
 
     fn size_hint(&self) -> SizeHint {
-        let Some(tracker) = &self.0 else {
-            return SizeHint::with_exact(0);
+        let tracker = match (&self.first, &self.rest) {
+            (None, Some(tracker)) => tracker,
+            (None, None) => return SizeHint::with_exact(0),
+            (Some(Ok(only)), None) => return SizeHint::with_exact(only.remaining() as u64),
+            // The response has `Content-Length`.
+            (Some(_), _) => return SizeHint::default(),
         };
         let sending = tracker.sending.lock();
         sending
@@ -311,6 +357,31 @@ mod tests {
         assert!(active_requests.idle_for().is_none());
         drop(answer);
         assert!(active_requests.idle_for().is_some());
+    }
+
+    #[tokio::test]
+    async fn only_a_small_body_of_one_chunk_ends_its_request_at_once() {
+        for (pieces, has_ended) in [
+            (vec!["abcd"], true),
+            (vec!["ab", "cd"], false),
+            (vec![], false),
+        ] {
+            let active_requests = ActiveRequests::on(SharedConnection::default());
+            let body =
+                futures::stream::iter(pieces.clone().into_iter().map(Ok::<_, std::io::Error>));
+            let response = Response::builder().header("content-length", 4);
+            let response = ResponseBody::of(response.body(Body::from_stream(body)).unwrap(), None);
+            let context = &mut Context::from_waker(std::task::Waker::noop());
+            let mut answer = active_requests
+                .start()
+                .watch_unless_small(response, context);
+            assert_eq!(active_requests.idle_for().is_some(), has_ended);
+            assert!(!answer.body().is_end_stream(), "{pieces:?} seems empty");
+            for _ in &pieces {
+                assert!(next(answer.body_mut()).await);
+            }
+            assert!(!next(answer.body_mut()).await);
+        }
     }
 
     #[tokio::test(start_paused = true)]

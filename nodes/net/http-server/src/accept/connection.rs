@@ -44,13 +44,17 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(permit: ConnectionPermit, peer: Peer, context: Arc<ServerContext>) -> Self {
         permit.opened_by(peer);
+        let hangup = Hangup {
+            closed: Arc::clone(&permit.active_requests.connection().closed),
+            ..Hangup::default()
+        };
         Self {
             permit,
             peer,
             context,
             files: None,
             unwritten: PendingWrites::default(),
-            hangup: Hangup::default(),
+            hangup,
             is_from_node: false,
         }
     }

@@ -16,15 +16,11 @@ use tokio::time::Instant;
 /// The end of the stream belongs to the request if it follows its last byte within this time: enough for a retransmission.
 const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(400);
 
-/// An extension of each request: set when its client has closed its side of the connection, at whatever time.
-#[derive(Debug, Clone, Default)]
-pub struct ClientClosed(pub Arc<AtomicBool>);
-
 /// The state that a connection shares with its stream. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hangup {
-    pub(super) closed: ClientClosed,
-    is_awaiting: Arc<AtomicBool>,
+    pub(super) closed: Arc<AtomicBool>,
+    pub(super) is_awaiting: Arc<AtomicBool>,
 }
 
 impl Hangup {
@@ -66,13 +62,13 @@ impl<S: AsyncRead + Unpin> WatchedStream<S> {
         if buffer.remaining() < free {
             self.last_byte_at = Instant::now();
         } else if read.is_ready() && free > 0 {
-            self.hangup.closed.0.store(true, Ordering::Relaxed);
+            self.hangup.closed.store(true, Ordering::Relaxed);
         }
         read
     }
 
     fn has_left(&mut self, context: &mut Context<'_>) -> bool {
-        if self.is_read || self.ahead.is_some() || self.hangup.closed.0.load(Ordering::Relaxed) {
+        if self.is_read || self.ahead.is_some() || self.hangup.closed.load(Ordering::Relaxed) {
             return false;
         }
         let mut byte = [0];
@@ -136,7 +132,7 @@ mod tests {
             tokio::time::sleep(after).await;
             client.shutdown().await.unwrap();
             assert_eq!(server.flush().await.is_err(), ends);
-            assert!(hangup.closed.0.load(Ordering::Relaxed));
+            assert!(hangup.closed.load(Ordering::Relaxed));
         }
     }
 

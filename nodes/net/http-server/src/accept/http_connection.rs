@@ -4,7 +4,9 @@
 //! connections open for a long time. Only the library knows that it waits for the next request's head and has nothing
 //! else to do; its header timeout reports that.
 
+use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::server::conn::{http1, http2};
@@ -13,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::connection::{ARRIVAL_GRACE, Connection, HEADER_TIMEOUT};
 use super::connection_limit::ConnectionPermit;
-use super::connection_service::ConnectionService;
+use super::connection_service::{ConnectionParts, ConnectionService};
 use super::header_limit::HEADER_BYTES;
 use super::http_stream::HttpStream;
 use super::poll_on_wake::PollOnWake;
@@ -202,20 +204,27 @@ impl Connection {
     }
 
     fn service<S>(&self, http_stream: &HttpStream<S>) -> ConnectionService {
-        ConnectionService {
+        self.permit
+            .active_requests
+            .connection()
+            .peer
+            .get_or_init(|| {
+                let address = self.peer.address().filter(|_| !self.is_from_node);
+                let text = address
+                    .map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()).to_string());
+                let is_tls = self.context.tls.is_some();
+                (ConnectionInfo { address, is_tls }, text.unwrap_or_default())
+            });
+        ConnectionService(Arc::new(ConnectionParts {
             service: self.context.service.clone(),
             active_requests: self.permit.active_requests.clone(),
             read_ahead: http_stream.read_ahead.clone(),
             peer: self.peer,
-            connection: ConnectionInfo {
-                address: self.peer.address().filter(|_| !self.is_from_node),
-                is_tls: self.context.tls.is_some(),
-            },
             files: self.files.clone(),
             hangup: self.hangup.clone(),
             // A token has a lock, which all requests would share.
             drain: self.context.shutdown.drain.child_token(),
-        }
+        }))
     }
 
     /// Waits until the connection has to close.

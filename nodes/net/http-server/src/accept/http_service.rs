@@ -4,15 +4,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use tower::{Service, ServiceExt as _};
 
 use crate::receipt::node_proof::{NodeIdentity, answer_challenge};
 
-/// A router, or any other HTTP service.
+/// A service that is always ready, and boxes its futures itself.
 pub trait HttpService:
-    Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + Unpin>
+    Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = ServiceFuture>
     + Clone
     + Send
     + Sync
@@ -21,12 +22,21 @@ pub trait HttpService:
 }
 
 impl<S> HttpService for S where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + Unpin>
-        + Clone
+    S: Service<
+            Request<Body>,
+            Response = Response<Body>,
+            Error = Infallible,
+            Future = ServiceFuture,
+        > + Clone
         + Send
         + Sync
         + 'static
 {
+}
+
+/// A router as such a service.
+pub fn routed(router: axum::Router) -> impl HttpService {
+    tower::service_fn(move |request| router.clone().oneshot(request).boxed())
 }
 
 pub(super) type ServiceFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -42,7 +52,7 @@ impl SharedService {
             if let Some(response) = answer_challenge(node.as_deref(), &request) {
                 return Box::pin(std::future::ready(Ok(response)));
             }
-            Box::pin(service.clone().oneshot(request))
+            service.clone().call(request)
         }))
     }
 

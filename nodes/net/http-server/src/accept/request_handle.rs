@@ -1,7 +1,7 @@
 //! The link between a request and its connection, for services that share their capacity among clients.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::ConnectionInfo;
 use crate::body::BodyError;
 
 /// Fewer bytes are no progress: a client that sends a byte now and then holds its place like a silent client.
@@ -31,9 +32,12 @@ pub(super) struct SharedConnection {
     pub(super) ended: Notify,
     /// Cancelled when another client needs the connection's permit.
     pub(super) evicted: CancellationToken,
+    /// Set before the first request, with the address as text.
+    pub(super) peer: OnceLock<(ConnectionInfo, String)>,
+    pub(super) closed: Arc<AtomicBool>,
 }
 
-/// An extension of each request. The default belongs to no connection. Cheap to clone.
+/// The only extension of each request. The default belongs to no connection. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct RequestHandle(Arc<RequestState>);
 
@@ -66,6 +70,28 @@ impl RequestHandle {
             is_ended: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         }))
+    }
+
+    /// This handle for the connection's next request. `None` while its last request still uses it.
+    pub(super) fn reused(mut self) -> Option<Self> {
+        let state = Arc::get_mut(&mut self.0)?;
+        (state.progress, state.is_ended) = Default::default();
+        Some(self)
+    }
+
+    pub fn connection(&self) -> ConnectionInfo {
+        let peer = self.0.connection.peer.get();
+        peer.map(|it| it.0).unwrap_or_default()
+    }
+
+    /// The address and port of the connection's other end, for logs.
+    pub fn peer_text(&self) -> &str {
+        self.0.connection.peer.get().map_or("", |it| &it.1)
+    }
+
+    /// Set when the client has closed its side of the connection, at whatever time.
+    pub fn closed(&self) -> &Arc<AtomicBool> {
+        &self.0.connection.closed
     }
 
     /// The server's limit of connections.

@@ -73,10 +73,8 @@ impl ResponseBody {
     /// Uses the file if the connection supports `sendfile`.
     pub(super) fn of(mut response: Response<Body>, files: Option<&FileParts>) -> Response<Self> {
         let file = response.extensions_mut().remove::<FileBody>();
-        let length = response.headers().get(http::header::CONTENT_LENGTH);
-        let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
         // The HTTP library would have to truncate a part that is longer than the response.
-        let file = file.filter(|file| length == Some(file.length()));
+        let file = file.filter(|file| content_length(&response) == Some(file.length()));
         response.map(|body| match (file, files) {
             (Some(file), Some(files)) if !body.is_end_stream() => {
                 Self::File(Box::new(FileChunks {
@@ -92,6 +90,11 @@ impl ResponseBody {
             _ => Self::Memory(body),
         })
     }
+}
+
+pub(super) fn content_length<B>(response: &Response<B>) -> Option<u64> {
+    let length = response.headers().get(http::header::CONTENT_LENGTH)?;
+    length.to_str().ok()?.parse().ok()
 }
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::response::IntoResponse as _;
 use http::{Response, StatusCode};
 use roadstead_admin::{AdminCommand, AdminError, Handler as _, post_command};
-use roadstead_http_server::ConnectionInfo;
+use roadstead_http_server::RequestHandle;
 use roadstead_metadata_client::{CollectionRun, CollectionState, Timestamp, Unavailable};
 use roadstead_repository::CollectOptions;
 use serde_json::{Value, json};
@@ -103,7 +103,7 @@ async fn post(debug: &Debug, command: AdminCommand, accepted: &str) -> Response<
 
 /// Refuses requests of other machines.
 fn refuse(debug: &Debug, request: &Request) -> Option<Response<Body>> {
-    let peer = request.extensions().get::<ConnectionInfo>();
+    let peer = request.extensions().get().map(RequestHandle::connection);
     let is_loopback = |it: SocketAddr| it.ip().to_canonical().is_loopback();
     let is_local = peer.is_some_and(|it| it.address.is_none_or(is_loopback));
     if !is_local {

@@ -90,6 +90,15 @@ impl GcGuard {
 }
 
 impl Backend {
+    /// The epoch and the collection's version, while nothing is condemned. A lookup that finds them unchanged at its end
+    /// needed no guard: the table of requests is read only after a new version. `None` in a bucket, whose lookups take
+    /// long enough to need their veto.
+    pub(crate) fn unguarded_state(&self) -> Option<(u64, u64)> {
+        let (version, has_condemned) = self.collection.version();
+        let is_quiet = !has_condemned && !self.reads.is_shared();
+        self.lease.epoch().zip(is_quiet.then_some(version))
+    }
+
     /// Step 1 for a request that sends existing content: registers it as in flight.
     pub fn register_lookup(&self, objects: Vec<GcObject>) -> GcGuard {
         self.register(RequestKind::Lookup, objects)

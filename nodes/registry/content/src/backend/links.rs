@@ -39,18 +39,34 @@ impl Backend {
         if self.cache.is_leased(key) {
             return Ok(Some(key.digest.clone()));
         }
-        let shared = self.sharing_generation(generation, key);
-        let found = link_digest(link, self.reads.link(link, shared).await)?;
+        let found = self
+            .shared_link(link, self.sharing_generation(generation, key))
+            .await?;
         if found.as_ref() == Some(&key.digest) {
             self.cache.lease_link(generation, key, None);
         }
         Ok(found)
     }
 
+    pub(crate) async fn shared_link(
+        &self,
+        link: &StorePath,
+        generation: Option<u64>,
+    ) -> Result<Option<Digest>, RegistryError> {
+        match self.store.link_at_hand(link) {
+            None => link_digest(link, self.reads.link(link, generation).await),
+            found => Ok(found),
+        }
+    }
+
     /// The digest in a tag, for a pull. In a bucket, a frequently pulled (*hot*) tag comes from memory.
     pub async fn pull_tag(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
+        let link = layout::tag_current(name, tag);
+        if let Some(digest) = self.store.link_at_hand(&link) {
+            return Ok(Some(digest));
+        }
         let read = || {
-            let (reads, link) = (self.reads.clone(), layout::tag_current(name, tag));
+            let reads = self.reads.clone();
             async move { link_digest(&link, reads.link(&link, None).await) }
         };
         self.cache.tag(name, tag, read).await

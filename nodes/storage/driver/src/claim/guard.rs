@@ -92,6 +92,14 @@ impl ClaimGuard {
 }
 
 impl Interceptor for ClaimGuard {
+    fn link_at_hand(
+        &self,
+        driver: &dyn Driver,
+        link: &crate::StorePath,
+    ) -> Option<roadstead_oci::Digest> {
+        driver.link_at_hand(link)
+    }
+
     fn fence(&self, still: BoxFuture<'static, bool>) -> BoxFuture<'static, bool> {
         let Some(instance) = self.lease.0.unclaimed.lock().clone() else {
             return still;

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use roadstead_oci::Digest;
 
 use crate::{DiskSpace, StoreError, StoreHealth, StorePath};
 
@@ -35,6 +36,11 @@ pub trait FileStore: Send + Sync + fmt::Debug {
 
     /// A small file, whole.
     async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError>;
+
+    /// The digest in a link, if the store can read it without waiting. `None` says nothing: call [`get`](Self::get).
+    fn link_at_hand(&self, _link: &StorePath) -> Option<Digest> {
+        None
+    }
 
     /// A file to read from. The stream gives the content of this moment, also when the file is replaced or removed meanwhile;
     /// where the store keeps nothing for its readers, the stream then ends with an error, never with other bytes or too few.

@@ -34,16 +34,21 @@ impl Cached {
 
     /// The content of a small file.
     pub(super) fn get(&self, root: &impl AsFd, name: &str, limit: usize) -> Option<Bytes> {
+        let buffer = &mut [0; SMALL][..SMALL.min(limit + 1)];
+        self.get_into(root, name, buffer)
+            .map(Bytes::copy_from_slice)
+    }
+
+    /// The content of a file that is shorter than the buffer. It lies in one page, of which the kernel gives all or nothing.
+    pub(super) fn get_into<'a>(
+        &self,
+        root: &impl AsFd,
+        name: &str,
+        buffer: &'a mut [u8],
+    ) -> Option<&'a [u8]> {
         let file = self.open(root, name)?;
-        let content = &mut [0; SMALL][..SMALL.min(limit + 1)];
-        let read = self.check_support(&file, read_at(&file, content, 0))?;
-        // Longer content is no small file. Content that fits lies in one page of the kernel's, which gives all of it or
-        // none.
-        let at_end = read < content.len();
-        if !at_end || read > limit {
-            return None;
-        }
-        Some(Bytes::copy_from_slice(&content[..read]))
+        let read = self.check_support(&file, read_at(&file, buffer, 0))?;
+        (read < buffer.len()).then_some(&buffer[..read])
     }
 
     /// Opens the name for reading; it may be a directory.

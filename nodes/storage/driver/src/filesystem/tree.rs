@@ -221,6 +221,11 @@ impl Tree {
         self.cached.get(&self.root, relative(path), limit)
     }
 
+    pub(super) fn link_cached(&self, link: &StorePath) -> Option<roadstead_oci::Digest> {
+        let buffer = &mut [0; layout::LINK_LIMIT];
+        layout::link_target(self.cached.get_into(&self.root, relative(link), buffer)?)
+    }
+
     /// Like [`open_file`](Self::open_file), if it needs no disk.
     pub(super) fn open_cached(&self, path: &StorePath) -> Option<(File, Metadata)> {
         let file = self.cached.open(&self.root, relative(path))?;
