@@ -101,7 +101,8 @@ impl EndedSessions {
     }
 
     pub async fn end(&self, granted: &Granted, session: SessionStamp) -> Result<(), StoreError> {
-        let directory = directory_of(granted)?;
+        let user = granted.user().unwrap_or_default();
+        let directory = directory(user, granted.token().unwrap_or_default())?;
         let record = Put::flag(directory.join(&name_of(session))?);
         self.write(record, &directory).await
     }
@@ -218,7 +219,7 @@ impl EndedSessions {
     }
 }
 
-/// With the content of the file. A damaged one counts as a login without groups, until the next login replaces it.
+/// The file `groups`, parsed and as bytes. A damaged one counts as a login without groups, until the next login.
 async fn login_groups(
     store: &dyn Driver,
     directory: &StorePath,
@@ -247,13 +248,6 @@ fn spellings(user: &str) -> Vec<String> {
 }
 
 /// Sessions of an access token have records of their own, so that its holder cannot end the owner's sessions.
-fn directory_of(granted: &Granted) -> Result<StorePath, StoreError> {
-    directory(
-        granted.user().unwrap_or_default(),
-        granted.token().unwrap_or_default(),
-    )
-}
-
 fn directory(user: &str, token: &str) -> Result<StorePath, StoreError> {
     let digest = Sha256::digest(format!("{user}\n{token}"));
     let first = digest.first_chunk().copied().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Notices that the files of the tokens are a restored copy, which may lack later revocations.
 //!
-//! A mark is a file, and a second one whose name has what no copy keeps of the first: its time of creation or its inode,
-//! in a bucket the time of its upload. Each revocation replaces the mark, so that tools which restore only changed files
-//! restore it, too.
+//! Copying a file changes its time of creation and its inode, or in a bucket its time of upload. So the registry writes a
+//! *mark*: an empty file, and a second file whose name records these properties of the first. If they differ later, the
+//! files were copied. Each revocation replaces the mark, so that tools which restore only changed files restore it, too.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::time::SystemTime;

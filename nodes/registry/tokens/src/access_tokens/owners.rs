@@ -2,7 +2,7 @@
 //!
 //! A new password keeps the tokens. They end for good if `roadstead htpasswd -D` has recorded a removal, or if the name was
 //! absent from the file and is back with another password hash. With the same hash it is the same user, so a file that
-//! was incomplete for a time ends nothing. Facts in the storage carry this over restarts and to other nodes:
+//! was incomplete for a time ends nothing. Empty files `<token id>.<fact>` carry this over restarts and to other nodes:
 //!
 //! - `password-<digest>`: the owner had this hash.
 //! - `absent`: a node saw the name disappear.
@@ -22,14 +22,14 @@ const PASSWORD: &str = "password-";
 const ABSENT: &str = "absent";
 const MISSING: &str = "missing";
 
-/// A shorter absence is a file that is being written. Less than the delay of a refused login, so that an absence which
-/// a client has seen counts.
+/// A user counts as removed after this absence from the file; a shorter one may be a file that is being written. It is less
+/// than the delay of a refused login, so a removal counts by the time that a client is told of it.
 pub(super) const ABSENT_AFTER: Duration = Duration::from_millis(500);
 
 /// The same in a file that is being built anew, user by user.
 const REBUILT_WITHIN: Duration = Duration::from_mins(5);
 
-/// A node that has the owner leaves another node's `absent` for this long: its own file may be the outdated one.
+/// A node whose file has the owner waits this long before it deletes another node's `absent`: its own file may be outdated.
 const FILES_AGREE_AFTER: Duration = Duration::from_mins(10);
 
 /// Remembered hashes of a token's owner at most. Some deployments hash all passwords anew at each release.
@@ -49,13 +49,13 @@ pub(super) enum Ownership {
 #[derive(Debug, Default)]
 pub(super) struct OwnerWatch {
     sightings: HashMap<AccessTokenId, OwnerSighting>,
-    /// `None` before the first list of tokens.
+    /// The number of users who own tokens. `None` before the first list of tokens.
     owners: Option<usize>,
 }
 
 #[derive(Debug, Default)]
 struct OwnerSighting {
-    /// The fact for the last hash of the owner.
+    /// `password-<digest>` for the owner's last seen password hash.
     password: Option<String>,
     /// The last version of the file with the owner.
     file: Option<UserAccounts>,
@@ -84,7 +84,7 @@ pub(super) fn local_owner(record: &AccessTokenRecord) -> Option<&str> {
     owner.filter(|owner| !owner.starts_with(OIDC_PREFIX))
 }
 
-/// As far as the file and the storage show.
+/// Whether the token's owner is absent or was removed, judged without what a running registry has seen.
 pub(super) fn is_orphaned(list: &TokenList, id: AccessTokenId, accounts: &UserAccounts) -> bool {
     OwnerWatch::default().observe(list, id, accounts) != Ownership::Holds
 }

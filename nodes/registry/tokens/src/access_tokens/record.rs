@@ -6,7 +6,7 @@ use roadstead_auth::access_token_verifier;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, StoredAccessToken, Timestamp};
 use serde::{Deserialize, Serialize};
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct TokenFileContent {
     name: String,
     /// Required, also as `null`: without an owner, nothing but its scope limits a token.
@@ -22,34 +22,20 @@ struct TokenFileContent {
     creator: String,
 }
 
-impl TokenFileContent {
-    fn of(id: AccessTokenId, record: &AccessTokenRecord) -> Self {
-        let token = record.token.clone();
-        Self {
-            name: token.name,
-            owner: token.owner,
-            groups: record.groups.clone(),
-            verifier: URL_SAFE_NO_PAD.encode(access_token_verifier(id.0, &token.hash)),
-            repositories: token.repositories,
-            actions: token.actions,
-            expires: token.expires,
-            created: record.created,
-            creator: token.creator,
-        }
-    }
-}
-
 pub(super) fn encode(id: AccessTokenId, record: &AccessTokenRecord) -> Vec<u8> {
-    serde_json::to_vec(&TokenFileContent::of(id, record)).unwrap_or_default()
-}
-
-/// Whether both records have the same file.
-pub(super) fn is_same(
-    id: AccessTokenId,
-    one: &AccessTokenRecord,
-    other: &AccessTokenRecord,
-) -> bool {
-    TokenFileContent::of(id, one) == TokenFileContent::of(id, other)
+    let token = record.token.clone();
+    let content = TokenFileContent {
+        name: token.name,
+        owner: token.owner,
+        groups: record.groups.clone(),
+        verifier: URL_SAFE_NO_PAD.encode(access_token_verifier(id.0, &token.hash)),
+        repositories: token.repositories,
+        actions: token.actions,
+        expires: token.expires,
+        created: record.created,
+        creator: token.creator,
+    };
+    serde_json::to_vec(&content).unwrap_or_default()
 }
 
 pub(super) fn decode(content: &[u8]) -> Option<AccessTokenRecord> {
