@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -59,6 +60,14 @@ impl ClaimGuard {
         Err(StoreError::Full(io::Error::other(refusal)))
     }
 
+    /// A server stays idle while only its jobs write their records, as replication does every few seconds.
+    fn is_held_for(&self, operation: Operation) -> bool {
+        if operation == Operation::Put && RequestBudget::current().is_none() {
+            return self.lease.is_valid();
+        }
+        self.lease.is_held()
+    }
+
     /// Reads the name, if the beats of an idle server have left it out.
     async fn has_own_name(&self) -> Result<bool, StoreError> {
         let Some(instance) = self.lease.overdue_name() else {
@@ -70,7 +79,7 @@ impl ClaimGuard {
                 if let Some(unread) = self.lease.0.unread_name.lock().as_mut() {
                     unread.since = begun;
                 }
-                Ok(self.lease.is_held())
+                Ok(self.lease.is_valid())
             }
             Err(ClaimError::Store(error)) => Err(error),
             _for_the_next_beat => Ok(false),
@@ -113,7 +122,7 @@ impl Interceptor for ClaimGuard {
         let is_void = call.operation == Operation::BeginEpoch && self.store.health().has_breaker();
         if is_void
             || !writes(call.operation)
-            || (self.lease.is_held() && self.has_own_name().await?)
+            || (self.is_held_for(call.operation) && self.has_own_name().await?)
         {
             return Ok(());
         }
@@ -121,6 +130,8 @@ impl Interceptor for ClaimGuard {
         if let Some(instance) = unclaimed {
             return self.admit_unclaimed(&instance, call.operation).await;
         }
+        // The next beat has to read the name.
+        self.lease.0.is_used.store(true, Ordering::Relaxed);
         self.lease.want();
         if self.is_confirmed().await {
             return Ok(());

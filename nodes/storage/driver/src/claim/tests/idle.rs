@@ -88,9 +88,10 @@ async fn a_leader_skips_routine_checks_only_while_it_is_idle() {
     let ((wakeup, guarded, _), checked) = (kept(&store(), "a").await, Instant::now());
     assert!(!wakeup.may_skip_check(checked), "there may be no quorum");
     wakeup.set_leading(Some(true));
+    guarded.put(put("a job's record")).await.unwrap();
     sleep(HELD_FOR).await;
     assert!(wakeup.may_skip_check(checked));
-    guarded.put(put("by a client")).await.unwrap();
+    guarded.ensure(put("a link")).await.unwrap();
     sleep(IDLE_BEAT).await;
     assert!(!wakeup.may_skip_check(checked));
 }
