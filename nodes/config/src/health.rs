@@ -18,7 +18,7 @@ const STATUS: u16 = 200;
 /// Settings under `health`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthSettings {
-    /// `storagedriver.enabled` (boolean): checks the storage. In a bucket, a listing of the server's claim counts as a
+    /// `storagedriver.enabled` (boolean): checks the storage. In a bucket, a poll of the server's claim counts as a
     /// check that passes. Default: false.
     pub storage_driver: Option<CheckSchedule>,
     pub files: Vec<FileCheck>,

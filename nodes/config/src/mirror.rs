@@ -184,6 +184,12 @@ impl MirrorSettings {
             None => (AnonymousPulls::All, Duration::ZERO),
             Some(_) => (AnonymousPulls::Public, FRESHNESS),
         };
+        let credentials = MirrorCredentials::read(reader, remote_url.as_ref());
+        let anonymous = reader.choice("anonymous", ANONYMOUS).unwrap_or(anonymous);
+        let freshness = reader.period_or("freshness", freshness);
+        let delay = reader.read_or("delay", delay, Duration::ZERO);
+        let ttl = reader.period_or("ttl", TTL);
+        let cache_write_timeout = reader.nonzero_duration_or("cachewritetimeout", CACHE_WRITE);
         let repositories = reader.list("repositories", scalar::text);
         if repositories.is_empty() && remote_url.is_some() && reader.node("repositories").is_some()
         {
@@ -198,17 +204,25 @@ impl MirrorSettings {
         let max_size = byte_limit(reader, "maxsize");
         suspect_bare_size(reader, "maxsize");
         let bandwidth = byte_limit(reader, "bandwidth");
+        let realms = reader.list("realms", host_name);
+        let (ca_cert, identity) = (reader.path("cacert"), identity(reader));
         Some(Self {
             prefix,
+            namespaces: Vec::new(),
+            remote_url: remote_url?,
+            credentials,
             repositories,
-            anonymous: reader.choice("anonymous", ANONYMOUS).unwrap_or(anonymous),
-            freshness: reader.period_or("freshness", freshness),
-            delay: reader.read_or("delay", delay, Duration::ZERO),
-            ttl: Some(reader.period_or("ttl", TTL)).filter(|ttl| !ttl.is_zero()),
-            cache_write_timeout: reader.nonzero_duration_or("cachewritetimeout", CACHE_WRITE),
+            anonymous,
+            freshness,
+            delay,
+            ttl: Some(ttl).filter(|ttl| !ttl.is_zero()),
+            cache_write_timeout,
             max_size: max_size.filter(|size| *size > 0),
             pinned,
-            ..Self::read_connection(reader, remote_url, bandwidth)?
+            bandwidth: bandwidth.filter(|rate| *rate > 0),
+            realms,
+            ca_cert,
+            identity,
         })
     }
 }
