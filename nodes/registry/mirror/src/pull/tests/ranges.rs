@@ -17,21 +17,25 @@ async fn held(mirror: &TestMirror) -> Box<dyn FileContent> {
     opened.unwrap().object
 }
 
-/// Whether the range arrives within ten seconds of the paused clock.
+async fn assert_reads(blob: &dyn FileContent, range: Range<usize>) {
+    let blob = blob.duplicate().unwrap();
+    let mut stream = blob.read(range.start as u64..range.end as u64);
+    assert!(read(&mut stream, usize::MAX).await.unwrap() == content(range.end)[range]);
+}
+
+/// Whether the range arrives within ten seconds of a paused clock, which does not wait for the record of a segment.
 async fn arrives(blob: &dyn FileContent, range: Range<usize>) -> bool {
-    let mut stream = blob
-        .duplicate()
-        .unwrap()
-        .read(range.start as u64..range.end as u64);
-    let read = tokio::time::timeout(MINUTE / 6, read(&mut stream, usize::MAX)).await;
-    read.map(|read| assert!(read.unwrap() == content(range.end)[range]))
+    tokio::time::timeout(MINUTE / 6, assert_reads(blob, range))
+        .await
         .is_ok()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn only_ranges_that_the_download_does_not_reach_soon_are_fetched() {
     let mirror = TestMirror::proxy().await;
     let blob = held(&mirror).await;
+    assert_reads(&*blob, 0..1_000_000).await;
+    tokio::time::pause();
     mirror.upstream.break_next_at(7_000_050);
     for range in [900_000..900_100, 7_000_000..7_000_100, 2_000_000..2_000_100] {
         assert!(arrives(&*blob, range).await);
@@ -47,17 +51,21 @@ async fn only_ranges_that_the_download_does_not_reach_soon_are_fetched() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn ranges_wait_for_the_download_if_the_upstream_fails_or_ignores_them() {
     for failure in [None, Some(PullError::RateLimited { retry_after: None })] {
         let mirror = TestMirror::proxy().await;
         let blob = held(&mirror).await;
         mirror.upstream.ignore_ranges();
         mirror.upstream.fail(failure);
-        assert!(!arrives(&*blob, SIZE - 100..SIZE).await);
-        let release = async { mirror.upstream.hold_blobs_at(usize::MAX) };
-        assert!(tokio::join!(arrives(&*blob, SIZE - 100..SIZE), release).0);
+        tokio::time::pause();
+        for _ in 0..2 {
+            assert!(!arrives(&*blob, SIZE - 100..SIZE).await);
+        }
         assert_eq!(mirror.upstream.requests().len(), 1);
+        tokio::time::resume();
+        let release = async { mirror.upstream.hold_blobs_at(usize::MAX) };
+        tokio::join!(assert_reads(&*blob, SIZE - 100..SIZE), release);
     }
 }
 
