@@ -77,14 +77,16 @@ fn a_collection_without_any_fence_is_refused_with_cause_and_remedy() {
         let command = registry::command().args(["garbage-collect", "--now"]);
         command.arg(&config).deadline(super::SOON)
     };
-    let said = collect().fails().printed();
-    for words in [
-        "bucket's policy",
-        "late signature in a header",
-        "stop the registry",
-    ] {
-        assert!(said.contains(words), "{said}");
-    }
+    let online = collect().fails().printed();
     single.stop();
+    for said in [online, collect().fails().printed()] {
+        for words in [
+            "late signature in a header",
+            "allow presigned PUT and DELETE",
+        ] {
+            assert!(said.contains(words), "{said}");
+        }
+    }
+    proxy.set(ProxyFault::None);
     collect().ok();
 }

@@ -52,7 +52,10 @@ impl MockBucket {
         let server = MockServer::start(move |request| {
             let delay = served.lock().options.delay;
             std::thread::sleep(delay);
-            let response = served.lock().respond(request).keep_alive();
+            let mut response = served.lock().respond(request);
+            if request.header("connection") != Some("close") {
+                response = response.keep_alive();
+            }
             let response = response.header("Date", fmt_http_date(now()));
             response.header("x-amz-request-id", "1")
         });

@@ -184,7 +184,7 @@ pub fn unfit(reason: &str, mut failure: Option<Failure>) -> StoreError {
         return transient.into_error();
     }
     let what = format!(
-        "the store {reason}: garbage collection cannot run while the registry takes pushes; stop the registry to collect"
+        "the store {reason}: garbage collection cannot run while the registry takes pushes"
     );
     let source = match failure {
         Some(failure) => io::Error::other(failure.into_error()),

@@ -175,6 +175,9 @@ async fn remove_keys(
                     }
                     keys.push((key, attempts));
                 }
+                Err(failure) if failure.cause == FailureCause::Unsigned => {
+                    return Err(explain(store, failure).await);
+                }
                 Err(failure) => return Err(failure.writing()),
             }
         }
@@ -207,7 +210,7 @@ pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError
         Ok(()) => &[Some("too late"), None],
         // A full bucket can show only on removals that signatures expire.
         Err(failure) if failure.cause == FailureCause::Full => &[None],
-        Err(failure) => return Err(explain(store, "PUT", failure).await),
+        Err(failure) => return Err(explain(store, failure).await),
     };
     // From now on a collection may run, beside which no link may be written without an expiry.
     require(store);
@@ -220,15 +223,19 @@ pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError
     let delete = || signed(None, Duration::ZERO);
     match send_for_proof(store, key, Failure::is_transient, delete).await {
         Ok(()) => Ok(()),
-        Err(failure) => Err(explain(store, "DELETE", failure).await),
+        Err(failure) => Err(explain(store, failure).await),
     }
 }
 
-/// Says why neither form of signature fences a request.
-async fn explain(store: &S3Service, method: &str, failure: Failure) -> StoreError {
-    let mut reason = format!("refuses a presigned {method} (allow that in the bucket's policy)");
-    if matches!(Box::pin(headers_expire(store)).await, Ok(false)) {
-        reason += ", and does not refuse a late signature in a header for its age, so nothing can stop a late write";
+/// Says why neither form of signature fences a request. A transient failure does not show that.
+async fn explain(store: &S3Service, failure: Failure) -> StoreError {
+    if failure.is_transient() {
+        return failure.into_error();
     }
-    unfit(&reason, Some(failure))
+    let mut what = "the store refuses requests that are signed in their URL".to_owned();
+    if matches!(Box::pin(headers_expire(store)).await, Ok(false)) {
+        what += ", and does not refuse a late signature in a header for its age, so nothing can stop a late removal";
+    }
+    what += "; to collect garbage, allow presigned PUT and DELETE requests in the bucket's policy";
+    StoreError::other(what, failure.into_error())
 }
