@@ -157,7 +157,10 @@ impl Embedded {
 
 /// Whether the log could not be opened, on a disk that is nearly full.
 fn lacks_room(error: &anyhow::Error, directory: &str) -> bool {
-    DiskSpace::of(directory.as_ref()).is_some_and(|it| it.is_low())
+    // The disk may have had no room for the directory either.
+    let path = std::path::absolute(directory).unwrap_or_default();
+    let space = path.ancestors().find_map(DiskSpace::of);
+    space.is_some_and(|it| it.is_low())
         && matches!(
             error.downcast_ref(),
             Some(
