@@ -24,7 +24,7 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.ref_type == 'tag' && 300 || 60 }}
+    timeout-minutes: ${{ github.ref_type == 'tag' && 360 || 60 }}
     permissions:
       contents: read
     container:
@@ -57,6 +57,7 @@ jobs:
         run: |
           # The image gets this machine's C library and busybox.
           apt-get update && apt-get upgrade --yes
+          rustup component add llvm-tools
           rustup target add aarch64-unknown-linux-gnu
           tests/setup --release
           deploy/release --image "$HOST/${GITHUB_REPOSITORY,,}"
