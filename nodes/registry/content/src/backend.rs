@@ -44,7 +44,7 @@ pub struct Backend {
     pub reads: SharedReads,
     pub metadata: Arc<dyn Metadata>,
     pub cache: Cache,
-    /// Bytes of blobs on this node. It proves no existence.
+    /// This node's disk cache of blobs. An entry does not prove that the store still has the blob.
     pub disk: DiskCache,
     pub journal: Arc<Journal>,
     pub listeners: Arc<ChangeListeners>,
@@ -73,7 +73,7 @@ pub struct Backend {
     /// Makes the URLs to which clients are sent for blobs.
     pub redirects: Redirects,
     pub problems: Arc<Problems>,
-    /// Set by operators at the debug address.
+    /// The read-only mode that operators switch on and off at the debug address.
     refuses_writes: Arc<AtomicBool>,
 }
 
@@ -97,7 +97,7 @@ impl Backend {
         cache: Cache,
     ) -> Result<Self, Unavailable> {
         let backend = Self::build(store, metadata, config, cache, true).await?;
-        // Until the cluster decides: other nodes may have only that one.
+        // Signs with `http.previoussecret` until the cluster switches: other nodes may not have the new secret yet.
         backend.keys.sign_with_previous(true);
         Ok(backend.with_lease(Lease::pending()))
     }

@@ -43,7 +43,7 @@ struct BlocklistState {
     listed: BlockedDigests,
     /// The manifests in each blocked digest whose bytes were read.
     platforms: HashMap<Digest, Vec<Digest>>,
-    /// The listed digests and all manifests below them, each with the listed one.
+    /// Maps each listed digest, and each manifest below it, to the entry of the list that blocks it.
     all: HashMap<Digest, Digest>,
     /// The digests of blocked bytes in the other algorithm, each with the blocked digest.
     aliases: HashMap<Digest, Digest>,
@@ -228,7 +228,7 @@ impl Blocklist {
     }
 }
 
-/// `None` for a damaged file, whose bytes are other content.
+/// The digest of stored content in the other algorithm. `None` for a damaged file, whose bytes are other content.
 async fn alias_of(store: &dyn Driver, digest: &Digest) -> Result<Option<Digest>, RegistryError> {
     let opened = store.open(&layout::blob_data(digest)).await?;
     let [mut short, mut long] = Algorithm::ALL.map(Hasher::new);
@@ -242,7 +242,7 @@ async fn alias_of(store: &dyn Driver, digest: &Digest) -> Result<Option<Digest>,
     Ok(digests.into_iter().find(|it| is_sound && it != digest))
 }
 
-/// The span of the request gives the line its user and address.
+/// Fails for blocked content, and writes an audit line. The request's span adds the user and the client's address.
 fn refuse(repository: &Name, blocked: Option<BlockedContent>) -> Result<(), RegistryError> {
     let Some(blocked) = blocked else {
         return Ok(());

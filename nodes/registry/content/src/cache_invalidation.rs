@@ -32,7 +32,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed request to the metadata service.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Cheap to clone.
+/// Announces this node's deletions, and applies those of other nodes to its cache. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct CacheInvalidation(Arc<InvalidationState>);
 
@@ -193,7 +193,7 @@ impl CacheInvalidation {
         }
     }
 
-    /// Acknowledges pending deletions, if any waits for this node. Before that, requests in flight end that write to
+    /// Acknowledges pending deletions, if any waits for this node. First waits for the requests in flight that write to
     /// the objects: another node may have served their clients in between, and the clients may have deleted what they
     /// pushed there.
     async fn acknowledge(&self, epoch: u64) -> Result<(), Unavailable> {

@@ -90,7 +90,7 @@ async fn page(
                 directories_read += walk.read((key, directory), ahead).await?;
             }
         }
-        // For example, if the client may see few repositories of many.
+        // A long walk needs a slot. Even a short page can take long, if the client sees only a few of many repositories.
         if directories_read > PAGE {
             slot.acquire().await?;
         }
@@ -144,7 +144,7 @@ impl RepositoryNames {
 
 /// The repositories that a client may see.
 pub trait RepositoryFilter: Send + Sync {
-    /// A page asks once for each repository, in the order of their names.
+    /// Whether to list this repository. A page calls it once for each repository, in the order of their names.
     fn has(&self, name: &Name) -> bool;
 
     /// Whether a repository whose name begins like this may pass.
@@ -168,7 +168,7 @@ struct CatalogWalk<'a> {
     store: &'a dyn Driver,
     last: &'a str,
     shown: &'a dyn RepositoryFilter,
-    /// No step finds a name before its key.
+    /// The pending steps. Each key is a lower bound for the names that its step can find.
     steps: BTreeMap<String, Step>,
 }
 
@@ -186,7 +186,7 @@ enum Step {
 impl CatalogWalk<'_> {
     /// Whether the page may have names with this prefix.
     fn enters(&self, prefix: &str) -> bool {
-        // No name sorts after `~`, by which a page skips a namespace.
+        // `~` sorts after each character of a name, so a `last` of `<prefix>~` skips the whole namespace.
         format!("{prefix}~").as_str() > self.last && self.shown.may_have(prefix)
     }
 

@@ -24,7 +24,7 @@ pub enum Cause {
     Restore,
     /// A mirror's tags follow its upstream, also immutable ones. References are fetched when a client asks for them.
     Mirror,
-    /// Replication has decided about the version that it read, also of an immutable tag.
+    /// Replication copies a peer's push. It has already decided to replace the version that it read, even if immutable.
     Replica,
     Repair,
     Deletion,
@@ -32,7 +32,7 @@ pub enum Cause {
     PeerDeletion,
     Retention,
     Eviction,
-    /// A link differs from the journal. No writer has this cause.
+    /// Another program changed the link, which thus differs from the journal. Only readers of the journal use this cause.
     Outside,
 }
 
@@ -66,7 +66,7 @@ impl Cause {
 pub struct Origin {
     pub cause: Cause,
     pub actor: Box<Actor>,
-    /// Checked if this node was paused: the client may have pushed to another node.
+    /// After a pause, this node checks that this client is still connected: it may have pushed to another node.
     pub client: Option<SocketAddr>,
     /// The change gets neither a webhook nor an audit line.
     pub is_quiet: bool,
@@ -105,7 +105,7 @@ pub struct TagUpdate<'a> {
     pub pushed: Option<(&'a Manifest, &'a [u8])>,
     /// The tags that can be restored afterwards.
     pub undo: &'a [RemovedTag],
-    /// The manifest whose tags are removed, or [`any_tags`](crate::Tags::any_tags).
+    /// The removal to announce to other nodes: of the manifest that loses tags, or [`any_tags`](crate::Tags::any_tags).
     pub announced: Option<Digest>,
 }
 
@@ -129,11 +129,11 @@ pub struct LinkChange {
     pub old: Option<Digest>,
     /// `None` for a removal.
     pub new: Option<Digest>,
-    /// A write that failed may still take effect: caches and listeners hear of it, but webhooks and the audit log do not.
+    /// False after a failed write. It may still take effect, so caches and listeners get it, but not webhooks or audit log.
     pub is_confirmed: bool,
     /// Retention's reason for a removal.
     pub reason: Option<String>,
-    /// The repository had all layers of the deleted manifest.
+    /// The repository had all layers of the pushed or deleted manifest, so a restoration may link them again.
     pub is_complete: bool,
 }
 

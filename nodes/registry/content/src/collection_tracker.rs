@@ -45,11 +45,11 @@ pub struct CollectionView {
     pub stamp: CollectionStamp,
     /// Objects that are condemned or being removed.
     pub condemned: HashSet<GcObject>,
-    /// The wait of the run.
+    /// How long the running collection waits before it removes the condemned objects.
     pub wait: Duration,
     /// Epochs of the nodes that have yet to acknowledge the condemned objects.
     awaited: BTreeSet<u64>,
-    /// The epoch of the node that leads.
+    /// The lease epoch of the node that leads the collection.
     pub holder: Option<u64>,
 }
 
@@ -93,7 +93,7 @@ struct CollectionTrackerState {
     /// Held during an update.
     updating: tokio::sync::Mutex<()>,
     stamps: watch::Sender<CollectionStamp>,
-    /// The cluster, whose epochs must not be taken for those of an earlier cluster over the same store.
+    /// Part of the cluster's id, which tells its epochs from those of an earlier cluster over the same store.
     group: OnceLock<u32>,
 }
 
@@ -116,8 +116,8 @@ impl CollectionTracker {
         self.begin(SINGLE_NODE_EPOCH).await
     }
 
-    /// The last leader leads again while it holds its lease: the metadata service requires it. Otherwise any node may
-    /// finish an open run, and the node with the oldest lease begins a new one.
+    /// Whether this epoch's node may lead. The metadata service requires the last leader while its lease lasts. Otherwise
+    /// any node may finish an open run, and the node with the oldest lease begins a new one.
     pub async fn may_lead(&self, epoch: u64) -> Result<bool, Unavailable> {
         if epoch == SINGLE_NODE_EPOCH {
             return Ok(true);
@@ -213,7 +213,7 @@ impl CollectionTracker {
             self.0.cache.clear();
         } else {
             for key in objects.into_iter().filter_map(cache_key) {
-                // Removes concurrent fills, too.
+                // Also keeps concurrent reads from putting the entry back into the cache.
                 self.0.cache.begin_removal(&key).await.end().await;
             }
         }
@@ -308,7 +308,7 @@ impl CollectionTracker {
         if *acknowledged == Some((epoch, version)) {
             return Ok(0);
         }
-        // An update clears the cache after it has published the view.
+        // Waits for a running update, which clears the cache only after it has published the view.
         drop(self.0.updating.lock().await);
         let mut vetoes = self.0.in_flight.objects(|object| view.is_condemned(object));
         vetoes.extend(pushes(Arc::clone(&view)).await);

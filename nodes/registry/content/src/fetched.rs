@@ -29,7 +29,7 @@ pub async fn link_manifest(
             let record = FetchRecord::Manifest(digest.clone());
             record_fetched(&*backend.store, name, vec![record.clone()], None).await?;
             records.push(record);
-            // Another node's link would be newer than its records.
+            // Keeps a link that another node has just written: a rewritten one is newer than its records, and looks pushed.
             Existing::Keep
         };
         let put = link_to(link, digest);

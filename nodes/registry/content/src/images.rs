@@ -24,7 +24,7 @@ use crate::referrers::SubjectIndex;
 /// Manifests that are read at a time.
 const AT_ONCE: usize = 16;
 
-/// A server reads other repositories no longer than this for a page.
+/// The timeout in which a server reads the other repositories for one page of the web UI.
 const OTHERS_WITHIN: Duration = Duration::from_secs(10);
 
 type StoreHolds = HashMap<ManifestKey, Hold>;
@@ -47,7 +47,7 @@ pub struct ImageReader {
 pub struct RepositoryImages {
     pub inventory: Inventory,
     pub view: RepositoryView,
-    /// Of the view's revisions, after [`ImageReader::decide`].
+    /// Why each of `view.revisions` is kept, in the same order. Filled by [`ImageReader::decide`].
     pub holds: Vec<Hold>,
     /// A tag or a manifest cannot be read, or leads nowhere: it could refer to any manifest.
     pub is_damaged: bool,
@@ -188,7 +188,7 @@ impl ImageReader {
         self.load(inventory, &unread).await?;
         let views = slice::from_mut(view);
         inventory.read_manifests(store, views).await?;
-        // A mirror lacks many manifests, and keeps all others anyway.
+        // Skips mirrors: missing manifests are normal there, and a collection keeps all that a mirror has.
         if !views[0].is_mirror {
             match inventory.add_implied(store, views).await {
                 Ok(dangling) => images.is_damaged |= !dangling.is_empty(),
@@ -232,7 +232,7 @@ impl RepositoryImages {
         self.holds = holds(views, &self.inventory, &MarkRules::PLAIN).concat();
     }
 
-    /// The subjects that the repository lacks, except those of referrers that are known to have a hold by a tag.
+    /// The subjects that the repository's referrers name and that it lacks. Skips referrers that a tag is known to keep.
     pub fn absent_subjects(&self) -> Vec<DigestId> {
         let (linked, all) = (self.view.linked(), self.view.revisions.iter().enumerate());
         let untagged = all.filter(|(at, _)| self.holds.get(*at) != Some(&Hold::Tagged));

@@ -38,14 +38,14 @@ const AT_ONCE: usize = 16;
 #[debug("Journal")]
 pub struct Journal {
     store: Arc<dyn Driver>,
-    /// The leader of replication needs the batches, and compacts them afterwards.
+    /// Whether this site replicates. Then the leader of replication reads the batches, and compacts them afterwards.
     replicates: bool,
-    /// No bound drops a state that has ended within this time.
+    /// `history.undo`: an entry that was superseded within this time stays, whatever the limits of the history.
     undo: Duration,
     refuses_writes: Arc<AtomicBool>,
     queue: writer::Queue,
     pub activity: Activity,
-    /// The batches of the last readings. They never change.
+    /// A cache of the batches that were read, by file name. A batch never changes.
     known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
 }
 

@@ -42,7 +42,7 @@ struct SigningKey {
     tokens: SessionTokens,
     /// On the monotonic clock: every node knows the key from then on.
     signs_from: Duration,
-    /// On the monotonic clock.
+    /// When the key expires, on the monotonic clock.
     good_until: Option<Duration>,
 }
 
@@ -84,7 +84,7 @@ impl SigningKeys {
 
     /// Keys from the secret of the metadata service, which creates one if it has none, and from the secrets that it replaced.
     pub async fn adopt(metadata: &dyn Metadata) -> Result<Self, Unavailable> {
-        // A proposal would cost each start a sync.
+        // Reads first: proposing a secret would cost a sync of the metadata log at each start.
         let known = metadata.secrets().await?;
         if let Some(oldest) = known.all.first() {
             let keys = Self::new(&oldest.bytes);
@@ -164,7 +164,7 @@ impl SigningKeys {
         verified.into_iter().next()
     }
 
-    /// The newest key that every node knows. Before that, the oldest: all nodes had it first.
+    /// The key that signs: the second secret if chosen, else the newest that all nodes know, else the oldest, which all had.
     fn signing(&self) -> SessionTokens {
         let second = self.second.as_ref();
         if let Some(second) = second.filter(|it| it.signs.load(Ordering::Relaxed)) {

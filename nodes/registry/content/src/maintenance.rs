@@ -25,11 +25,11 @@ const SEARCHED: usize = 1000;
 /// Age at which staged bytes without a record are removed: their writer may return before.
 const ORPHANED_AFTER: Duration = Duration::from_hours(24);
 
-/// Metrics are scraped less often than this.
+/// The interval at which free space and open uploads are measured. Metrics are scraped less often.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
 /// A storage that was full is tried again after this time, unless its free space shows a change sooner. Until then,
-/// Status shows that a single large blob did not fit.
+/// the status page reports a full storage, even if only a single large blob did not fit.
 const TRY_FULL_AFTER: Duration = Duration::from_mins(1);
 const TRIAL_BYTES: usize = 1 << 20;
 
@@ -70,7 +70,7 @@ impl Maintenance {
                 break;
             };
             after = Some(last.clone());
-            // Checked first: a commit with all staging keys would be large.
+            // Finds the orphans by a read first: a command with all staging keys would be a large entry in the log.
             let orphans = self.backend.metadata.unheld(staging_keys).await?;
             if orphans.is_empty() {
                 continue;
@@ -88,7 +88,7 @@ impl Maintenance {
     /// Ends uploads without progress for `idle_for`, and removes their bytes. Returns their number.
     pub async fn purge_uploads(&self, idle_for: Duration) -> Result<usize, RegistryError> {
         let idle_since = self.backend.metadata.now_for_ages().await?.minus(idle_for);
-        // First, since it needs no free space. Its failure does not keep the other uploads.
+        // The CNCF registry's uploads go first, since that needs no free space. A failure does not stop the other purges.
         let of_reference = Box::pin(self.purge_reference_uploads(idle_since.into())).await;
         let ended = match self
             .backend
@@ -133,7 +133,7 @@ impl Maintenance {
         let store = &*self.backend.store;
         let before = unfinished_bytes(store).await.unwrap_or_default();
         self.purge_uploads(idle_for).await?;
-        // A bucket tells when a transfer began, not whether it goes on.
+        // Not in a bucket, which shows only when a transfer began, not whether it is still running.
         if !self.backend.is_on_bucket() {
             let now = self.backend.metadata.now_for_ages().await?;
             self.reclaim(now.minus(idle_for)).await?;
@@ -178,7 +178,7 @@ impl Maintenance {
         }
     }
 
-    /// Ends the problem of a full storage without a push. The bytes belong to no session, so a purge finds any that stay.
+    /// Clears the problem "full" if a trial write succeeds. Its bytes belong to no session, so a purge removes leftovers.
     async fn try_upload(&self) {
         let (store, bytes) = (&self.backend.store, vec![1; TRIAL_BYTES].into());
         if let Ok(staged) = store.stage_whole("trial", vec![bytes]).await {

@@ -66,7 +66,7 @@ impl ManifestContent {
         }
     }
 
-    /// Whether these are the bytes of the digest. The cache has checked its own.
+    /// Whether the bytes match the digest. Cached ones are not hashed again: the cache has verified them.
     pub fn matches(&self, digest: &Digest) -> bool {
         self.is_cached() || Digest::of(digest.algorithm(), &self.bytes) == *digest
     }

@@ -52,9 +52,9 @@ impl PushRefusal {
 
 #[derive(Debug, Default)]
 pub struct Problems {
-    /// Until the trial at the start passes: a small push does not need each operation.
+    /// Set until the test of the storage at the start passes. A push does not clear it: a small one skips some operations.
     pub of_trial: Mutex<Option<PushRefusal>>,
-    /// Until a new blob or a manifest is stored. Records, links and removals also succeed on a full disk.
+    /// The last refused write. Only a new blob or manifest clears it: records, links and removals succeed on a full disk.
     of_write: Mutex<Option<(PushRefusal, Instant)>>,
     /// The last refusal of each [kind](record_kind) of Roadstead's own records, until one of that kind is written.
     of_records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,

@@ -29,26 +29,26 @@ use crate::mirror_scope::hold_periods;
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
 const SAVE_INTERVAL: Duration = Duration::from_mins(5);
 
-/// Without pulls, a save shows that they are still being recorded.
+/// The interval of saves without pulls. They show readers that pulls are still being recorded.
 const IDLE_INTERVAL: Duration = Duration::from_hours(24);
 
-/// A save rewrites all times: so the pause after it is a second, and another one for so many manifests.
+/// A save rewrites all pull times, so the pause after it is one second, plus one for every this many manifests.
 const MANIFESTS_A_SECOND: usize = 2000;
 
 /// The web UI shows the pulls of other nodes this much later.
 const RELOAD_AFTER: Duration = Duration::from_secs(10);
 
-/// A node of a cluster or of a replicating site saves the first pull of a manifest after this time early.
+/// In a cluster or a replicating site, a pull is saved early if the manifest's last saved pull is older than this.
 const NEWS_AFTER: Duration = Duration::from_hours(1);
 
-/// A store that hangs must not delay the end of the process. A mirror waits longer, since it saves no pull early.
+/// The timeout of the last save, so that a hung store delays no shutdown. A mirror has none: it saves no pull early.
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(2);
 
-/// A hundred manifests get most pulls.
+/// The size of each thread's cache of keys: about a hundred manifests get most pulls.
 const HOT: NonZeroUsize = NonZeroUsize::new(128).expect("above zero");
 
 thread_local! {
-    /// A key is a SHA-256, which takes a sixth of a pull on a processor without instructions for it.
+    /// Caches keys: each is a SHA-256, which takes a sixth of a pull's time on a processor without SHA instructions.
     static KEYS: RefCell<LruCache<(Name, Digest), ManifestKey>> = RefCell::new(LruCache::new(HOT));
 }
 
@@ -60,7 +60,7 @@ pub struct PullRecorder {
     clock: Clock,
     rules: Option<RetentionRules>,
     in_use: Duration,
-    /// `in_use`, unless the settings seem mistyped: a save moves the ends of earlier pulls to it.
+    /// `in_use`, unless the settings seem mistyped. A save recomputes from it how long earlier pulls keep their manifests.
     period: Option<Duration>,
     ignored: Vec<String>,
     /// Other nodes or sites read the pulls.
@@ -81,7 +81,7 @@ pub struct PullRecorder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct RecentPull {
     at: Instant,
-    /// By digest.
+    /// Whether a pull was by digest, which keeps the manifest even without a tag.
     pins: bool,
 }
 
@@ -200,7 +200,7 @@ impl PullRecorder {
         let _saving = self.saving.lock().await;
         let recent = self.unsaved.lock().clone();
         let at_peers = self.at_peers.lock().clone();
-        // Before the time is read, so that a pause makes no pull older.
+        // Taken before the clock is read, so that a pause of the process between the two makes no pull look older.
         let taken = Instant::now();
         let store = &*self.store;
         let (now, mut times) = match self.format {
@@ -227,7 +227,7 @@ impl PullRecorder {
         let marks = marked.iter().map(|key| (*key, mark));
         times.add(pulls.chain(marks).chain(at_peers.clone()));
         match times.save(store, now).await {
-            // Eviction goes by the times in memory, and the next save has them all.
+            // A mirror ignores a full store: eviction uses the times in memory, and the next save writes them all.
             Err(error) if error.is_full() && matches!(self.format, PullFormat::Mirror) => {}
             saved => saved?,
         }
@@ -342,7 +342,7 @@ impl PullRecorder {
         Duration::from_secs(1 + (manifests / MANIFESTS_A_SECOND) as u64)
     }
 
-    /// A pull that may change a decision is saved at once: the first one after half of a period.
+    /// Whether to save now. A pull that may affect retention is saved at once: the first after half of a retention period.
     fn is_due(&self, since_last: Duration) -> bool {
         let saved = self.saved();
         let unsaved = self.unsaved.lock();
@@ -351,7 +351,7 @@ impl PullRecorder {
             return true;
         }
         let now = Timestamp::from((self.clock)());
-        // The web UI of the other nodes would show no pull, or an old pull; and peers would not keep the image.
+        // Until such a pull is saved, other nodes' web UI shows no pull or an old one, and peers do not keep the image.
         let is_news = |(key, pull): (&ManifestKey, &RecentPull)| {
             let (known, old) = (saved.find(*key), Some(now.minus(NEWS_AFTER)));
             known.pulled < old || (pull.pins && known.pinned_until < old)

@@ -16,10 +16,10 @@ use crate::error::RegistryError;
 /// budget has no room.
 const BATCH: usize = 512 * 1024;
 
-/// The least memory of a piece in the first batch: however short it is, it keeps a buffer of the HTTP library.
+/// The least memory counted for a piece of the first batch: even a short one keeps a buffer of the HTTP library alive.
 const PIECE: usize = SMALL_BUFFER / 2;
 
-/// The batch of an observed body that arrives fast. Hashing, writing, receiving and sending wait for each other once in a batch.
+/// The batch size for a fast body with a `ChunkObserver`: hashing, writing, receiving and sending synchronize once a batch.
 const OBSERVED_BATCH: usize = 4 * BATCH;
 
 /// An observed batch ends after this time, also if it is not full.
@@ -161,7 +161,7 @@ struct BodyBatch {
     end: Option<Result<(), BodyError>>,
     /// The client is slow and memory is short: the transfer frees all of its memory before it waits for more.
     is_paused: bool,
-    /// For the pieces of the first batch.
+    /// The share of the memory budget for the pieces of the first batch.
     memory: Option<Reservation>,
 }
 
@@ -220,7 +220,7 @@ impl BatchCopier {
         }
     }
 
-    /// `before` is the length of the last batch: a client gets large ones after it has filled a small one.
+    /// Receives the next batch. `before` is the last one's length: a client gets large ones after it has filled a small one.
     async fn next(&mut self, body: &mut Body, before: usize) -> BodyBatch {
         let is_fast = self.is_observed && before >= BATCH;
         let size = if is_fast && self.memory.resize_if_spare(2 * OBSERVED_BATCH) {
@@ -270,11 +270,11 @@ impl BatchCopier {
         batch
     }
 
-    /// The store may keep the bytes: then their memory cannot be reused.
+    /// Keeps a written batch's buffer for reuse, unless the store still holds its bytes.
     fn take_back(&mut self, batch: BodyBatch) {
         let only = batch.pieces.into_iter().next();
         let buffer = only.and_then(|piece| piece.try_into_mut().ok());
-        // The first batch was not copied.
+        // Skips small buffers, such as those of the first batch, which was not copied.
         self.spare = buffer
             .filter(|buffer| buffer.capacity() >= BATCH)
             .map(|mut buffer| {

@@ -117,7 +117,7 @@ impl Tags {
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
                 editor.remove(vec![(change.clone(), seen)]).await?;
-                // Also if the tag has moved: that push counts as the later request.
+                // Reports the deletion even if a push has moved the tag meanwhile: that push counts as the later request.
                 editor.changes = vec![change];
                 Ok(())
             })
@@ -143,7 +143,7 @@ impl Tags {
         Ok(seen.map(|seen| (seen, digest)))
     }
 
-    /// Fails if the repository never had a manifest.
+    /// Fails if the repository has no `_manifests` directory: it never had a manifest, or was deleted.
     pub(crate) async fn check_repository(&self, name: &Name) -> Result<(), RegistryError> {
         if self.backend.exists(&layout::manifests(name)).await? {
             Ok(())

@@ -322,7 +322,7 @@ impl Uploads {
             let on_record_by = origin.opened.plus(EMPTY_SESSION_LIFETIME / 2);
             let now = self.backend.metadata.now().await?;
             let left = Duration::from_millis(on_record_by.0.saturating_sub(now.0));
-            // The token may be from before the log's time was set back.
+            // Caps the wait: the session's id has a future time if the metadata log's time was set back since.
             let wait = left.min(EMPTY_SESSION_LIFETIME / 2);
             if let Ok(stored) = tokio::time::timeout(wait, &mut storing).await {
                 return stored;

@@ -20,7 +20,7 @@ pub struct CollectOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Display, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CollectEvent {
-    /// The heading of a repository's manifests, which then have no reason.
+    /// A heading with a repository's name. The manifests below it are printed without a reason.
     Repository(String),
     #[display("{_0}: marking manifest {_1} ")]
     NeededManifest(String, Digest),

@@ -1,4 +1,4 @@
-//! Digests as small numbers, so that a mark needs some 40 bytes for each blob.
+//! Digests as small numbers, so that the mark phase of a garbage collection needs only some 40 bytes for each blob.
 
 use hashbrown::HashTable;
 use roadstead_oci::{Algorithm, Digest};
@@ -86,7 +86,7 @@ impl<const N: usize> HashPool<N> {
     }
 }
 
-/// The hash of a hash: its first bytes.
+/// The key for the hash table: the first eight bytes of the digest, which is a hash already.
 fn first_bytes<const N: usize>(hash: &[u8; N]) -> u64 {
     hash.first_chunk()
         .map_or(0, |bytes| u64::from_le_bytes(*bytes))

@@ -43,7 +43,7 @@ impl FetchRecord {
         match self {
             Self::Manifest(digest) => format!("manifest-{}", digest.hex()),
             Self::Layer(digest) => format!("layer-{}", digest.hex()),
-            // Both together may be too long for a file's name.
+            // Hashed, since the tag and the digest together may be too long for a file's name.
             Self::Tag(tag, digest) => {
                 let both = Digest::of(Algorithm::Sha256, format!("{tag}@{digest}").as_bytes());
                 format!("tag-{}", both.hex())
@@ -177,7 +177,7 @@ async fn covers(
     let Some(linked) = linked.filter(|linked| *linked > written) else {
         return Ok(true);
     };
-    // The link may lie on a disk with another clock.
+    // The link looks newer than the record, but may lie on a disk with another clock: so the record's content decides.
     Ok(
         match recorded_time(store, repository, id).await?.as_deref() {
             Some("") => linked <= written.plus(LINKED_WITHIN),
@@ -208,7 +208,7 @@ async fn written(
     Ok(modified.map(Timestamp::from))
 }
 
-/// No component of a repository's name begins with an underscore.
+/// The directory of a repository's records. No nested repository collides with it: no name's component begins with `_`.
 fn directory_of(repository: &Name) -> Result<StorePath, StoreError> {
     Ok(own::MIRROR_FETCHED.join(&format!("{repository}/_records"))?)
 }

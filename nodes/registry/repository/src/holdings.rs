@@ -17,7 +17,7 @@ use crate::refusal::CollectError;
 use crate::view::RepositoryView;
 use crate::walk::{self, repository_name, revision_link, side_by_side};
 
-/// All that a repository below a mirror holds.
+/// The content of one repository of a mirror, and which of it has a `FetchRecord`.
 #[derive(Debug)]
 pub struct MirrorHoldings {
     pub content: CachedRepository,
@@ -26,7 +26,7 @@ pub struct MirrorHoldings {
     /// Tags without a record, with their manifests. `None` for an invalid name.
     other_tags: Vec<(Option<Tag>, DigestId)>,
     damaged: HashSet<DigestId>,
-    /// Records without content.
+    /// The fetch records whose manifest, layer or tag is gone.
     records: FetchRecords,
 }
 
@@ -109,7 +109,7 @@ impl MirrorHoldings {
         let tagged = self.other_tags.iter().map(|(_, id)| *id);
         let others = names.iter().copied().filter(|id| !self.is_fetched(*id));
         let stays = self.below(others.chain(tagged.filter(|id| names.contains(id))));
-        // Such a manifest may name any layer.
+        // A damaged manifest that the mirror has not fetched may name any layer, so all layers stay.
         let has_damaged = self.damaged.iter().any(|id| !self.is_fetched(*id));
         let children = manifests.iter().flat_map(|it| &it.children);
         let children: HashSet<DigestId> = children.copied().collect();
@@ -176,7 +176,7 @@ impl Inventory {
         Ok(())
     }
 
-    /// Returns the other records.
+    /// Marks the view's fetched manifests, and returns the fetch records that belong to none of its manifests.
     async fn take_fetched(
         &self,
         store: &dyn Driver,

@@ -23,7 +23,7 @@ pub struct MarkRules {
     pub depth: Depth,
     /// Untagged manifests go, too.
     pub untagged: bool,
-    /// Content of a lower age stays.
+    /// Content that is younger than this stays.
     pub grace: Duration,
     pub now: SystemTime,
 }
@@ -90,11 +90,11 @@ fn own_holds(view: &RepositoryView, inventory: &Inventory, rules: &MarkRules) ->
     named.extend(&view.roots.held);
     let undoable = view.roots.undoable.iter();
     named.extend(undoable.map(|(id, left)| (Hold::Restorable(*left), *id)));
-    // The strongest last, where it replaces the others.
+    // Sorts the strongest hold last, so that it replaces a manifest's other holds in the map.
     named.sort_unstable();
     named.extend(view.roots.tagged.iter().map(|id| (Hold::Tagged, *id)));
     let named: HashMap<_, _> = named.into_iter().map(|(hold, id)| (id, hold)).collect();
-    // A newer link was pushed again. The referrers of a released manifest go with it.
+    // Retention's release holds unless the link is newer, which means a new push. Referrers are released with their subject.
     let is_released = |revision: &Revision| {
         let released = &view.roots.released;
         let times = revision.modified.zip(released.get(&revision.name));
@@ -102,7 +102,7 @@ fn own_holds(view: &RepositoryView, inventory: &Inventory, rules: &MarkRules) ->
         times.is_some_and(|(pushed, removed)| pushed <= *removed)
             || subjects.any(|id| released.contains_key(id))
     };
-    // Nodes announce a removal to each other by the repository's name.
+    // An online collection keeps a repository with an invalid name: nodes need the name to announce a removal.
     let is_nameless = view.name.is_none() && rules.depth == Depth::TopOnly;
     let hold = |revision: &Revision| match named.get(&revision.name) {
         Some(hold) => *hold,
@@ -164,8 +164,8 @@ pub fn manifests_to_delete(
     let mut others = Vec::from_iter(&view.linked() - &reached);
     let stays = |subject: Option<DigestId>| subject.is_none_or(|it| !reached.contains(&it));
     others.extend(tags.iter().filter(|it| stays(it.1)).map(|it| it.0));
-    // A platform may have had a tag of its own, which can still be restored. Uses do not count: each pull of the
-    // selected index has used a platform.
+    // A platform stays if it had a tag of its own that can still be restored. Being in use does not keep it: each pull of
+    // the selected index has also pulled a platform.
     let held = view.roots.held.iter();
     let held = held.filter(|(hold, _)| !matches!(hold, Hold::InUse(_)));
     others.extend(held.map(|it| it.1));

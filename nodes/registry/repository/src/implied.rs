@@ -1,5 +1,5 @@
-//! Manifests that a tag or an index names although the repository has no link to them. The link may have been lost, or
-//! one digit of the name be wrong: so each manifest that the name could refer to stays, and a push or a repair can complete the image.
+//! *Implied* manifests: a tag or an index names them, but the repository has no link. The link may be lost, or a digit
+//! of the digest wrong: so each manifest that could be meant stays, and a push or a repair can complete the image.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl Inventory {
         kept.try_concat().await
     }
 
-    /// Looks one level deeper. Returns whether it has found more.
+    /// Adds the implied manifests one level below the known ones. Returns whether it has found more.
     fn find_implied(&self, view: &mut RepositoryView) -> bool {
         let (linked, implied) = (view.linked(), &mut view.implied);
         let before = implied.all.len() + view.roots.undoable.len();
@@ -48,7 +48,7 @@ impl Inventory {
         let children = parents.flat_map(|id| self.refs(id).manifests());
         implied.all.extend(children.copied().filter(lacks));
         implied.all.extend(&implied.tagged);
-        // A deleted index has no link that could pass on its hold.
+        // A deleted index has no link, so the graph cannot pass its hold on: its manifests get its undo time here.
         let undoable = &mut view.roots.undoable;
         for (id, left) in undoable.clone().into_iter().filter(|it| lacks(&it.0)) {
             implied.all.insert(id);

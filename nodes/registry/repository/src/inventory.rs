@@ -25,7 +25,7 @@ pub struct Inventory {
     pub digests: DigestIds,
     /// Counts the links and manifests that were new when they were read.
     pub read: u64,
-    /// By the digest of a manifest's content.
+    /// The references of each manifest that was read, by the digest of its content.
     manifests: HashMap<DigestId, ManifestRefs>,
     no_refs: ManifestRefs,
     /// Manifests that are missing or differ from their digest. They are read again next time, since a push or an operator
@@ -173,7 +173,7 @@ impl Inventory {
         store: &dyn Driver,
         ids: &[DigestId],
     ) -> Result<(), CollectError> {
-        // A digest takes far more memory than its number.
+        // Works in chunks, since a `Digest` takes far more memory than its id.
         for ids in ids.chunks(BATCH * BATCH) {
             let digests: Vec<_> = ids.iter().map(|id| self.digest(*id)).collect();
             let mut reads =

@@ -36,7 +36,7 @@ impl MirrorScope {
 }
 
 /// The content of mirrors. Its digests are ids of the [`Inventory`](crate::Inventory) that read it, valid until the next
-/// mark.
+/// mark phase of a collection.
 #[derive(Debug, Default)]
 pub struct CachedContent {
     pub repositories: Vec<CachedRepository>,

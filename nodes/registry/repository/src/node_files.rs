@@ -17,7 +17,7 @@ use roadstead_storage_driver::{Driver, StoreError, StorePath};
 /// nothing to report.
 const REMOVED_AFTER: Duration = Duration::from_hours(1);
 
-/// The end of a name since mirrors record what they fetch.
+/// The suffix of file names from releases whose mirrors record what they fetch.
 const RELEASE: &str = "-2";
 
 /// A directory with a file for each node.
@@ -31,9 +31,9 @@ pub struct NodeFiles {
 /// How to tell that the node of a file has left, so that the file may be removed.
 #[derive(Debug, Clone, Copy)]
 pub enum Departed<'a> {
-    /// It is not among these nodes. Read them after the listing: then a file's node is among them, or has left.
+    /// The node is not among these. Read them after listing the files, so that a node that has just joined is included.
     NotAmong(&'a Nodes),
-    /// Its file is old at this time, and the caller's own file has its content.
+    /// The node's file is over an hour old at this time, and the caller has merged it into its own file at this path.
     MergedInto(&'a StorePath, Timestamp),
 }
 

@@ -21,7 +21,7 @@ const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
 /// Digests of mirrors at most: a hundred thousand images, in 15 MB of memory and a file of 4 MB.
 const MIRROR_LIMIT: usize = 1 << 18;
 
-/// A registry with rules writes each day. After this time without a file, another registry may have served the store.
+/// A registry with retention rules saves daily. After a longer gap than this, another one may have served unrecorded pulls.
 const LONGEST_GAP: Duration = Duration::from_hours(7 * 24);
 
 /// Listings after which a reader gives up: each time, a node replaced a file before it was read.
@@ -37,7 +37,7 @@ pub enum PullFormat {
     ///   "roadstead pull times 1\n" <since> <written>
     ///   then for each manifest: <key> <pulled> <pinned until> <marked until>, or 0 for no time
     /// ```
-    /// Release 1.0.0 reads the ends. Less the period in the name, they are the times of the pull and of the mark.
+    /// Release 1.0.0 reads the two `until` times. Subtracting the name's `inuse` gives the times of the pull and the mark.
     #[default]
     Manifests,
     /// For eviction, by the clock of the node. Each node has a file; only the evicting one reads the others.
@@ -106,7 +106,7 @@ impl ManifestUse {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PullTimes {
     format: PullFormat,
-    /// The period that the ends in `uses` are for, if it is known.
+    /// The `inuse` period from which `pinned_until` and `marked_until` in `uses` were computed, if it is known.
     in_use: Option<Duration>,
     since: Timestamp,
     written: Timestamp,
@@ -228,7 +228,7 @@ impl PullTimes {
         };
         self.forget_beyond(limit);
         store.put_one(&path, self.encode().into()).await?;
-        // The files of a build before 1.0.0 show which content it has fetched.
+        // The files of builds before 1.0.0 stay: they show which content those builds have fetched.
         let is_replaced =
             |it: &mut StorePath| !is_of_earlier_release(it) && is_superseded(it, &path, now);
         self.files
@@ -312,7 +312,7 @@ impl PullTimes {
         bytes
     }
 
-    /// `None` for another format, or a cut file.
+    /// Merges a file that was written for the `inuse` period `stored`. `None` for another format, or a truncated file.
     fn add_manifests(&mut self, bytes: &[u8], stored: Option<Duration>) -> Option<()> {
         let ([since, written, entries @ ..], []) = bytes.strip_prefix(HEADER)?.as_chunks::<8>()
         else {
@@ -326,7 +326,7 @@ impl PullTimes {
         self.since = self.since.max(time(since)?);
         let (written, present) = (time(written)?, self.in_use);
         self.written = self.written.max(written);
-        // Without the file's period, the latest possible time of the event counts.
+        // Recomputes an end for the present period. If the file's is unknown, assumes the latest possible pull or mark.
         let moved = |end: Timestamp, latest: Timestamp| {
             let event = stored.map_or_else(|| end.min(latest), |it| end.minus(it));
             present.map_or(end, |it| event.plus(it))

@@ -99,7 +99,7 @@ impl HoldRecords {
             *longest = left(tag.until).unwrap_or_default().max(*longest);
         }
         for tag in self.removed.get(name).into_iter().flatten() {
-            // One platform that runs keeps its index, and so the signatures of the index.
+            // A platform that is in use keeps its index, and so the signatures of the index.
             let used = tag.released.iter().filter_map(in_use).max();
             if let Some(hold) = left(tag.until).map(Hold::Restorable).or(used) {
                 roots.held.push((hold, digests.id(&tag.digest)));
@@ -114,7 +114,7 @@ impl HoldRecords {
         for revision in &view.revisions {
             let used = in_use(&digests.digest(revision.name));
             roots.in_use.extend(used.zip(Some(revision.name)));
-            // A link that a copy has written was not pushed again.
+            // A link whose time stems from a copy of the store was not pushed again, so its manifest stays released.
             if let Some(written) = revision.modified
                 && self.copy.contains(written.into())
                 && let Some(released) = roots.released.get_mut(&revision.name)

@@ -53,7 +53,7 @@ pub enum CollectRefusal {
     /// The content of a manifest does not match its digest.
     #[display("the content of manifest {_0} is damaged")]
     DamagedManifest(Digest),
-    /// A name of the layout with one wrong byte.
+    /// A file or directory whose name differs in one byte from the name that the storage layout expects.
     #[display("one character differs from a name that belongs here")]
     Misnamed,
     /// A tag names a manifest to which the repository has no link.

@@ -8,7 +8,7 @@
 //! Times are milliseconds since 1970, by the clock of the store. `<released>` has digests, separated by commas, or `-`.
 //! In a list `undo-`, `<pushed>` after `<removed>` marks the image that a push was about to give the tag.
 //!
-//! A tag is listed before it is removed, and a mark reads the lists after the tags: so it finds the image in one of them.
+//! A tag is listed before it is removed, and a collection reads the lists after the tags: so it finds the image in one.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -28,7 +28,7 @@ const HEADER: &str = "roadstead removed tags 1\n";
 const LIST_SIZE: usize = 1 << 20;
 const LIST_LIMIT: usize = 64 << 20;
 
-/// How long pulls and undo lists keep images. `None` if the configuration does not say: then the stored ends apply.
+/// How long pulls and undo lists keep images. `None` if the configuration does not say: then the stored expiry times apply.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HoldPeriods {
     pub in_use: Option<Duration>,
@@ -44,7 +44,7 @@ pub enum ListKind {
     Retention,
     /// Pushes, overwrites and deletions of clients. They keep the bytes of deleted manifests, too.
     Undo,
-    /// Images whose undo has ended, unless they were pushed later. `pushed` is that moment by the clock of the journal.
+    /// Images whose undo `history forget` ended, unless pushed later. `pushed` is the command's time, in journal time.
     Forgotten,
 }
 
@@ -58,7 +58,7 @@ pub struct RemovedTag {
     pub removed: Timestamp,
     /// Until then, the tag can be restored, and its image stays.
     pub until: Timestamp,
-    /// The manifests that may go afterwards: that of the tag, those in it, and their referrers. Empty if the image had other tags.
+    /// The manifests that may go afterwards: the tag's, those in it, and their referrers. Empty if the image had other tags.
     pub released: Vec<Digest>,
 }
 
@@ -258,7 +258,7 @@ pub async fn removed_tags(
     Ok(lists)
 }
 
-/// Once the loss of a pushed image is listed, that entry decides: `retention.undo` may be the shorter period.
+/// Expires a push's entry once the loss of its image is listed. That entry decides, since `retention.undo` may be shorter.
 fn end_pushes(lists: &mut [RemovedTagList]) {
     let key = |it: &RemovedTag| (it.repository.clone(), it.tag.clone(), it.digest.clone());
     let (mut pushes, mut losses) = (HashMap::<_, Vec<_>>::new(), Vec::new());

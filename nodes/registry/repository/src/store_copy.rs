@@ -1,4 +1,4 @@
-//! Notices that the store was copied without its file times: a file that is never written again has become younger.
+//! Detects that the store was copied without its file times: the *witness*, a file written only once, has a newer time.
 //!
 //! ```text
 //! /roadstead/retention/witness/<id>      written once
@@ -75,7 +75,7 @@ impl StoreCopy {
 }
 
 impl CopyRecord {
-    /// Content that cannot be read counts as absent: then no image is released that was not before.
+    /// Reads the record. An unreadable one counts as absent, which is safe: that releases no further image.
     async fn load(store: &dyn Driver) -> Result<Option<Self>, StoreError> {
         let content = store.get_lenient(&own::STORE_COPY, LIMIT).await?;
         Ok(content.and_then(|it| Self::decode(&String::from_utf8_lossy(&it))))
@@ -86,7 +86,7 @@ impl CopyRecord {
         let Some(written) = store.modified(&self.witness).await?.map(Timestamp::from) else {
             return Ok(None);
         };
-        // An archive that keeps whole seconds makes it older.
+        // An earlier time is no sign of a copy: an archive that keeps only whole seconds rounds it down.
         if written <= self.written {
             return Ok(Some(self.clone()));
         }

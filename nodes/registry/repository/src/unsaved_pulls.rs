@@ -1,12 +1,12 @@
-//! Pulls that a bucket has refused, on the server's own disk.
+//! Keeps pull records on the server's own disk while the bucket refuses to store them.
 //!
 //! ```text
 //! <directory>/<id>.pulls
 //!   "roadstead unsaved pulls 1\n"
 //!   then for each manifest: <key, eight bytes> <1 after a pull by digest, or 0>
 //! ```
-//! They have no times: a reader takes the present, which only keeps more. As in the store, a process writes all that it knows
-//! to a new file, and removes only files that it has read: so nodes may share the directory.
+//! Entries have no times: a reader assumes "now", which only keeps images longer. As in the store, a process writes all
+//! that it knows to a new file, and removes only files that it has read: so nodes may share the directory.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -47,7 +47,7 @@ impl UnsavedPulls {
                 continue;
             }
             let bytes = match fs::read(&file) {
-                // Its node still runs, and knows them.
+                // Another node has just removed the file, so that node still runs, and knows these pulls.
                 Err(error) if is_absent(&error) => continue,
                 bytes => bytes?,
             };

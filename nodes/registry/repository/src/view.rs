@@ -15,12 +15,12 @@ use crate::refusal::DamagedEntry;
 pub enum Hold {
     /// No reason: the only value with which a collection removes a manifest.
     Released,
-    /// While clients push, its index or its subject goes first.
+    /// Unneeded, but while clients can push, a collection must first remove its index or its subject.
     BelowTop,
-    /// The collection keeps untagged manifests.
+    /// Kept only because the collection spares untagged manifests by default.
     Unused,
     Young,
-    /// A mirror's manifests go by their last use, which a collection does not know.
+    /// In a mirror: eviction removes it by its last use, which a collection does not know.
     Mirrored,
     /// A tag, a link or a manifest that is lost or unreadable may lead to it.
     Damage,
@@ -73,7 +73,7 @@ pub struct Roots {
     pub(crate) attachments: Vec<(DigestId, DigestId)>,
     /// Manifests whose last tag retention removed, and when. They may go although others stay without a tag.
     pub(crate) released: HashMap<DigestId, SystemTime>,
-    /// Pulled by digest, or marked.
+    /// Manifests that were recently pulled by digest, or that an operator has marked as in use.
     pub(crate) in_use: Vec<(Hold, DigestId)>,
 }
 

@@ -149,7 +149,7 @@ pub async fn entries(
     store: &dyn Driver,
     directory: &StorePath,
 ) -> Result<Vec<DirectoryEntry>, CollectError> {
-    // Without pages: a file system reads the whole directory for each.
+    // Lists all at once: a file system would read the whole directory again for each page.
     match store.list(directory, None, usize::MAX).await.optional()? {
         Some(entries) => Ok(entries),
         None if is_absent(store, directory).await? => Ok(Vec::new()),

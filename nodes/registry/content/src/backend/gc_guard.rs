@@ -5,10 +5,10 @@
 //!                    ▲                          │
 //!                    └──────────────────────────┘ an object was condemned in between
 //! ```
-//! While nothing is condemned, this costs an entry in a table and two loads. (4) does not read the store again: an
+//! While nothing is *condemned* (selected for removal), this costs a table entry and two loads. (4) reads no file: an
 //! object that existed in (3) is removed only after this node has acknowledged that it is condemned, or has lost its
-//! lease, and (4) sees both. The cache is filled with a read generation from before (2): a request that ends without a response
-//! no longer protects its objects, and must not leave them in the cache.
+//! lease, and (4) sees both. The cache is filled with a read generation from before (2): a request that ends without a
+//! response no longer protects its objects, and must not leave them in the cache.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) const GUARD_ATTEMPTS: usize = 8;
 /// How long a push waits for the removal of content that it uploads. Proxies wait for a minute.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Interval of the question whether that content is removed, while the run removes other objects.
+/// How often the push checks whether that content is gone, since the collection may go on with other objects.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +45,11 @@ pub struct GcGuard {
     kind: RequestKind,
     objects: Arc<[GcObject]>,
     in_flight: Arc<InFlightGuard>,
-    /// The epoch of the lease in (2).
+    /// The epoch of this node's lease when the request was admitted (step 2).
     epoch: Option<u64>,
-    /// The version of the collection in (2).
+    /// The version of the collection's state when the request was admitted.
     version: u64,
-    /// From before (2). Without a lease it is void, since the request was not admitted.
+    /// The cache's read generation before the admission. Void without a lease, since the request was not admitted then.
     generation: ReadGeneration,
 }
 
@@ -92,7 +92,7 @@ impl GcGuard {
 impl Backend {
     /// The epoch and the collection's version, while nothing is condemned. A lookup that finds them unchanged at its end
     /// needed no guard: the table of requests is read only after a new version. `None` in a bucket, whose lookups take
-    /// long enough to need their veto.
+    /// so long that they must register, to keep the collection from removing their objects.
     pub(crate) fn unguarded_state(&self) -> Option<(u64, u64)> {
         let (version, has_condemned) = self.collection.version();
         let is_quiet = !has_condemned && !self.reads.is_shared();
@@ -125,8 +125,8 @@ impl Backend {
         }
     }
 
-    /// Step 2: rescues condemned objects. Returns the request's objects that are being removed and count as missing: a lookup does not find them, and
-    /// a write has to wait.
+    /// Step 2: takes the request's objects off the collection's list. Returns those that are already being removed, and
+    /// count as missing: a lookup does not find them, and a write has to wait.
     pub async fn admit(&self, request: &mut GcGuard) -> Result<Vec<GcObject>, RegistryError> {
         for _ in 0..GUARD_ATTEMPTS {
             request.generation = self.cache.read_generation();

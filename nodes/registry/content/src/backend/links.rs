@@ -106,7 +106,7 @@ impl Backend {
         guard: &GcGuard,
     ) -> Result<(), RegistryError> {
         self.blocked.check(name, digest)?;
-        // Clients cannot push to a mirror, so its new layers are fetched.
+        // Clients cannot push to a mirror, so each new layer there is recorded as fetched from the upstream.
         if self.mirrored.contains(name) {
             let record = FetchRecord::Layer(digest.clone());
             record_fetched(&*self.store, name, vec![record], None).await?;
@@ -231,7 +231,7 @@ pub(crate) async fn record_fetched(
 ) -> Result<(), StoreError> {
     let records: Vec<_> = records.into_iter().map(|it| (it, linked)).collect();
     match FetchRecord::write(store, name, &records).await {
-        // Where only `docker` is writable, a mirror still caches.
+        // If only the store's `docker` directory is writable, a mirror still caches, without these records.
         Err(StoreError::ReadOnly(_)) => Ok(()),
         written => written,
     }

@@ -135,7 +135,7 @@ impl AnnouncedRemoval {
         invalidation
             .applied_by_all(self.version, ACKNOWLEDGE_TIMEOUT)
             .await?;
-        // Nodes of 1.0.0 trust entries in Redis. A node that failed to clear the link there has voided them for all.
+        // Nodes of 1.0.0 trust Redis. A node that could not clear the link there voids all entries: each must learn that.
         let distrusted = invalidation.applied().redis_generation_version;
         Ok(invalidation
             .applied_by_all(distrusted, ACKNOWLEDGE_TIMEOUT)

@@ -7,7 +7,7 @@ use tracing::field::display;
 use super::{Cause, LinkChange, TagUpdate};
 
 impl TagUpdate<'_> {
-    /// Returns when the events are on the disk.
+    /// Queues the webhook events of these changes, and returns when they are on the disk.
     pub async fn send_webhooks(&self, notifier: Option<&Notifier>, changes: &[LinkChange]) {
         use Cause as C;
         let action = match self.origin.cause {
@@ -18,7 +18,7 @@ impl TagUpdate<'_> {
         let Some(notifier) = notifier.filter(|_| !self.origin.is_quiet) else {
             return;
         };
-        // Only the removals of tags share the syncs of the disk: all other events keep their order.
+        // Consecutive tag removals are queued together to share disk syncs. Other events go singly, to keep their order.
         let is_untagging = |it: &LinkChange| it.new.is_none() && it.tag().is_some();
         let groups = changes.chunk_by(|one, next| is_untagging(one) && is_untagging(next));
         let groups: Vec<&[LinkChange]> = groups.collect();

@@ -25,18 +25,18 @@ impl CollectionTracker {
 
     pub(super) async fn begin_in_store(&self, epoch: u64) -> Result<(), Unavailable> {
         let begun = self.0.store.begin_epoch(self.store_epoch(epoch)).await;
-        // On a full disk, the first push that has room begins it again, or takes another.
+        // A full disk is no error here: the first push that has room begins the epoch again, or leads to a new one.
         begun.unless_full().map_err(Unavailable::because)?;
         if epoch == SINGLE_NODE_EPOCH {
             return Ok(());
         }
-        // After the epoch has begun in the store: otherwise the check could pass, the lease expire, and no node would
-        // end it.
+        // Checks the lease after the epoch has begun in the store. In the other order, the lease could expire between the
+        // two steps, and no node would end its epoch.
         let nodes = self.0.metadata.cluster_view().await?.nodes;
         if !nodes.values().any(|node| node.epoch == epoch) {
             return Err(Unavailable::because("the lease has expired already"));
         }
-        // Each push reads all epochs that the store keeps.
+        // Expired epochs slow pushes down: each push reads all epochs that the store keeps.
         if let Err(error) = self.end_epochs_without_waiting().await {
             tracing::debug!(%error, "could not end the epochs of expired leases in the store");
         }

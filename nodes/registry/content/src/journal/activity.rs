@@ -10,18 +10,18 @@ use roadstead_storage_driver::layout::own::REPLICATION_ACTIVITY;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// One write also stands for the work of this time after it: some buckets limit the writes to one object.
+/// One write also announces the work of this period after it: some buckets limit the rate of writes to one object.
 const COVERS: Duration = Duration::from_secs(5);
 
-/// Bytes of the file.
+/// The largest activity file that is read, in bytes.
 const LIMIT: usize = 64;
 
-/// Writes the file. Has the start of its last write.
+/// Writes the activity file, and remembers when its last write began.
 #[derive(Debug, Default)]
 pub struct Activity(Mutex<Option<Instant>>);
 
 impl Activity {
-    /// Call it after the work is stored. After a failure, a routine listing finds the work.
+    /// Announces work for replication; call it after the work is stored. If it fails, a routine listing finds the work.
     pub async fn announce(&self, store: &dyn Driver) {
         if lists_freely(store) || self.0.lock().is_some_and(|it| it.elapsed() < COVERS) {
             return;
@@ -34,12 +34,12 @@ impl Activity {
     }
 }
 
-/// Tells one reader when to list. The default is due: a reader starts from it again if work remains.
+/// Tells one reader when to list the bucket. A new watch is due at once, so a reader with work left resets its watch.
 #[derive(Debug, Clone, Default)]
 pub struct ActivityWatch {
     /// The content of the file, and when it was first read.
     seen: Option<(Option<Bytes>, Instant)>,
-    /// The last listing, if it came after all the work that this content stands for.
+    /// The time of the last listing, if it was late enough to find all the work that `seen` announces.
     listed: Option<Instant>,
 }
 

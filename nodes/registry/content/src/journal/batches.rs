@@ -19,7 +19,7 @@ use super::entry::JournalEntry;
 use super::segments::{directory, hash, new_name, time_in};
 use super::{AT_ONCE, Activity, Journal};
 
-/// Bytes of a batch.
+/// The largest batch that is read, in bytes.
 const LIMIT: usize = 64 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ impl Journal {
     }
 
     /// Tells replication of collected manifests, which it would otherwise take for lost and copy again. Its log shows
-    /// that the site replicates: the file of a command may lack the section.
+    /// that the site replicates: a command's configuration file may lack the `replication` section.
     pub async fn note_collected(
         store: &dyn Driver,
         manifests: Vec<(Name, Digest)>,

@@ -97,7 +97,7 @@ impl JournalEntry {
             (None, Some(token)) => format!("token {token}"),
             (None, None) => format!("peer {}", self.peer.as_ref()?),
         };
-        // A login provider chooses the name, and a terminal prints it.
+        // Removes control characters: the name comes from a login provider, and may be printed to a terminal.
         Some(actor.replace(char::is_control, " "))
     }
 }

@@ -10,7 +10,7 @@ use roadstead_repository::StoreCopy;
 use super::entry::JournalEntry;
 use crate::changes::{Cause, LinkChange, Origin};
 
-/// A former state stays this long after its end, if it is among the last ones of its tag and of its repository.
+/// A superseded entry stays this long, if it is within the next two limits, for its tag and for its repository.
 const KEPT_FOR: Duration = Duration::from_hours(90 * 24);
 const STATES_OF_TAG: usize = 100;
 const STATES_OF_REPOSITORY: usize = 100_000;
@@ -18,18 +18,18 @@ const STATES_OF_REPOSITORY: usize = 100_000;
 /// Some stores and archives keep the time of a file in whole seconds, of a coarse clock.
 const TIME_STEP: Duration = Duration::from_millis(1020);
 
-/// The clocks of a node and of the store differ by less.
+/// The largest assumed difference between the clocks of a node and of the store.
 const CLOCK_ERROR: Duration = Duration::from_mins(1);
 
-/// The end of a tag's present state.
+/// The end time of an entry that no later one has superseded.
 const NEVER: Timestamp = Timestamp(u64::MAX);
 
 #[derive(Debug)]
 pub struct History {
     pub name: Name,
-    /// By reference, and then the oldest first.
+    /// Sorted by reference, and then the oldest first.
     pub entries: Vec<JournalEntry>,
-    /// The file times that are not those of changes.
+    /// The range of file times that stem from a copy of the store, not from changes of tags.
     pub copy: StoreCopy,
 }
 
@@ -151,7 +151,7 @@ impl History {
     /// copy of the storage: another program may have pushed the same image again.
     pub fn entry_of(&self, tag: &Tag, digest: &Digest, file: SystemTime) -> Option<&JournalEntry> {
         let (entry, file) = (self.present(tag, digest)?, Timestamp::from(file));
-        // The file of an ordinary push has the right time anyway.
+        // Only an entry with an original push time allows for clock skew: for other pushes, the file time is right anyway.
         let error = entry.pushed.map_or(Duration::ZERO, |_| CLOCK_ERROR);
         let written = entry.began.minus(TIME_STEP + error)..=entry.at.plus(error);
         (written.contains(&file) || self.copy.contains(file)).then_some(entry)
@@ -212,7 +212,7 @@ fn outside(
 
 /// Drops the entries beyond the limits of the history. `entries` are all those of a repository, sorted.
 pub(super) fn prune(entries: &mut Vec<JournalEntry>, now: Timestamp, undo: Duration) {
-    // When the state of each entry ended, from the last entry on. `None` drops it.
+    // `ends` gets the time at which each entry was superseded, the last entry first. `None` drops the entry.
     let (mut ends, guaranteed) = (Vec::new(), now.minus(undo));
     for all in entries
         .chunk_by(|one, next| one.reference == next.reference)

@@ -87,7 +87,7 @@ impl Journal {
         })
     }
 
-    /// From the store: a cache may have a manifest that was collected.
+    /// Reads the manifests that are not known yet from the store: a cache may still have one that was collected.
     async fn read_manifests(
         &self,
         mut wanted: BTreeSet<Digest>,
@@ -108,7 +108,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Reads these tags, and puts those that another program has changed before the rows, unless a `newer` page has them.
+    /// Reads these tags' links, and prepends a row for each that another program changed, unless a `newer` page shows it.
     async fn compare(
         &self,
         query: &HistoryQuery<'_>,
@@ -121,7 +121,7 @@ impl Journal {
             let read = try_join_all(tags.iter().map(|it| self.link(query.name, it))).await?;
             links.extend(tags.iter().cloned().zip(read));
         }
-        // Only a later reading has the entries of all pushes that the links show.
+        // Reads the journal again: only after the links were read does it have the entries of all pushes that they show.
         let (history, newer) = (self.read(query.name, query.tag()).await?, tags_in(newer));
         let own = tags.iter().filter(|it| !newer.contains(it));
         let outside = own.filter_map(|it| history.unexplained(it, links.get(it)?.clone(), began));

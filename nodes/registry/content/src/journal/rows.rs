@@ -8,13 +8,13 @@ use roadstead_tag_rules::{is_attachment, subject_of};
 
 use super::entry::JournalEntry;
 
-/// The requests of one action follow each other with shorter pauses.
+/// Changes of one cause and actor count as one *action* if they are at most this far apart.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Changes that are grouped at a time, which bounds the manifests that a page reads.
 pub(super) const BATCH: usize = 100;
 
-/// From the signature of a platform's attestation up to a nested index. It also ends a cycle.
+/// Parents to follow at most: enough from the signature of a platform's attestation to a nested index. Also ends a cycle.
 const DEPTH: usize = 8;
 
 /// The manifests that were read; `None` for a collected one.
@@ -89,7 +89,7 @@ pub(super) fn batches(changes: &[JournalEntry]) -> Vec<Vec<JournalEntry>> {
         let tagged: HashSet<_> = tags.map(image).collect();
         let mut action = action.to_vec();
         action.retain(|it| it.tag().is_some() || !tagged.contains(&image(it)));
-        // A repository loses its tags first, and its platforms would fill the first pages.
+        // Tags first: a deleted repository loses its platforms last, so they would otherwise fill the first pages.
         if action.len() > BATCH {
             action.sort_by_key(|it| it.new.is_none() && may_be_part(it));
         }

@@ -17,16 +17,16 @@ use super::entry::JournalEntry;
 use super::history::{prune, sort};
 use super::{AT_ONCE, Journal, now};
 
-/// Bytes of a segment: millions of tags.
+/// The largest segment that is read, in bytes: enough for millions of tags.
 const LIMIT: usize = 1 << 30;
 
 /// A segment with up to so many entries joins each merge, so that most repositories have one.
 const SMALL: usize = 256;
 
-/// An older segment causes a merge of all, which applies the bounds.
+/// A segment older than this causes a merge of all segments, which applies the limits of the history.
 const MERGED_WITHIN: Duration = Duration::from_hours(7 * 24);
 
-/// Readings that merges may interrupt.
+/// Attempts to read a repository's segments: a concurrent merge may remove one after it was listed.
 const ATTEMPTS: usize = 20;
 
 pub(super) fn hash(name: &Name) -> Digest {
@@ -37,7 +37,7 @@ pub(super) fn directory(name: &Name) -> Result<StorePath, StoreError> {
     Ok(JOURNAL.join(hash(name).hex())?)
 }
 
-/// Names sort by their time.
+/// A unique file name that begins with the present time, so that names sort by age.
 pub(super) fn new_name() -> String {
     format!("{:016}-{}", now().0, uuid::Uuid::new_v4().simple())
 }
@@ -71,7 +71,7 @@ impl Journal {
         paths: &[StorePath],
         tag: Option<&Tag>,
     ) -> Result<Vec<JournalEntry>, StoreError> {
-        // Much faster than parsing the lines of other tags.
+        // Selects lines by their beginning, which is much faster than parsing the lines of other tags.
         let start = tag.map_or_else(String::new, |it| format!(r#"{{"reference":"{it}""#));
         let mut entries = Vec::new();
         for content in self.store.get_each(paths, LIMIT).await? {

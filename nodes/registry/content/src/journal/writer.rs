@@ -23,15 +23,15 @@ use crate::changes::{Cause, LinkChange, TagUpdate};
 const MOST_LINKS: usize = 100_000;
 const EDITS: usize = 1000;
 
-/// A client waits this long for a store that hangs. The link is stored, so it succeeds anyway.
+/// The longest time that a request waits for its batch to be saved. Its link is stored, so it succeeds anyway.
 const SAVED_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A compaction follows so many batches, or this time: readers then find few, and pushes share its cost.
+/// Compaction starts after this many batches, or after this time: readers find few batches, and pushes share its cost.
 const BATCHES: u64 = 64;
 const COMPACTED_WITHIN: Duration = Duration::from_mins(1);
 
-/// The last compaction delays the end of a process by no more.
+/// The timeout of the last save and compaction, which delay the end of the process.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The interval of sweeps, and the time for which a node without replication leaves batches to nodes that have it.
@@ -83,14 +83,14 @@ impl PendingEdit {
             None if cause == C::Retention => PendingAction::Removed,
             None => PendingAction::Deleted,
         };
-        // Peers do not get these, or have caused them.
+        // These changes are not replicated: they concern only this site, or came from a peer.
         let is_local = matches!(
             cause,
             C::Replica | C::PeerDeletion | C::Mirror | C::Eviction | C::Repair
         );
         let changes = changes.iter().filter(|_| replicates && !is_local);
         let (mut keys, manifest): (Vec<_>, Vec<_>) = changes.partition(|it| it.tag().is_some());
-        // The tags of a push stand for its manifest.
+        // A push with tags lists only those: replication finds the manifest through them.
         if keys.is_empty() || new.is_none() {
             keys.extend(manifest);
         }
@@ -132,7 +132,7 @@ impl Journal {
             if edit.links() == 0 || unsaved.links >= MOST_LINKS {
                 return;
             }
-            // Platforms share the batch of their index.
+            // A push by digest may wait for the next batch, so that the platforms of an image share one with its index.
             let is_referrer = update.pushed.is_some_and(|it| it.0.subject.is_some());
             let may_wait = !is_referrer
                 && edit.keys.is_empty()
@@ -142,8 +142,8 @@ impl Journal {
             unsaved.edits.push(edit);
             !may_wait || unsaved.edits.len() >= EDITS
         };
-        // No pull waits for the journal. Nor does replication: a client's change before it has read its link back
-        // counts as a conflict.
+        // A mirror does not wait for the save, which would delay a pull. Nor does replication: until it has read its link
+        // back, a client's change of that link counts as a conflict.
         if let Some(saved) = is_urgent.then(|| self.flush())
             && !matches!(update.origin.cause, Cause::Mirror | Cause::Replica)
         {

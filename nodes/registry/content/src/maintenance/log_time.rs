@@ -1,4 +1,4 @@
-//! Sets the time of the metadata log back after a clock was ahead. Until then, waits that go by it do not end.
+//! Sets the time of the metadata log back after a clock was ahead. Until then, waits measured in log time do not end.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::Maintenance;
 
-/// A check reads only memory.
+/// The interval at which the log's time is compared with the clock. It can be short, since a check reads only memory.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks in a row before the time is set back: a machine that has just started may not have set its clock yet.

@@ -65,7 +65,7 @@ impl Manifests {
             return Err(RegistryError::ReferencesUnknown(missing));
         }
         if !self.backend.lease.is_unlimited() {
-            // The client's next push may ask any node whether the content exists.
+            // Waits until all nodes know of the damage: the client's next push may ask any whether the content exists.
             tokio::time::sleep(KNOWN_WITHIN).await;
         }
         Err(RegistryError::ReferencesDamaged(missing))

@@ -24,7 +24,7 @@ use crate::tags::writer::{TagEdit, TagEditor};
 /// report the tags that they set meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
-    /// Pushes read, and deletions write.
+    /// Pushes take a repository's lock shared, and deletions exclusively.
     pub(super) locks: StripedLocks,
     under_way: Mutex<Vec<Weak<Deletion>>>,
 }
@@ -135,7 +135,7 @@ impl Manifests {
         self.tags.apply(update, vec![edit]).await
     }
 
-    /// The proof that lets a restoration link the layers again, also of an image from before the journal.
+    /// Whether the repository links all the manifest's layers: a restoration may then relink them, with no push on record.
     async fn has_layers(&self, name: &Name, digest: &Digest) -> Option<bool> {
         if self.backend.mirrored.contains(name) {
             return None;
@@ -190,10 +190,10 @@ impl Manifests {
         for batch in tags.chunks(STEP) {
             let _locked = self.deletions.locks.of(name).write().await;
             for tag in batch {
-                // It may have been pushed since the deletion was admitted.
+                // Checks again: an undeletable tag may have been pushed since the deletion was admitted.
                 self.tags.check_removable(name, tag)?;
             }
-            // The others have moved, or have the digest in another spelling.
+            // The tags that this leaves have moved, or their links spell the digest differently.
             let others = editor.remove_holding(digest, batch).await?;
             self.remove_unmoved(editor, deletion, others).await?;
         }

@@ -46,7 +46,7 @@ impl Manifests {
         Ok(store.prune(&layout::manifests(name)).await?)
     }
 
-    /// A new tag was not among those to delete, and any manifest may be a part of its image.
+    /// Removes a manifest, but fails if the repository has a tag again: that tag must stay, and may need any manifest.
     async fn remove_unless_pushed(
         &self,
         name: &Name,
@@ -65,7 +65,7 @@ impl Manifests {
 
 fn check<T>(ended: Vec<Result<T, RegistryError>>, is_stopping: bool) -> Result<(), RegistryError> {
     let mut errors = ended.into_iter().filter_map(Result::err);
-    // Another request may have been faster.
+    // A missing tag or manifest is no error: another request may have deleted it first.
     match errors.find(|it| !matches!(it, RegistryError::ManifestUnknown { .. })) {
         Some(error) => Err(error),
         None if is_stopping => Err(RegistryError::Busy("the registry is stopping")),

@@ -36,7 +36,7 @@ pub struct ManifestPush<'a> {
 }
 
 impl ManifestPush<'_> {
-    /// One for each tag, in the order of the request. Beside tags, only a client's digest has its own.
+    /// A change for each tag, in the request's order. A push by digest adds one if it has no tags or comes from a client.
     fn changes(&self, digest: &Digest, cause: Cause) -> Vec<LinkChange> {
         let tags = self.tags.iter().cloned().map(Reference::Tag);
         let mut changes = Vec::new();
@@ -118,8 +118,8 @@ impl Manifests {
     }
 
     /// Stores a manifest with its exact bytes. First its references are made durable, then the manifest, and only then
-    /// do tags point to it: a power failure leaves each tag with a complete image. A caller that has decided about a tag
-    /// passes the `moves` from before its decision.
+    /// do tags point to it: a power failure leaves each tag with a complete image. A caller that has read a tag and chosen
+    /// to move it passes `moves`, with the tag's version from before that choice.
     pub async fn push_from(
         &self,
         push: ManifestPush<'_>,
@@ -140,8 +140,8 @@ impl Manifests {
         tags.sort_unstable();
         let is_checked = |it: &TagMoves| !it.is_retagging && it.respects_immutable(origin.cause);
         if origin.cause != Cause::TagReferrers && moves.as_ref().is_none_or(is_checked) {
-            // Before the manifest is parsed: older clients push again in another format if that fails, and show that
-            // error.
+            // Checks immutable tags before parsing: after a parse error, older clients push again in another format, and
+            // show the error of that attempt.
             self.tags.refuse_replacement(name, digest, &tags).await?;
         }
         let manifest = &Manifest::parse(bytes, push.content_type)?;
@@ -177,7 +177,7 @@ impl Manifests {
         let generation = self.backend.cache.read_generation();
         let stored = Box::pin(self.store_admitted(editor, pushed, &mut moves)).await;
         let mut is_confirmed = stored.is_ok();
-        // For replication the link decides: it repeats a push that a client has overtaken, and no other.
+        // A replicated push counts as done if the tag has its digest: replication repeats only those that a client overtook.
         if let (Cause::Replica, [tag]) = (pushed.origin.cause, pushed.tags)
             && let Ok(now) = self.backend.read_tag(name, tag).await
         {
@@ -223,7 +223,7 @@ impl Manifests {
         moves: &mut TagMoves,
     ) -> Result<(), RegistryError> {
         let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
-        // A mirror fetches the references later, and a stored manifest has kept them.
+        // References need no check for a mirror, which fetches them later, or for a stored manifest, which has kept them.
         let is_fetched = pushed.origin.cause == Cause::Mirror;
         let needs_references = !is_fetched && !moves.is_retagging;
         let mut guard = self.backend.register_write(if is_fetched {

@@ -22,7 +22,7 @@ use crate::usage_report::ContentId;
 #[derive(Debug, Default)]
 pub struct FormerManifests {
     pub all: HashSet<Digest>,
-    /// The repository had their layers, too.
+    /// The manifests whose layers the repository provably had, too.
     pub complete: HashSet<Digest>,
     pub forgotten: HashSet<Digest>,
 }
@@ -88,7 +88,7 @@ impl<'a> ImageRestorer<'a> {
                 .tags
                 .refuse_replacement(name, digest, &tags)
                 .await?;
-            // Without a tag, the manifest's own push is what gets reported.
+            // Without a tag, no earlier result is reused: only the push of the manifest itself reports the restoration.
             let whole = match tag {
                 Some(_) => Arc::clone(self.whole.lock().entry(digest.clone()).or_default()),
                 None => Arc::default(),
@@ -186,7 +186,7 @@ impl<'a> ImageRestorer<'a> {
         }
     }
 
-    /// From the store: the cache may have a manifest that was collected.
+    /// Reads and verifies a manifest from the store: the cache may still have one that was collected.
     async fn bytes(&self, digest: &Digest) -> Result<Bytes, RegistryError> {
         let content = self.manifests.reader.bytes(digest).await?;
         let content = content.filter(|it| it.matches(digest));

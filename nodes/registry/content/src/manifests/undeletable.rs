@@ -12,7 +12,7 @@ use roadstead_util::walk_children_first;
 use super::Manifests;
 use crate::error::RegistryError;
 
-/// Images that are read at a time. Only more need the subject index, whose first search reads the whole repository.
+/// Images read at a time. The subject index is used only for more, since its first search reads the whole repository.
 const AT_ONCE: usize = 32;
 
 impl Manifests {
@@ -25,13 +25,13 @@ impl Manifests {
         }
         let tags = read_tags(&*self.backend.store, name).await?;
         let mut tags: Vec<_> = tags.into_iter().filter_map(TagEntry::valid).collect();
-        // The manifest's own tag refuses before other images are read, and each image is read once.
+        // The manifest's own tags come first, so that they refuse the deletion early. Each image is read once.
         tags.sort_by_cached_key(|(tag, image, _)| (image != digest, tag.clone()));
         let mut seen = HashSet::new();
         tags.retain(|(tag, image, _)| {
             rules.is_undeletable(name, tag) && seen.insert(image.clone())
         });
-        // The index knows no layers. Without it, each image is read.
+        // The subject index records no layers, so for a layer, or if the index is unavailable, each image is read.
         let (layer, mut index) = (layout::layer_link(name, digest), None);
         if tags.len() > AT_ONCE && !self.backend.exists(&layer).await? {
             index = self.referrers.searched(name, false).await.ok().flatten();

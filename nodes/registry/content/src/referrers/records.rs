@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// Enough for half a million manifests.
 const SAVED_BYTES: usize = 64 << 20;
 
-/// Names have no capital letters, and may be as long as the name of a file.
+/// Replaces `/` in a repository's name. Names have no capitals, and a longer escape could exceed a file name's limit.
 const SLASH: &str = "S";
 
 /// The manifests that a search has read.
@@ -24,7 +24,7 @@ const SLASH: &str = "S";
 pub(super) struct SavedSearch {
     pub(super) outlines: Vec<(Digest, Outline)>,
     pub(super) others: Vec<Digest>,
-    /// Of both lists. Damage that still parses could hide a referrer, or an index that needs a manifest.
+    /// Covers both lists. Damage that still parses could hide a referrer, or an index that needs a manifest.
     checksum: Digest,
 }
 
@@ -92,7 +92,7 @@ pub(crate) async fn remove_unused(store: &dyn Driver) -> Result<(), StoreError> 
         if present.is_empty() {
             store.remove_if_exists(&saved_search(&name)?.path).await?;
         }
-        // A subject that exists would cost a request each day. Lists of its referrers remove their own entries.
+        // Skips subjects that exist: each would cost a request a day, and listing its referrers removes its stale entries.
         let mut subjects = digests_in(store, &directory).await?;
         subjects.retain(|it| !present.contains(it));
         for subject in subjects {

@@ -51,7 +51,7 @@ const PUSHES_PER_SEARCH: usize = 251;
 /// A directory may change again within this time without a new modification time.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 
-/// Length up to which an artifact type is remembered, and entries up to which an index is.
+/// The longest artifact type that is remembered, and the most entries of an image index that are.
 const KIND: usize = 255;
 const ENTRIES: usize = 32;
 
@@ -76,19 +76,19 @@ pub struct RepositorySubjects {
 
 struct Search {
     manifests: usize,
-    /// The times of the directories before they were listed, if each later change alters them.
+    /// The directories' modification times before the listing. `None` unless each later change is sure to alter them.
     modified: Option<Vec<SystemTime>>,
 }
 
 /// The manifests that the index has read. Some may have been deleted since the last search.
 #[derive(Default)]
 struct KnownManifests {
-    /// With the artifact type, if it is known: enough to skip most manifests that a filter excludes.
+    /// Each subject's referrers, with their artifact types if known: enough to skip most that a filter excludes.
     by_subject: HashMap<Digest, BTreeMap<Digest, Option<Box<str>>>>,
     /// The manifests that name others, and when they were added.
     outlines: HashMap<Digest, (Outline, Instant)>,
     others: DigestIds,
-    /// Those that the saved search may lack.
+    /// The number of manifests that the saved search may lack.
     unsaved: usize,
 }
 
@@ -103,7 +103,7 @@ impl SubjectIndex {
         })
     }
 
-    /// Names that clients invent must not get here: they would displace others.
+    /// Finds or creates a repository's index. Only for repositories that exist: invented names would evict real ones.
     fn of(&self, name: &Name) -> Arc<RepositorySubjects> {
         let mut repositories = self.repositories.lock();
         if let Some(known) = repositories.get(name) {
@@ -178,7 +178,7 @@ impl SubjectIndex {
                 || (modified.is_some() && last.value.modified == modified)
         };
         let searched = index.searches.read_unless(&(), suffices, wait, search);
-        // Clients would take a part of a list for the whole, and an empty one for an unsigned image.
+        // Fails if the search is unfinished: clients take a partial list for complete, and an empty one for "unsigned".
         searched.await?.ok_or(RegistryError::Busy(
             "the manifests of the repository are still being read for their referrers",
         ))?;
@@ -224,7 +224,7 @@ impl SubjectIndex {
         .boxed()
     }
 
-    /// Returns whether the store has the right bytes.
+    /// Reads a manifest into the index. Returns `false` if it is missing or damaged.
     async fn read(&self, digest: Digest, into: &RepositorySubjects) -> Result<bool, RegistryError> {
         let _permit = self.reads.acquire().await;
         let bytes = self.reader.peek(&digest).await?;
@@ -254,7 +254,7 @@ impl RepositorySubjects {
         known.has(digest).then_some(found)
     }
 
-    /// Without `manifest`, only another registry accepts it, and an export must not leave it out in silence.
+    /// Indexes a manifest, even an unparsable one (`None`) from another registry: exports must not silently omit it.
     fn add(&self, digest: &Digest, manifest: Option<&Manifest>, bytes: &[u8]) {
         let named = References::of(bytes);
         let parsed = manifest.map(|it| it.subject.as_ref().map(|it| &it.digest));
@@ -287,7 +287,7 @@ impl KnownManifests {
         self.outlines.insert(digest, (outline, Instant::now()));
     }
 
-    /// A listing may lack the referrers that were pushed since it began.
+    /// Forgets the outlines that a listing lacks, except those added since it `began`, which it may have missed.
     fn drop_deleted(&mut self, listed: &HashSet<Digest>, began: Instant) {
         let outlines = &mut self.outlines;
         outlines.retain(|digest, (_, added)| *added >= began || listed.contains(digest));

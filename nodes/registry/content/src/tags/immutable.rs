@@ -22,7 +22,7 @@ use crate::stripes::StripedLocks;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TagCreations {
     locks: Arc<StripedLocks>,
-    /// The store is tested before the first tag.
+    /// Whether the store can create a file only if it is absent. Tested before the first tag is created.
     creates_once: Arc<OnceCell<bool>>,
 }
 
@@ -39,7 +39,7 @@ impl Tags {
         tags: &[Tag],
     ) -> Result<(), RegistryError> {
         for tag in tags {
-            // Retention lists a tag before it removes it: so the lists are read second.
+            // Retention enters a tag in an undo list before it removes it: so the lists are read after the tag.
             if self.is_immutable(name, tag) && !self.check_one(None, name, digest, tag).await? {
                 Box::pin(self.refuse_restorable(name, digest, tag)).await?;
             }
@@ -58,7 +58,7 @@ impl Tags {
             return Ok(());
         }
         let _turn = self.creations.locks.of(name).write().await;
-        // No lock where the store decides, and for a process that is alone on its store.
+        // Nodes need no lock if the store has conditional writes, or if this process is alone on its store.
         let lock = if self.backend.lease.is_unlimited() || self.creates_once().await? {
             None
         } else {

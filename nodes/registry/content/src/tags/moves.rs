@@ -22,7 +22,7 @@ use crate::error::RegistryError;
 /// The tags of one push, with their versions at its beginning.
 #[derive(Debug, Default)]
 pub struct TagMoves {
-    /// Runs beside the other work of the push, since a bucket needs a request for it.
+    /// The task that reads the versions. It runs beside the rest of the push, since a bucket needs a request for it.
     versions: Option<JoinHandle<Result<Vec<FileVersion>, StoreError>>>,
     seen: Vec<FileVersion>,
     /// The digests that the tags had, or nothing until they are read.
@@ -107,7 +107,7 @@ impl Tags {
     ) -> Result<(), RegistryError> {
         if let Some(versions) = moves.versions.take() {
             moves.seen = versions.await.map_err(Unavailable::because)??;
-            // After the versions were read: the store detects what the client pushes elsewhere from then on.
+            // Checks the client after the versions were read: the store detects what it pushes elsewhere from then on.
             refuse_abandoned(&self.backend, origin.client).await?;
         }
         editor.are_new = moves.are_new();
@@ -123,7 +123,7 @@ impl Tags {
             }
         }
         Box::pin(self.keep_moves_undoable((name, digest), moved)).await?;
-        // First: if another image has one of them, no tag moves.
+        // Creates immutable and restored tags first, so that no tag moves if one of them has another image.
         let creation = self.create(editor, guard, (name, digest, &created));
         let creation = creation.await;
         if let Err(RegistryError::TagImmutable { tag, .. }) = &creation {

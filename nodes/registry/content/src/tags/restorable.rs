@@ -1,5 +1,5 @@
-//! Pushes and deletions enter the images that they displace in undo lists. While an immutable tag that retention removed can be
-//! restored, pushes cannot give it another image.
+//! Pushes and deletions enter the images that they displace in undo lists. While an immutable tag that retention removed
+//! can be restored, pushes cannot give it another image.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct RestorableTags(Arc<Mutex<TagsByList>>);
 type TagsByList = HashMap<StorePath, HashSet<(Name, Tag)>>;
 
 impl Tags {
-    /// `history.undo`, where it applies: a mirror can fetch its images again.
+    /// `history.undo` for this repository. `None` if it is off, and for a mirror, which can fetch its images again.
     pub(crate) fn undo_period(&self, name: &Name) -> Option<Duration> {
         let period = self.backend.config.history.undo;
         period.filter(|it| !it.is_zero() && !self.backend.mirrored.contains(name))
@@ -132,7 +132,7 @@ impl Tags {
         let new: Vec<StorePath> = listed.into_iter().collect();
         for paths in new.chunks(AT_ONCE) {
             let lists = try_join_all(paths.iter().map(|path| self.read_list(path))).await?;
-            // An empty list was damaged, and may be repaired.
+            // A list that reads as empty is not cached: it may be damaged, and be repaired later.
             for (path, list) in paths.iter().zip(lists).filter(|(_, it)| !it.is_empty()) {
                 let tags = list.into_iter().map(|it| (it.repository, it.tag));
                 let tags = tags.filter(|(name, tag)| self.is_immutable(name, tag));
@@ -144,7 +144,7 @@ impl Tags {
         Ok(lists.map(|(path, _)| path.clone()).collect())
     }
 
-    /// No tag of a damaged list can be restored.
+    /// Reads an undo list. A damaged one counts as empty, since none of its tags can be restored.
     async fn read_list(&self, path: &StorePath) -> Result<Vec<RemovedTag>, RegistryError> {
         let periods = hold_periods(&self.backend.config);
         match RemovedTagList::read(&*self.backend.store, path.clone(), periods).await {

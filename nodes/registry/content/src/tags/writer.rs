@@ -50,8 +50,8 @@ impl Tags {
         ListKind::Retention
             .record(&*backend.store, update.undo)
             .await?;
-        // 2. The announcement of a removal. No node trusts these tags from here on, so a push that finds one missing
-        //    waits for no node.
+        // 2. The announcement of a removal. From here on no node serves these tags from its cache, so a push that finds
+        //    one missing need not wait for other nodes.
         let announced = match &update.announced {
             Some(digest) => Box::pin(backend.announce_removal(revision(name, digest))).await?,
             None => None,
@@ -97,7 +97,7 @@ impl Tags {
         Ok(confirmed)
     }
 
-    /// A repeated push renews the push time, unless the tag is immutable. Of a mirror, only moved tags count.
+    /// Whether a change enters the history. A repeated push does, unless immutable; of a mirror, only changed tags do.
     fn has_entry(&self, update: &TagUpdate<'_>, change: &LinkChange) -> bool {
         let is_own = !matches!(update.origin.cause, Cause::Mirror | Cause::Eviction);
         let counts =
@@ -105,7 +105,7 @@ impl Tags {
         change.is_confirmed && change.tag().map_or(is_own, counts)
     }
 
-    /// Also for tags that seemed to need no write: an earlier attempt may have ended before this step.
+    /// Drops the tags from all nodes' caches, even unchanged ones: an earlier attempt may have ended before this step.
     async fn invalidate(&self, name: &Name, changes: &[LinkChange], are_new: bool) {
         let backend = &self.backend;
         let tags: Vec<Tag> = changes.iter().filter_map(LinkChange::tag).collect();
@@ -117,7 +117,7 @@ impl Tags {
         if tags.is_empty() || !backend.cache.has_leases() || backend.lease.is_unlimited() {
             return;
         }
-        // No node trusts a tag that the store lacks. But a store without conditions lets two pushes create it.
+        // No node has a new tag in its cache, unless the store lacks conditional writes: then two pushes may create it.
         if !(are_new && self.creates_once().await.unwrap_or(false)) {
             relay_tags(&*backend.metadata, name, &tags, written.is_none()).await;
         }
@@ -141,7 +141,7 @@ pub struct TagEditor<'a> {
     backend: &'a Backend,
     name: &'a Name,
     pub(crate) announced: Option<AnnouncedRemoval>,
-    /// Of the present edit, in the order of their events.
+    /// The changes of the running edit, in the order of their webhook events.
     pub(crate) changes: Vec<LinkChange>,
     /// None of the tags existed when the push began.
     pub(super) are_new: bool,
@@ -183,8 +183,8 @@ impl TagEditor<'_> {
         self.backend.write_links(guard, writes).await
     }
 
-    /// Removes the tags that still have these versions, side by side. A tag that moved since it was read was pushed
-    /// after its removal, even if it points to the same manifest.
+    /// Removes the tags that still have these versions, concurrently. A tag that was written since it was read stays: it
+    /// counts as pushed after its removal, even if it points to the same manifest.
     pub async fn remove(
         &mut self,
         tags: Vec<(LinkChange, FileVersion)>,

@@ -44,7 +44,7 @@ pub(super) struct OpenUpload<'a> {
 struct ReceivedContent<'a> {
     session: SessionId,
     offset: u64,
-    /// Over all bytes.
+    /// The hash of all bytes, including `tail`.
     hasher: Hasher,
     tail: Option<&'a Segment>,
 }

@@ -41,7 +41,7 @@ impl UploadSession {
 #[derive(Debug)]
 pub struct ResumePoint {
     pub session: UploadSession,
-    /// Over all segments.
+    /// The hash of all segments so far.
     pub hasher: Hasher,
     pub segments: Vec<Segment>,
 }
@@ -56,7 +56,7 @@ impl Uploads {
             return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
         };
         let mut segments = self.backend.metadata.segments(origin.session).await?;
-        // Another node may have added some since.
+        // Leaves out the segments that another node has added since the offset was read.
         let mut end = 0;
         segments.retain(|segment| {
             end += segment.length;

@@ -22,13 +22,13 @@ use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects}
 use crate::error::RegistryError;
 use crate::receive::hash;
 
-/// Within the memory that each upload may use.
+/// The largest blob that skips staging. It fits into the memory that each upload may use.
 const LARGEST: usize = 256 << 10;
 
-/// A slower body is staged, which keeps its session alive.
+/// The time in which the whole body must arrive. A slower one is staged, which keeps its session alive.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
 
-/// The end of a staging key without a file.
+/// The suffix of a staging key that has no file.
 pub(super) const UNSTAGED: &str = ".unstaged";
 
 /// Whether the session was sealed for a small blob, without a staged file. The blob's bytes may then be missing.
@@ -81,7 +81,7 @@ impl<'a> SmallBlob<'a> {
 }
 
 impl Uploads {
-    /// `false` if the blob is not small, or the session is not empty and open. The chunk keeps its bytes.
+    /// Completes a small upload. `false` for others, or unless the session is empty and open; `chunk` is unchanged.
     ///
     /// The seal checks the session. Reading it first would cost a cluster another round through its members. A client
     /// that waits for `100 Continue` wants that check before it sends.
@@ -94,7 +94,7 @@ impl Uploads {
         if upload.state.offset > 0 || chunk.range.is_some() || !chunk.body.is_sending() {
             return Ok(false);
         }
-        // The signature of an upload's URL never expires, and the bytes are written even if the seal is refused.
+        // Checks the session's age: its URL's signature never expires, and the bytes are written even if the seal fails.
         if !self.backend.metadata.is_fresh(upload.origin.opened).await? {
             return Ok(false);
         }
@@ -143,7 +143,7 @@ impl Uploads {
         Err(attempts_exhausted())
     }
 
-    /// The seal is due after the write. Until then any other proposal takes it along, so that concurrent pushes share
+    /// Writes the blob, and proposes the seal once that ends, or earlier together with any other proposal: so pushes share
     /// log entries without waiting for each other. A failed seal does not cut the write short.
     async fn store_and_seal(
         &self,
@@ -158,7 +158,7 @@ impl Uploads {
         sealed.inspect_err(|it| self.backend.write_failed(it))
     }
 
-    /// Sound bytes are not replaced: a bucket would fail their readers.
+    /// Writes the blob to its final path. An intact file is not replaced: in a bucket, that would fail running reads.
     async fn store_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
         let (store, path) = (&self.backend.store, layout::blob_data(blob.digest));
         let put = Put {

@@ -9,7 +9,7 @@ use roadstead_metadata_client::{Command, Metadata, Outcome, Segment};
 use super::Uploads;
 use crate::error::RegistryError;
 
-/// More segments are left to the clean-up of old uploads.
+/// The most segments that are remembered. Further ones are left to the purge of old uploads.
 const CAPACITY: usize = 10_000;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

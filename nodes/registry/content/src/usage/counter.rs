@@ -73,7 +73,7 @@ impl DistinctSum {
 }
 
 impl UsageCounter {
-    /// For the log.
+    /// The log message for a failed count.
     pub const FAILED: &str = "could not count the space of repositories";
 
     /// Counts all repositories.
@@ -167,13 +167,13 @@ impl UsageCounter {
         let own = (ContentId::of(digest), bytes.len() as u64);
         let referenced = match Manifest::parse(&bytes, None) {
             Ok(manifest) => children(&manifest),
-            // Another registry has accepted it.
+            // A manifest that only another registry accepts still takes space.
             Err(_) => References::of(&bytes).blobs,
         };
         drop(bytes);
         let sizes = stored_sizes(&*self.store, &referenced, known).await?;
         let content: ManifestSizes = sizes.into_iter().chain([own]).collect();
-        // A mirror fetches layers later.
+        // Remembers the sizes only if all referenced blobs exist: a mirror fetches layers later.
         if content.len() > referenced.len() {
             self.known.lock().insert(own.0, Arc::clone(&content));
         }

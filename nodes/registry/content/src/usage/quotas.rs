@@ -23,7 +23,7 @@ use crate::error::RegistryError;
 use crate::images::RepositoryImages;
 use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal, UsageReport};
 
-/// Without counting again, a node admits this part of the free space: other nodes admit pushes, too.
+/// Without counting again, a node admits only the free space divided by this: other nodes admit pushes, too.
 const SHARES: u64 = 10;
 
 /// The age of a count at which a push needs a new one, and at which the metrics do.
@@ -33,7 +33,7 @@ const VALID_FOR_METRICS: Duration = Duration::from_mins(15);
 /// Near the limit, a push waits this long for a count. Gateways and containerd wait for 30 s.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Other pushes wait only for a count that takes no longer than this, and for the first one this long after the start.
+/// Far from the limit, a push waits only for a count this quick. For the first count, only until this long after the start.
 const QUICK: Duration = Duration::from_secs(3);
 
 /// Pushes that are remembered before the first count.
@@ -51,7 +51,7 @@ struct Quota {
     settings: QuotaSettings,
     counter: Arc<UsageCounter>,
     counts: Refreshed<(), Count>,
-    /// Hears of the deletions of all nodes.
+    /// Shows which repositories have lost a manifest, since it learns of the deletions at all nodes.
     cache: Cache,
     /// The start of a server. A command has none, and waits for the first count.
     started: OnceLock<Instant>,
@@ -214,7 +214,7 @@ impl Quota {
         self.counts.last(&())
     }
 
-    /// Returns whether a count suffices, or has begun and ended within the wait. A failure is logged.
+    /// Counts again unless the last count `suffices`. `false` if the new one fails, which is logged, or outlasts `wait`.
     async fn count_unless(
         &self,
         suffices: impl Fn(&Reading<Count>) -> bool,
@@ -288,7 +288,7 @@ impl Quota {
     }
 
     /// Admits a push that adds nothing, or fits with the other pushes since the count into one share of the free space;
-    /// before the first count, any push. A refusal is final only with the time of the request.
+    /// before the first count, any push. Only the final check passes `asked`, the request's time, to allow for deletions.
     fn admit(
         &self,
         push: &Arc<QuotaPush>,
