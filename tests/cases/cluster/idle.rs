@@ -17,7 +17,7 @@ use super::nodes::{Cluster, DEADLINE};
 const WINDOW: Duration = Duration::from_mins(1);
 
 /// The most listings of a server in an hour.
-const LISTINGS: u64 = 280;
+const LISTINGS: u64 = 400;
 
 /// A new node polls for half a minute, and the first runs of its jobs follow.
 const IDLE_WITHIN: Duration = Duration::from_mins(4);

@@ -14,7 +14,7 @@ use roadstead_util::millis;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use crate::peer::Peer;
+use crate::peer::{Peer, STAY};
 use crate::record::{Key, Listed, Record, StoredUse, is_unused, now};
 use crate::records::Table;
 use crate::site::Replication;
@@ -39,9 +39,6 @@ const EXAMINED: usize = 10_000;
 
 /// A command waits this long for a peer that still compares its links, or records pushes.
 const RECORDED_WITHIN: Duration = Duration::from_secs(30);
-
-/// Where `retention.inuse` names no time, restored tags and the images that are pulled at a peer stay for its default.
-pub(crate) const STAY: Duration = Duration::from_hours(720);
 
 /// The time for which retention keeps a restored tag, at all sites.
 pub fn restoration_stay(config: &Config) -> Duration {

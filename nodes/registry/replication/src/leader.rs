@@ -19,8 +19,8 @@ use crate::writer::{ReplicationWriter, Reviewed};
 const CLUSTER_POLL: Duration = Duration::from_millis(400);
 const SINGLE_POLL: Duration = Duration::from_secs(2);
 
-/// In a bucket it lists them this often without an announcement. The commands of release 1.0.0 make none.
-const UNANNOUNCED_POLL: Duration = Duration::from_secs(40);
+/// In a bucket it lists them this often without an announcement. The commands of release 1.0.0 make none, and wait 30 s.
+const UNANNOUNCED_POLL: Duration = Duration::from_secs(25);
 
 /// Intervals of the checks of the lead and of the log, and of the full comparison at a site without peers.
 const LEAD_CHECK: Duration = Duration::from_secs(1);

@@ -14,11 +14,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::Instrument as _;
 
-use crate::feed::STAY;
 use crate::rules::PullRules;
 
 /// Marks each request to a peer, and each event of a copy.
 pub(crate) const USER_AGENT: &str = concat!("roadstead-replication/", env!("CARGO_PKG_VERSION"));
+
+/// Where `retention.inuse` names no time, restored tags and the images that are pulled at a peer stay for its default.
+pub(crate) const STAY: Duration = Duration::from_hours(720);
 
 /// The pause after a 429 without `Retry-After`, and the bounds of one with it.
 const DEFAULT_PAUSE: Duration = Duration::from_secs(5);

@@ -55,10 +55,11 @@ impl AccessTokenCache {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
             let checked = Instant::now();
+            // Also an idle leader checks: `token revoke` of 1.0.0 sends no wake-up.
             let due = async {
                 while timeout(pause, wakeups.changed()).await.is_err()
                     && pause == CHECK_INTERVAL
-                    && wakeup.may_skip_check(checked)
+                    && wakeup.may_leave_to_leader(checked)
                 {}
             };
             tokio::select! {
