@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// Clients that share a cell replace each other's passes, and take the lock.
 const CELLS: usize = 256;
 
-/// Each cell has six bytes that name a client and a second, one for used passes, and one for those that are left.
+/// Each cell has four bytes that name a client, two for the second, one for used passes, and one for those that are left.
 #[derive(Debug)]
 pub(crate) struct Passes {
     cells: [AtomicU64; CELLS],
@@ -27,7 +27,7 @@ impl Passes {
     }
 
     fn cell(&self, client: u64, now: Instant) -> (&AtomicU64, u64) {
-        let owner = (client >> 16) ^ (now - self.since).as_secs();
+        let owner = (client >> 32) << 16 | ((now - self.since).as_secs() & 0xffff);
         (&self.cells[usize::from(client.to_le_bytes()[0])], owner)
     }
 
@@ -42,6 +42,6 @@ impl Passes {
     pub(crate) fn replace(&self, client: u64, now: Instant, passes: u8) -> u8 {
         let (cell, owner) = self.cell(client, now);
         let before = cell.swap(owner << 16 | u64::from(passes), Relaxed);
-        u8::from(before >> 16 == owner) * before.to_le_bytes()[1]
+        u8::from(before >> 32 == owner >> 16) * before.to_le_bytes()[1]
     }
 }

@@ -87,13 +87,18 @@ fn arrival<'a>(request: &'a RequestContext, client: &'a Client, kind: RequestKin
         address: request.via.client,
         kind,
         handle: &request.handle,
-        capacity: request.api.registry.config().limits.requests,
+        capacity: request.config.limits.requests,
     }
 }
 
 /// The last step of each request. Names the client to a gateway that asks, and paces a loop of requests that never
 /// entered, such as denied ones.
-pub(crate) async fn leave(request: &RequestContext, is_probe: bool, response: &mut Response<Body>) {
+pub(crate) async fn leave(
+    api: &Api,
+    request: &RequestContext,
+    is_probe: bool,
+    response: &mut Response<Body>,
+) {
     let Some(client) = request.client.get() else {
         let kind = if is_probe || request.is_gateway_check() {
             RequestKind::HealthCheck
@@ -102,7 +107,7 @@ pub(crate) async fn leave(request: &RequestContext, is_probe: bool, response: &m
         };
         let client = Client::unverified(request.via.client);
         let arrival = arrival(request, &client, kind);
-        let _never_refused = request.api.admission.admit(&arrival).await;
+        let _never_refused = api.admission.admit(&arrival).await;
         return;
     };
     if let Some(permit) = request.permit.get() {

@@ -9,7 +9,7 @@ use roadstead_http_server::FileBody;
 use roadstead_last_known::Stale;
 use roadstead_mirror::MirrorError;
 use roadstead_oci::{ByteRange, Digest, ErrorCode, Name};
-use roadstead_storage_driver::{OpenFile, UrlMethod};
+use roadstead_storage_driver::{OpenFile, UrlMethod, read_cached};
 
 use crate::error::{self, ErrorResponse, HandlerResult, valid_digest};
 use crate::multipart_ranges::MultipartRanges;
@@ -22,6 +22,10 @@ use crate::{read_through, stale};
 const ONE_YEAR: &str = "max-age=31536000";
 
 const BLOB_TYPE: &str = "application/octet-stream";
+
+/// Each range of a blob that is not stored may cost a request to the upstream, whose rate limit all clients share.
+/// podman asks for up to this many.
+const UPSTREAM_RANGES: usize = 1024;
 
 pub(crate) async fn answer(
     api: &Api,
@@ -84,7 +88,12 @@ async fn send(
         } else {
             UrlMethod::Get
         };
-        let range = requested_range(request, text, size);
+        let range = match requested_range(request, text, size) {
+            ByteRange::Parts(parts) if !found.is_stored() && parts.len() > UPSTREAM_RANGES => {
+                ByteRange::Whole
+            }
+            range => range,
+        };
         // Buckets do not serve several ranges, and one that fails would leave the client no other node to try.
         let is_redirected = found.is_stored()
             && !matches!(range, ByteRange::Parts(_))
@@ -210,11 +219,15 @@ pub fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> Handler
 const SENDFILE_ABOVE: u64 = 32 * 1024;
 
 fn streamed(opened: OpenFile, range: std::ops::Range<u64>) -> Response<Body> {
-    let file = opened.object.file();
-    let file = file.filter(|_| range.end - range.start > SENDFILE_ABOVE);
-    let body = Body::from_stream(opened.object.read(range.clone()));
-    let mut response = with_content(body, BLOB_TYPE.into(), range.end - range.start);
-    if let Some(file) = file {
+    let (file, length) = (opened.object.file(), range.end - range.start);
+    let small = file.as_ref().filter(|_| length <= SENDFILE_ABOVE);
+    let at_hand = small.and_then(|file| read_cached(file, range.start, length.try_into().ok()?));
+    let body = match at_hand {
+        Some(bytes) => Body::from(bytes),
+        None => Body::from_stream(opened.object.read(range.clone())),
+    };
+    let mut response = with_content(body, BLOB_TYPE.into(), length);
+    if let Some(file) = file.filter(|_| length > SENDFILE_ABOVE) {
         response.extensions_mut().insert(FileBody::new(file, range));
     }
     response

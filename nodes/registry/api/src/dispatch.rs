@@ -30,14 +30,15 @@ use crate::{
 
 /// Responds to a request and logs it.
 pub(crate) async fn answer(
+    api: Arc<Api>,
     context: Arc<RequestContext>,
     has_host: bool,
     body: Incoming,
 ) -> Result<Response<Body>, Infallible> {
-    let (api, mut request) = (&context.api, ApiRequest::of(&context));
+    let (api, mut request) = (&api, ApiRequest::of(&context));
     let path = mirror::route(api, &mut request, context.route());
     let namespace = mirror::namespace(&request);
-    let log = RequestLog::open(&context, &path);
+    let log = RequestLog::open(api, &context, &path);
     let is_probe = matches!(&path, PathMatch::Endpoint(it) if it.is_probe());
     let mut response = if has_host {
         let responding = pin!(respond(api, request, path, body));
@@ -46,7 +47,7 @@ pub(crate) async fn answer(
     } else {
         responses::no_host()
     };
-    admission::leave(&context, is_probe, &mut response).await;
+    admission::leave(api, &context, is_probe, &mut response).await;
     if let Some(namespace) = namespace {
         mirror::answer_for(&namespace, &mut response);
     }

@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
 use roadstead_admission::{Client, Permit};
 use roadstead_auth::Granted;
+use roadstead_config::Config;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 use roadstead_http_server::{
     ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest, RequestHandle,
@@ -22,7 +23,6 @@ use uuid::{Builder, Uuid};
 
 use crate::query::Query;
 use crate::route::{PathMatch, clean_path};
-use crate::state::Api;
 
 /// All of a request except its body.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub struct ApiRequest {
 #[derive(derive_more::Debug)]
 #[debug("RequestContext({id})")]
 pub struct RequestContext {
-    pub(crate) api: Arc<Api>,
+    pub(crate) config: Arc<Config>,
     pub method: Method,
     /// The request target, not decoded.
     pub uri: Uri,
@@ -105,18 +105,21 @@ impl ApiRequest {
 }
 
 impl RequestContext {
-    pub(crate) fn parse(api: Arc<Api>, request: Request) -> (Arc<Self>, Incoming) {
+    pub(crate) fn parse(
+        request: Request,
+        config: Arc<Config>,
+        receipts: Option<&ReceiptKey>,
+        arrived_at: SystemTime,
+    ) -> (Arc<Self>, Incoming) {
         let (mut parts, body) = request.into_parts();
         let handle: RequestHandle = parts.extensions.remove().unwrap_or_default();
         let (path, other_end) = (parts.uri.path(), handle.connection());
         let decode = || percent_decode_str(path).decode_utf8().unwrap_or_default();
         let authority = parts.uri.authority().map(http::uri::Authority::as_str);
         let host = authority.or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
-        let trusted = &api.registry.config().proxies.trusted;
-        let via = ClientOrigin::of(&parts.headers, host, other_end, trusted);
+        let via = ClientOrigin::of(&parts.headers, host, other_end, &config.proxies.trusted);
         let is_direct = via.client == other_end.address.map(|it| it.ip().to_canonical());
         let client = || via.client.map(|it| it.to_string()).unwrap_or_default();
-        let (receipts, arrived_at) = (api.options.receipts.as_ref(), api.options.telemetry.now());
         let context = Arc::new(Self {
             received_at: receipts.and_then(|key| received_at(key, arrived_at, &parts)),
             decoded: path.contains('%').then(|| decode().into_owned()),
@@ -127,7 +130,7 @@ impl RequestContext {
             uri: parts.uri,
             version: parts.version,
             headers: parts.headers,
-            api,
+            config,
             via,
             other_end,
             arrived_at,
@@ -144,7 +147,7 @@ impl RequestContext {
 
     /// The prefix of all routes: `/`, or `/path/`.
     pub fn prefix(&self) -> &str {
-        &self.api.registry.config().http.prefix
+        &self.config.http.prefix
     }
 
     fn whole_path(&self) -> &str {
@@ -165,13 +168,13 @@ impl RequestContext {
 
     /// Scheme and host for URLs in responses: `http://host:port`. Empty if the client sent no host, or for relative URLs.
     pub fn base(&self) -> String {
-        let is_relative = self.api.registry.config().http.relative_urls;
+        let is_relative = self.config.http.relative_urls;
         self.absolute_base(!is_relative).unwrap_or_default()
     }
 
     /// `http.host`, or else the host that the client asked for, if that is wanted.
     pub(crate) fn absolute_base(&self, or_requested: bool) -> Option<String> {
-        match (&self.api.registry.config().http.host, &self.via.host) {
+        match (&self.config.http.host, &self.via.host) {
             (Some(configured), _) => Some(configured.trim_end_matches('/').to_owned()),
             (None, Some(host)) if or_requested => Some([self.via.scheme, "://", host].concat()),
             (None, _) => None,
@@ -256,7 +259,7 @@ fn path_below<'a>(prefix: &str, path: &'a str) -> &'a str {
 }
 
 fn incoming(request: &Arc<RequestContext>, body: Body) -> Incoming {
-    let idle = request.api.registry.config().limits.body_idle;
+    let idle = request.config.limits.body_idle;
     if http_body::Body::is_end_stream(&body) {
         return Incoming::empty();
     }

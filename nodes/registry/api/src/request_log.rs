@@ -22,9 +22,11 @@ use uuid::Uuid;
 use crate::error::LoggedError;
 use crate::request::RequestContext;
 use crate::route::{ApiEndpoint, PathMatch, Resource};
+use crate::state::Api;
 
 /// The log of one request. It is written when this is dropped.
 pub(crate) struct RequestLog {
+    api: Arc<Api>,
     request: Arc<RequestContext>,
     pub(crate) span: Span,
     handler: Option<Handler>,
@@ -51,9 +53,9 @@ impl LoggedResponse {
 }
 
 impl RequestLog {
-    pub(crate) fn open(request: &Arc<RequestContext>, path: &PathMatch) -> Self {
+    pub(crate) fn open(api: &Arc<Api>, request: &Arc<RequestContext>, path: &PathMatch) -> Self {
         let (handler, id) = (handler(path), &mut Uuid::encode_buffer());
-        let measured = request.api.options.telemetry.metrics.as_ref().zip(handler);
+        let measured = api.options.telemetry.metrics.as_ref().zip(handler);
         let fields = request::RequestFields {
             host: request.via.host.as_deref().unwrap_or_default(),
             id: request.id.hyphenated().encode_lower(id),
@@ -68,6 +70,7 @@ impl RequestLog {
         let span = fields.span();
         traces::continue_from(&span, &request.headers);
         Self {
+            api: Arc::clone(api),
             request: Arc::clone(request),
             span,
             _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
@@ -139,7 +142,7 @@ impl RequestLog {
     }
 
     fn log_access(&self, answer: &LoggedResponse) {
-        let Some(log) = &self.request.api.options.telemetry.access_log else {
+        let Some(log) = &self.api.options.telemetry.access_log else {
             return;
         };
         let header = |name: HeaderName| self.request.headers.get(name);
@@ -166,8 +169,7 @@ impl Drop for RequestLog {
             return;
         }
         let answer = &self.answer;
-        if let (Some(metrics), Some(handler)) =
-            (&self.request.api.options.telemetry.metrics, self.handler)
+        if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
         {
             let finished = CompletedRequest {
                 status: answer.status,

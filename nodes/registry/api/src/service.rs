@@ -36,8 +36,10 @@ impl ApiService {
         request: Request<Body>,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         let has_host = roadstead_http_server::names_its_host(&request);
-        let (context, body) = RequestContext::parse(Arc::clone(&self.0), request);
-        Box::pin(answer(context, has_host, body))
+        let (options, config) = (&self.0.options, Arc::clone(&self.0.backend().config));
+        let (receipts, now) = (options.receipts.as_ref(), options.telemetry.now());
+        let (context, body) = RequestContext::parse(request, config, receipts, now);
+        Box::pin(answer(Arc::clone(&self.0), context, has_host, body))
     }
 }
 

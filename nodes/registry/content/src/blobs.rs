@@ -9,7 +9,7 @@ use std::sync::Arc;
 use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{
-    Driver, FileContent, OpenFile, Optional as _, StoreError, StorePath, UrlMethod, layout,
+    FileContent, OpenFile, Optional as _, StoreError, UrlMethod, layout,
 };
 
 use crate::backend::Backend;
@@ -60,7 +60,7 @@ impl FoundBlob {
         }
     }
 
-    /// Whether clients can be redirected to it, and read several ranges.
+    /// Whether clients can be redirected to it.
     pub fn is_stored(&self) -> bool {
         self.is_stored
     }
@@ -196,11 +196,6 @@ impl Blobs {
         }
     }
 
-    /// The path of a blob's bytes, for readers that open them repeatedly.
-    pub fn stored_at(&self, digest: &Digest) -> (Arc<dyn Driver>, StorePath) {
-        (Arc::clone(&self.backend.store), layout::blob_data(digest))
-    }
-
     /// Asks the store, and adds the answer to the cache. Returns the digest under which the blob is stored.
     async fn stored_blob(
         &self,
@@ -246,12 +241,14 @@ impl Blobs {
         fetch: UrlMethod,
         client: Option<IpAddr>,
     ) -> Result<Option<String>, RegistryError> {
-        if self.backend.config.storage.redirect_disabled || self.backend.disk.serves(digest, *size)
+        let (redirects, store) = (&self.backend.redirects, &*self.backend.store);
+        if self.backend.config.storage.redirect_disabled
+            || !redirects.may_have_url(store)
+            || self.backend.disk.serves(digest, *size)
         {
             return Ok(None);
         }
         let data = layout::blob_data(digest);
-        let (redirects, store) = (&self.backend.redirects, &*self.backend.store);
         Ok(redirects.url(store, &data, fetch, client).await?)
     }
 

@@ -27,6 +27,7 @@ use roadstead_oci::Digest;
 
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
 use crate::{DiskSpace, StoreError, StorePath};
+pub use cached::read as read_cached;
 use file::FileObject;
 pub use file::{drop_cached_pages, local_content};
 pub use home::{home, possible_homes};

@@ -31,7 +31,7 @@ pub use driver::{
 pub use error::StoreError;
 pub use filesystem::{
     FilesystemDriver, OpenRootError, drop_cached_pages, home, local_content, possible_homes,
-    unwritable_directories,
+    read_cached, unwritable_directories,
 };
 pub use health::{StoreHealth, StoreOutage};
 pub use intercepted::Intercepted;

@@ -52,6 +52,11 @@ impl Redirects {
         })
     }
 
+    /// Whether [`url`](Self::url) is worth its allocations: a directory has no URLs of its own.
+    pub fn may_have_url(&self, store: &dyn Driver) -> bool {
+        !matches!(*self.target, Target::Store) || store.name() != "filesystem"
+    }
+
     /// The URL at which this client reads a file of the store. `None`: the registry has to send it.
     pub async fn url(
         &self,

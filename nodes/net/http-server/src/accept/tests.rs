@@ -53,7 +53,13 @@ pub(super) async fn serving(
         node: None,
         workers,
     };
-    tokio::spawn(serve(listeners, None, routed(service), options, drain.clone()));
+    tokio::spawn(serve(
+        listeners,
+        None,
+        routed(service),
+        options,
+        drain.clone(),
+    ));
     (addr, drain)
 }
 

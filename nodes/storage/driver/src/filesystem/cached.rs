@@ -88,8 +88,8 @@ impl Cached {
     }
 }
 
-/// These bytes of a file, all or none.
-pub(super) fn read(file: &File, start: u64, length: usize) -> Option<Bytes> {
+/// These bytes of a file, if the kernel has all of them in memory.
+pub fn read(file: &File, start: u64, length: usize) -> Option<Bytes> {
     let mut bytes = vec![0; length];
     let mut filled = 0;
     while let Some(free) = bytes.get_mut(filled..).filter(|free| !free.is_empty()) {
