@@ -44,8 +44,6 @@ pub(crate) struct BuildStep {
 
 #[derive(Deserialize)]
 struct ConfigDocument {
-    #[serde(flatten)]
-    platform: DeclaredPlatform,
     created: Option<String>,
     author: Option<String>,
     config: Option<RunConfig>,
@@ -111,6 +109,8 @@ impl ImageConfig {
     /// `None` for a document that is no configuration of an image.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let document: ConfigDocument = serde_json::from_slice(bytes).ok()?;
+        // Not a flattened field, which would keep all unknown ones in memory.
+        let platform: DeclaredPlatform = serde_json::from_slice(bytes).ok()?;
         let mut runtime = document.config.unwrap_or_default();
         let labels = runtime.labels.take().unwrap_or_default();
         let mut settings = runtime.settings();
@@ -118,7 +118,7 @@ impl ImageConfig {
         settings.extend(author.map(|author| ImageProperty::new("Author", &author)));
         let history = document.history.unwrap_or_default();
         Some(Self {
-            platform: document.platform.name(),
+            platform: platform.name(),
             created: document.created.as_deref().and_then(creation_time),
             settings,
             labels: ImageProperty::all(labels),

@@ -91,7 +91,8 @@ impl ObjectDriver {
             return Ok(claim);
         }
         let what = self.service.describe("get", &key);
-        let error = Failure::invalid(&what, "the store lists it, but answers 404").into_error();
+        let why = "the store lists it, but answers 404; if the other objects are sound and no other server uses the bucket, remove it";
+        let error = Failure::invalid(&what, why).into_error();
         self.service.connection().breaker.open(&error.to_string());
         Err(error)
     }

@@ -3,7 +3,7 @@
 //! It lists a configuration and layers for each image, but has no manifest: so one is made, the same at each import. An export
 //! has that list, too.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, MediaType, Shape};
 use serde::{Deserialize, Serialize};
@@ -75,12 +75,14 @@ impl Layout {
         let Ok(Some(images)) = self.docker_list() else {
             return Ok(());
         };
+        // Images may share a configuration.
+        let right: HashSet<_> = images.iter().map(|it| (&it.config, &it.layers)).collect();
         let images: HashMap<_, _> = images.iter().map(|it| (&it.config, it)).collect();
         for at in 0..self.entries.len() {
             if let Some(own) = self.as_saved(&self.entries[at].digest)
                 && let Some(listed) = images.get(&own.config)
                 && let (Some(layers), Some(all)) = (&own.layers, &listed.layers)
-                && layers != all
+                && !right.contains(&(&own.config, &own.layers))
                 && layers.iter().all(|it| all.contains(it))
             {
                 let manifest = self.manifest_of(listed)?;

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use roadstead_config::Secret;
+use rustix::process::{geteuid, getuid};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
@@ -36,7 +37,12 @@ struct HelperDocument {
 /// Runs the helper. `Ok(None)`: it has no credentials for this server.
 pub(super) async fn run(command: &Path, server: &str) -> Result<Option<Credentials>, String> {
     let failed = |reason: String| format!("credential helper {}: {reason}", command.display());
-    let running = Command::new(command)
+    let mut helper = Command::new(command);
+    // A command of root may act as the storage's owner, but its helper needs root's files.
+    if getuid().is_root() && !geteuid().is_root() {
+        helper.uid(0);
+    }
+    let running = helper
         .arg("get")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

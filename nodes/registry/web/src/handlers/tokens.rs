@@ -132,10 +132,11 @@ impl<'a> TokenPage<'a> {
             Ok(new) => new,
             Err(problem) => return Ok(Err(problem)),
         };
-        let (admin, mut warnings) = (self.admin(), Vec::new());
-        if new.owner.is_some() {
-            warnings = self.granted.scope_warnings(&new.repositories, &new.actions);
-        }
+        let admin = self.admin();
+        let scope = new
+            .owner
+            .is_some()
+            .then(|| (new.repositories.clone(), new.actions.clone()));
         let created = match renewed {
             Some(_) => admin.renew(new).await,
             None => admin.create(new).await,
@@ -148,11 +149,12 @@ impl<'a> TokenPage<'a> {
                 Err(PageError::LoginNeeded)
             }
             Ok(created) => {
+                let warnings = scope.map(|it| self.granted.scope_warnings(&it.0, &it.1));
                 let view = TokenSecretView {
                     frame: &self.visit.frame,
                     name: &created.name,
                     secret: created.secret.expose(),
-                    warnings,
+                    warnings: warnings.unwrap_or_default(),
                     replaces: renewed.is_some_and(TokenRow::is_valid),
                 };
                 Ok(Ok(page(&view)))
