@@ -34,6 +34,10 @@ fn any_of(words: &[&str]) -> String {
 
 /// The text without access tokens, bearer tokens, sessions and JWTs. JSON and quoted values stay valid.
 pub fn mask_tokens(text: &str) -> Cow<'_, str> {
+    // `replace_all` allocates also if nothing matches.
+    if !TOKENS.is_match(text) {
+        return text.into();
+    }
     TOKENS.replace_all(text, |found: &Captures<'_>| {
         let (token, start) = (&found[0], found.get(0).map_or(0, |it| it.start()));
         // Tokens have capitals, unlike a repository or a tag that ends with a hash.
