@@ -48,6 +48,7 @@ impl Bench {
             "/costs/roadstead/collect/",
             "/costs/roadstead/collection",
             "/costs/roadstead/checks/",
+            "/costs/roadstead/questions/",
             "/costs/docker/registry/v2/probe",
             "prefix=costs%2Froadstead%2Fcollect%2F",
             "prefix=costs%2Froadstead%2Fquestions%2F",
