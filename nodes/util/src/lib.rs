@@ -17,6 +17,7 @@ mod size;
 mod supervisor;
 mod time_format;
 mod time_scale;
+mod user;
 mod walk;
 
 pub use backoff::{Backoff, jitter};
@@ -37,4 +38,5 @@ pub use size::format_size;
 pub use supervisor::{FailureStreak, Supervisor, spawn_worker};
 pub use time_format::{Age, TimeFormat, format_seconds, parse_time};
 pub use time_scale::{scaled, shorten_times};
+pub use user::root_acts_as_other_user;
 pub use walk::walk_children_first;

@@ -5,7 +5,6 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use roadstead_config::Secret;
-use rustix::process::{geteuid, getuid};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
@@ -39,7 +38,7 @@ pub(super) async fn run(command: &Path, server: &str) -> Result<Option<Credentia
     let failed = |reason: String| format!("credential helper {}: {reason}", command.display());
     let mut helper = Command::new(command);
     // A command of root may act as the storage's owner, but its helper needs root's files.
-    if getuid().is_root() && !geteuid().is_root() {
+    if roadstead_util::root_acts_as_other_user() {
         helper.uid(0);
     }
     let running = helper
