@@ -87,7 +87,7 @@ impl Journal {
         })
     }
 
-    /// Reads the manifests that are not known yet from the store: a cache may still have one that was collected.
+    /// Reads the manifests that are not known yet from the store: a cache may still have a collected manifest.
     async fn read_manifests(
         &self,
         mut wanted: BTreeSet<Digest>,

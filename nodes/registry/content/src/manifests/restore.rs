@@ -186,7 +186,7 @@ impl<'a> ImageRestorer<'a> {
         }
     }
 
-    /// Reads and verifies a manifest from the store: the cache may still have one that was collected.
+    /// Reads and verifies a manifest from the store: the cache may still have a collected manifest.
     async fn bytes(&self, digest: &Digest) -> Result<Bytes, RegistryError> {
         let content = self.manifests.reader.bytes(digest).await?;
         let content = content.filter(|it| it.matches(digest));
