@@ -117,14 +117,19 @@ mod tests {
         configure_allocator();
         // As many as glibc would give an arena each.
         let threads = 8 * usize::from(arenas() - 2);
-        let all_have_memory = std::sync::Barrier::new(threads);
+        // A thread's start and end allocate small blocks. One behind the pieces would keep them in the arena until its next
+        // large block is freed, which a server soon does, and this test never.
+        let together = std::sync::Barrier::new(threads);
         let before = resident();
         std::thread::scope(|scope| {
             for _ in 0..threads {
                 scope.spawn(|| {
-                    let pieces: Vec<Vec<u8>> = (0..48).map(|_| vec![7; PIECE]).collect();
-                    all_have_memory.wait();
+                    let mut pieces: Vec<Vec<u8>> = Vec::with_capacity(48);
+                    together.wait();
+                    pieces.extend((0..48).map(|_| vec![7; PIECE]));
+                    together.wait();
                     drop(pieces);
+                    together.wait();
                 });
             }
         });

@@ -57,8 +57,9 @@ impl StoreProxies {
     /// The requests since the last call that concern the repository, blobs or uploads, and so are no periodic ones.
     fn asked(&self) -> Vec<String> {
         let seen = self.0.iter().flat_map(FaultProxy::seen);
+        // Google's API has the slashes of a name encoded.
+        let seen = seen.map(|asked| asked.replace("%2F", "/"));
         let is_for_client = |asked: &String| {
-            let asked = asked.replace("%2F", "/");
             asked.contains(&format!("/repositories/{REPOSITORY}/"))
                 || asked.contains("/blobs/sha256/")
                 || (asked.contains("/roadstead/uploads/") && !asked.starts_with("DELETE"))
