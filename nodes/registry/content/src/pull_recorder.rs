@@ -329,7 +329,7 @@ impl PullRecorder {
     }
 
     fn has_unsaved(&self) -> bool {
-        !self.unsaved.lock().is_empty()
+        !self.unsaved.lock().is_empty() || !self.at_peers.lock().is_empty()
     }
 
     /// The times in the store, as this process has last read or written them.
@@ -388,5 +388,27 @@ impl PullRecorder {
         let own = self.unsaved.lock().get(&key).copied();
         let own = own.and_then(|pull| (self.clock)().checked_sub(pull.at.elapsed()));
         own.max(self.saved.lock().0.find(key).pulled.map(SystemTime::from))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_oci::Algorithm;
+    use roadstead_storage_driver::MemoryDriver;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_shutdown_saves_the_pulls_at_peers() {
+        let store: Arc<dyn Driver> = Arc::new(MemoryDriver::new());
+        let recorder = PullRecorder::new(Arc::clone(&store), PullFormat::Manifests, system_clock());
+        let name = "app".parse().expect("a name");
+        let key = ManifestKey::of(&name, &Digest::of(Algorithm::Sha256, b"image"));
+        recorder.record_at_peer(key, ManifestUse::pulled_at(system_clock()().into()));
+        let shutdown = CancellationToken::new();
+        shutdown.cancel();
+        recorder.keep_saving(&shutdown).await;
+        let saved = PullTimes::load(&*store, None).await.expect("the pulls");
+        assert!(saved.find(key).pulled.is_some());
     }
 }
