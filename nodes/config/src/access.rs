@@ -207,7 +207,9 @@ impl IdentityRule {
         let from_plain_url = match (&jwks, &connection.discovery) {
             (Some(Jwks::Url(url)), _) | (None, Some(url)) => url.is_plain(),
             (Some(Jwks::File(_)), _) => false,
-            (None, None) => issuer.as_ref().is_some_and(|it| it.starts_with("http:")),
+            (None, None) => issuer
+                .as_ref()
+                .is_some_and(|it| url::parse(it).is_ok_and(|it| it.is_plain())),
         };
         if from_plain_url {
             let text = "the keys are fetched over http: an attacker on the network path can forge tokens; use https";

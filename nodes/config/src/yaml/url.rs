@@ -19,7 +19,7 @@ impl HttpUrl {
 
     /// Whether it is requested without TLS.
     pub fn is_plain(&self) -> bool {
-        self.0.starts_with("http:")
+        self.0.to_ascii_lowercase().starts_with("http:")
     }
 }
 
@@ -105,6 +105,13 @@ fn not_a_url() -> InvalidValue {
 #[cfg(test)]
 mod tests {
     use super::parse;
+
+    #[test]
+    fn the_case_of_a_scheme_does_not_matter() {
+        let is_plain = |text: &str| text.parse::<super::HttpUrl>().expect("a URL").is_plain();
+        assert!(is_plain("HTTP://example.com"));
+        assert!(!is_plain("HTTPS://example.com"));
+    }
 
     #[test]
     fn a_url_prints_without_password_and_query() {
