@@ -55,6 +55,7 @@ pub(crate) struct IssuedCertificate {
     /// In seconds since 1970.
     pub(crate) not_before: u64,
     pub(crate) not_after: u64,
+    /// 0 after a change of the authority.
     pub(crate) renew_at: u64,
 }
 
@@ -115,8 +116,8 @@ impl IssuedCertificate {
 }
 
 impl AcmeDocument {
-    /// Drops account and order of another authority, and an order for other names. The certificate stays in use until there
-    /// is a new one.
+    /// Drops account and order of another authority, and an order for other names. Another authority's certificate is due
+    /// at once, and stays in use until there is a new one.
     pub(crate) fn fit(&mut self, directory: &str, hosts: &[String]) {
         if self.directory != directory {
             directory.clone_into(&mut self.directory);
@@ -125,6 +126,9 @@ impl AcmeDocument {
             self.challenges.clear();
             self.tries = 0;
             self.not_before = 0;
+            if let Some(certificate) = &mut self.certificate {
+                certificate.renew_at = 0;
+            }
         }
         if self
             .order

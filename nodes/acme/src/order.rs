@@ -286,13 +286,13 @@ impl OrderAttempt<'_> {
     async fn wait_for_all_processes(&self) -> Result<(), OrderFailure> {
         let deadline = Instant::now() + READINESS_TIMEOUT;
         loop {
-            // After a pause, this process may have lost the lease.
+            // After a pause, this process may have lost the lease, or regained it with another term.
             match self.inner.refresh().await.map(|it| (it.lease, it.unaware)) {
-                Some((None, _)) => return Err(DocumentStoreError::Fenced.into()),
-                Some((Some(term), 0)) if term == self.term => return Ok(()),
-                Some((Some(term), processes))
-                    if term == self.term && Instant::now() >= deadline =>
-                {
+                Some((lease, _)) if lease != Some(self.term) => {
+                    return Err(DocumentStoreError::Fenced.into());
+                }
+                Some((_, 0)) => return Ok(()),
+                Some((_, processes)) if Instant::now() >= deadline => {
                     tracing::warn!(
                         processes,
                         "{}: some processes do not respond to the challenges yet",
@@ -426,4 +426,24 @@ async fn reasons(order: &mut Order) -> String {
 
 pub(crate) fn random() -> u32 {
     getrandom::u32().unwrap_or(u32::MAX / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::tests::process;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_of_an_earlier_term_stops_waiting() {
+        let (inner, _requests) = process(&roadstead_util::system_clock());
+        let attempt = OrderAttempt {
+            inner: &inner,
+            setting: inner.options.setting,
+            settings: &inner.options.settings,
+            term: 0,
+            document: inner.fitting(),
+        };
+        let waited = timeout(ATTEMPT_TIMEOUT, attempt.wait_for_all_processes()).await;
+        assert_eq!(waited.unwrap().unwrap_err().remedy(), OrderRecovery::Stop);
+    }
 }

@@ -53,8 +53,8 @@ pub(crate) fn is_due(document: &AcmeDocument, hosts: &[String], now: u64) -> boo
     !held_back && (document.order.is_some() || now >= planned(document, hosts))
 }
 
-/// The time of the renewal; 0 without a certificate for these names.
-fn planned(document: &AcmeDocument, hosts: &[String]) -> u64 {
+/// The time of the renewal; 0 without a certificate of this authority for these names.
+pub(crate) fn planned(document: &AcmeDocument, hosts: &[String]) -> u64 {
     let current = document.certificate.as_ref().filter(|it| it.is_for(hosts));
     current.map_or(0, |certificate| certificate.renew_at)
 }

@@ -20,7 +20,8 @@ const MIN_INTERVAL: Duration = Duration::from_hours(1);
 /// Requests the suggested time once, and stores it. Returns when to ask again.
 pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) -> Duration {
     let mut document = inner.document();
-    if document.certificate.is_none() {
+    // An authority must not postpone the replacement of another one's certificate.
+    if renewal::planned(&document, &inner.options.settings.hosts) == 0 {
         return renewal::REFRESH_INTERVAL;
     }
     let answered = tokio::time::timeout(MIN_INTERVAL, ask(&inner, &document)).await;

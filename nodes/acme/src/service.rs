@@ -274,4 +274,4 @@ impl AcmeService {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

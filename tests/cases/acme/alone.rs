@@ -6,7 +6,7 @@ use std::path::Path;
 use roadstead_tests::pebble::HTTP_PORT;
 use roadstead_tests::process::Process;
 use roadstead_tests::tools::curl;
-use roadstead_tests::{Pebble, scratch, wait_until};
+use roadstead_tests::{Pebble, registry, scratch, wait_until};
 use rustix::process::Signal;
 
 use super::server::{DEADLINE, LONG, NAME, address, by, launch, serves, shown};
@@ -176,4 +176,39 @@ fn an_account_can_be_bound_to_an_external_one() {
     let server = start(home.path(), &addr_text, &by(&pebble, &bound));
     serves(&pebble, addr, NAME);
     assert!(!server.log().contains(KEY));
+}
+
+#[test]
+fn a_changed_authority_replaces_the_certificate_at_once() {
+    let (home, addr) = (scratch(), address());
+    for _authority in ["staging", "production"] {
+        let pebble = Pebble::start(LONG, addr.ip());
+        let settings = by(&pebble, ", cachefile: kept");
+        let mut server = start(home.path(), &addr.to_string(), &settings);
+        serves(&pebble, addr, NAME);
+        assert!(server.stop(DEADLINE).success());
+        assert_eq!(pebble.orders(), 1);
+    }
+}
+
+#[test]
+fn a_foreign_cachefile_keeps_its_mode() {
+    let (home, authority) = (scratch(), address());
+    let (cache, file) = (home.path().join("cache"), home.path().join("config.yml"));
+    std::fs::write(&cache, "{}").expect("a file");
+    std::fs::set_permissions(&cache, std::fs::Permissions::from_mode(0o644)).expect("a mode");
+    let config = format!(
+        "{PLAIN}http:\n  addr: 127.0.0.1:0\n  tls: {{letsencrypt: {{email: me@example.com, hosts: [{NAME}], \
+         directoryurl: 'https://{authority}/dir', cachefile: '{}'}}}}\n",
+        cache.display()
+    );
+    std::fs::write(&file, config).expect("a configuration");
+    let said = registry::command()
+        .arg("serve")
+        .arg(&file)
+        .fails()
+        .printed();
+    assert!(said.contains("was not written by roadstead"), "{said}");
+    let kept = std::fs::metadata(&cache).expect("a file").permissions();
+    assert_eq!(kept.mode() & 0o777, 0o644);
 }

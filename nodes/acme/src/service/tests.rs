@@ -67,7 +67,7 @@ fn certificate(now: SystemTime, good_for: Duration) -> IssuedCertificate {
 }
 
 /// A process, and its number of refreshes and writes.
-fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
+pub(crate) fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
     let stored = Counted::default();
     let requests = Arc::clone(&stored.requests);
     let source = CertificateSource::LetsEncrypt(Box::new(LetsEncryptSettings::new(hosts())));

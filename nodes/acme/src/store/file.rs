@@ -77,15 +77,15 @@ impl DocumentFile {
             .mode(MODE)
             .open(&path);
         let file = opened.map_err(failed)?;
-        // A file made by `touch` is world-readable.
-        file.set_permissions(Permissions::from_mode(MODE))
-            .map_err(failed)?;
         let mut file = LockedFile {
             path,
             file,
             has_lock: false,
         };
         file.read()?;
+        // A file made by `touch` is world-readable. A refused file keeps its mode.
+        let private = Permissions::from_mode(MODE);
+        file.file.set_permissions(private).map_err(failed)?;
         Ok(Self(Arc::new(Mutex::new(file))))
     }
 
