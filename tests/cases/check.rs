@@ -167,3 +167,13 @@ fn warnings_of_the_configuration_count_in_the_summary() {
     assert!(warnings > 0 && text.contains(&counted), "{text}");
     assert_eq!(Checked::file(&file).0["summary"]["warning"], warnings);
 }
+
+#[test]
+fn blocked_digests_are_no_rules_for_single_sign_on() {
+    let (issuer, digest) = (roadstead_tests::gateway::unused_address(), "ab".repeat(32));
+    let checked = Checked::yaml(&format!(
+        "{IN_MEMORY}access: {{blocked: [{digest}]}}\n\
+         ui: {{oidc: {{issuer: 'https://{issuer}', clientid: a, clientsecret: the-secret}}}}\n"
+    ));
+    checked.has("configuration", "failed", "access.rules");
+}

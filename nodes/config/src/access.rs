@@ -101,10 +101,15 @@ const WRITE_ACTIONS: &str = "write some of pull, push, delete, catalog, or *";
 const WRITE_GLOBS: &str = "write globs, as in [\"team/**\"]";
 
 impl AccessSettings {
-    /// `None` without the key, or with only `blocked` below it: then `auth` alone decides.
-    pub(crate) fn read(reader: &mut SettingReader<'_>, auth: &AuthSettings) -> Option<Self> {
+    /// Whether the key is missing, or has only `blocked` below it.
+    pub(crate) fn is_absent(reader: &SettingReader<'_>) -> bool {
         let only_blocks = matches!(reader.entries("access"), [(name, _)] if name == "blocked");
-        if reader.is_blank("access") || only_blocks {
+        reader.is_blank("access") || only_blocks
+    }
+
+    /// `None` if the section is absent: then `auth` alone decides.
+    pub(crate) fn read(reader: &mut SettingReader<'_>, auth: &AuthSettings) -> Option<Self> {
+        if Self::is_absent(reader) {
             return None;
         }
         // `auth.htpasswd` may be there with a mistake of its own, which is reported already.

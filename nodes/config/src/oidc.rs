@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::access::AccessSettings;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
@@ -88,7 +89,7 @@ impl OidcSettings {
         if reader.is_blank("ui.oidc") {
             return None;
         }
-        if reader.is_blank("access") {
+        if AccessSettings::is_absent(reader) {
             let reason = "needs auth.htpasswd, whose file may be empty, and access.rules that name users or groups of \
                           the provider, as in groups: ['oidc:developers']";
             reader.mistake("ui.oidc", reason);
