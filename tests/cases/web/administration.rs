@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_tests::registry::command;
 use roadstead_tests::{Answer, Image, Options, Registry, wait_until};
 
 use super::{Guarded, Visitor, assert_in_order, between};
@@ -195,4 +196,28 @@ fn only_administrators_see_retention_and_usage() {
     let bob = Visitor::log_in(guarded.registry.client(), "bob", "secret");
     bob.submit(&bob.get("/ui/"), RETENTION, &[("restore", "shop/api")])
         .expect_status(405);
+}
+
+#[test]
+fn a_restoration_on_the_retention_page_names_its_user() {
+    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}";
+    let access = "
+    - {users: [ann], repositories: ['**'], actions: ['*']}
+    - {anonymous: true, repositories: ['**'], actions: [pull, push]}";
+    let guarded = Guarded::with_rules(Options::default().yaml(rules), access);
+    let registry = &guarded.registry;
+    let (repository, image) = (registry.repository("shop/api"), Image::new(1).build());
+    repository.push("old", &image);
+    repository.push("v1", &image);
+    let ann = Visitor::log_in(registry.client(), "ann", "secret");
+    let page = decisions(&ann);
+    let submit = |field, value| ann.submit(&page, RETENTION, &[(field, value)]);
+    submit("sure", "1").expect_status(200);
+    wait_until("the run ends", DEADLINE, || repository.tags() == ["v1"]);
+    submit("restore", "shop/api:old").expect_status(303);
+    wait_until("the history names the user", DEADLINE, || {
+        let run = command().args(["history", "shop/api:old", "--json", "--config"]);
+        let last = &run.arg(registry.config()).ok().json()["changes"][0];
+        last["cause"] == "restore" && last["user"] == "ann"
+    });
 }

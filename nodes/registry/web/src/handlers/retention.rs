@@ -88,8 +88,8 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         visit.check_pull(&tag.repository)?;
         // Like a push, this needs no leader.
         let command = RetentionCommand::Restore(vec![tag]);
-        let commands = &visit.api.options.commands;
-        Box::pin(commands.retention.carry_out(&command, &drop)).await?;
+        let retention = retention.for_requester(Some(requester(&visit.request)));
+        Box::pin(retention.carry_out(&command, &drop)).await?;
         forget_counts(web);
         let image = format!("/{}", form.field("restore"));
         return Ok(redirect(&visit.frame, &image));
