@@ -14,7 +14,7 @@ use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust, reach};
 use roadstead_upstream::{LoginTrial, PullError, UpstreamRegistry};
 use serde_json::Value;
 
-use crate::finding::{Checked, Finding, failed, skipped, warning};
+use crate::finding::{Checked, Finding, failed, is_untrusted, skipped, warning};
 use crate::within;
 
 /// More than an ACME directory has.
@@ -35,7 +35,7 @@ pub(crate) fn remedy_for_connection(error: &str, setting: &str) -> String {
     let has = |words: &[&str]| words.iter().any(|word| error.contains(word));
     if has(&["does not speak TLS"]) {
         format!("write http:// or the port with TLS in {setting}")
-    } else if has(&["UnknownIssuer", "no CA certificates"]) {
+    } else if is_untrusted(error) || has(&["no CA certificates"]) {
         "let this machine trust the server's authority: install its certificate, or name it in SSL_CERT_FILE".to_owned()
     } else if has(&["invalid peer certificate"]) {
         format!("renew the server's certificate, or write a name that it has in {setting}")
@@ -128,9 +128,7 @@ pub(crate) async fn try_upstream(
         PullError::RateLimited { .. } => {
             return warning(detail, "try again later; a login may have a higher limit");
         }
-        _ if detail.contains("UnknownIssuer") || detail.contains("CaUsedAsEndEntity") => {
-            "name the certificate of its authority in cacert".to_owned()
-        }
+        _ if is_untrusted(&detail) => "name the certificate of its authority in cacert".to_owned(),
         _ if detail.contains("CertificateRequired") || detail.contains("UnknownCA") => {
             "name a client certificate that the registry accepts in certificate and key".to_owned()
         }

@@ -45,7 +45,9 @@ fn cacert_may_be_the_peers_self_signed_certificate() {
     eu.start(Options::default(), &[trusting(&own[0])]);
     eu.wait_for_tag(APP, "v1", &image(1));
     eu.start(Options::default(), &[trusting(&other[0])]);
-    assert!(remedies(&eu).contains("in cacert"));
+    let said = remedies(&eu);
+    assert!(said.contains("in cacert"), "{said}");
+    assert!(said.contains("it is self-signed"), "{said}");
 }
 
 #[test]
