@@ -172,6 +172,10 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
         self.run(call, self.driver.ensure(writes)).await
     }
 
+    fn has_urls(&self) -> bool {
+        self.driver.has_urls()
+    }
+
     async fn redirect(
         &self,
         path: &StorePath,

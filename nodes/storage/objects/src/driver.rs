@@ -198,6 +198,10 @@ impl FileStore for ObjectDriver {
         self.put(writes).await
     }
 
+    fn has_urls(&self) -> bool {
+        true
+    }
+
     async fn redirect(
         &self,
         path: &StorePath,

@@ -54,7 +54,7 @@ impl Redirects {
 
     /// Whether [`url`](Self::url) is worth its allocations: a directory has no URLs of its own.
     pub fn may_have_url(&self, store: &dyn Driver) -> bool {
-        !matches!(*self.target, Target::Store) || store.name() != "filesystem"
+        !matches!(*self.target, Target::Store) || store.has_urls()
     }
 
     /// The URL at which this client reads a file of the store. `None`: the registry has to send it.

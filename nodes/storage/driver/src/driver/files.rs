@@ -97,6 +97,11 @@ pub trait FileStore: Send + Sync + fmt::Debug {
         self.put(missing).await
     }
 
+    /// Whether [`redirect`](Self::redirect) can ever return a URL. A driver overrides both or neither.
+    fn has_urls(&self) -> bool {
+        false
+    }
+
     /// A URL with which a client reads the file from the store directly, for that long, whether the file exists or not.
     /// `None` where the store has no URLs.
     async fn redirect(
