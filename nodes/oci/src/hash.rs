@@ -3,9 +3,10 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use sha2::digest::common::hazmat::SerializableState;
-use sha2::{Digest as _, Sha256, Sha512};
+use sha2::digest::common::hazmat::SerializableState as _;
+use sha2::{Digest as _, Sha512};
 
+use crate::sha256::Sha256;
 use crate::{Algorithm, Digest};
 
 /// A running hash of one of the supported algorithms.
@@ -62,7 +63,7 @@ impl Hasher {
 
     pub fn save(&self) -> HashState {
         let state = match self {
-            Self::Sha256(hash) => hash.serialize().to_vec(),
+            Self::Sha256(hash) => hash.serialize(),
             Self::Sha512(hash) => hash.serialize().to_vec(),
         };
         HashState {
@@ -72,14 +73,15 @@ impl Hasher {
     }
 
     pub fn restore(saved: &HashState) -> Result<Self, StateError> {
-        fn restored<H: SerializableState>(bytes: &[u8]) -> Result<H, StateError> {
-            let state = bytes.try_into().map_err(|_wrong_length| StateError)?;
-            H::deserialize(state).map_err(|_damaged| StateError)
-        }
-        match saved.algorithm {
-            Algorithm::Sha256 => restored(&saved.state).map(Self::Sha256),
-            Algorithm::Sha512 => restored(&saved.state).map(Self::Sha512),
-        }
+        let state = saved.state.as_slice();
+        let restored = match saved.algorithm {
+            Algorithm::Sha256 => Sha256::deserialize(state).map(Self::Sha256),
+            Algorithm::Sha512 => {
+                let state = state.try_into().map_err(|_wrong_length| StateError)?;
+                Sha512::deserialize(state).ok().map(Self::Sha512)
+            }
+        };
+        restored.ok_or(StateError)
     }
 }
 

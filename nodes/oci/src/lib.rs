@@ -14,6 +14,7 @@ mod name;
 mod range;
 mod reference;
 mod references;
+mod sha256;
 
 pub use digest::{Algorithm, Digest, DigestError};
 pub use error::{ErrorCode, ErrorDocument, ErrorEntry};
@@ -25,3 +26,4 @@ pub use name::{Name, NameError};
 pub use range::{ByteRange, ContentRange, RangeError};
 pub use reference::{Reference, ReferenceError, Tag, TagError};
 pub use references::References;
+pub use sha256::Sha256;

@@ -1,6 +1,6 @@
 //! Pushed content: blobs that never repeat, and small images.
 
-use sha2::{Digest as _, Sha256};
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 
 /// Blobs are generated in blocks of this size.
 const BLOCK: usize = 1 << 20;
@@ -48,13 +48,13 @@ impl Blob {
     }
 
     pub(crate) fn digest(&mut self) -> String {
-        let mut hasher = Sha256::new();
+        let mut hasher = Context::new(&SHA256);
         let hashed: Result<(), std::convert::Infallible> = self.write(|piece| {
             hasher.update(piece);
             Ok(())
         });
         match hashed {
-            Ok(()) => named(hasher),
+            Ok(()) => named(hasher.finish()),
         }
     }
 
@@ -72,12 +72,12 @@ impl Blob {
 
 /// `sha256:...` of these bytes.
 pub(crate) fn digest(bytes: &[u8]) -> String {
-    named(Sha256::new().chain_update(bytes))
+    named(aws_lc_rs::digest::digest(&SHA256, bytes))
 }
 
-fn named(hasher: Sha256) -> String {
-    let hex: Vec<String> = hasher
-        .finalize()
+fn named(hash: Digest) -> String {
+    let hex: Vec<String> = hash
+        .as_ref()
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect();
