@@ -15,6 +15,8 @@ pub(crate) struct ResourceUsage {
     pub(crate) cpu: f64,
     /// Current memory in KiB.
     pub(crate) resident: u64,
+    /// The part of it that is no page of a file, such as the program.
+    pub(crate) private: u64,
     /// Peak memory in KiB since the last reset.
     pub(crate) peak: u64,
 }
@@ -30,6 +32,7 @@ pub(crate) fn used(pid: u32) -> Result<ResourceUsage> {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         all.cpu += seconds(&stat).with_context(|| format!("/proc/{pid}/stat"))?;
         all.resident += kib(&status, "VmRSS:");
+        all.private += kib(&status, "RssAnon:");
         all.peak += kib(&status, "VmHWM:");
     }
     Ok(all)

@@ -3,6 +3,8 @@
 //! For each row of the table and in each round, every server is started, does the work, is measured and stopped. The
 //! servers follow each other directly, so that disturbances of the machine affect all alike. There is no pass or fail.
 
+mod aims;
+mod bare;
 mod cluster;
 mod content;
 mod door;
@@ -107,16 +109,22 @@ struct Options {
     /// Roadstead and nginx use kernel TLS in the rows `tls`
     #[arg(long)]
     kernel_tls: bool,
-    /// Roadstead logs no requests, like haproxy and some registries
+    /// Roadstead and nginx log no requests, like haproxy and some registries
     #[arg(long)]
     without_logs: bool,
     /// Path of the report; `.json` and `.svg` files are written beside it
     #[arg(long, default_value = "roadstead-bench")]
     output: PathBuf,
+    /// Runs as the bare server of this configuration
+    #[arg(long, hide = true)]
+    bare: Option<PathBuf>,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
+    if let Some(file) = &options.bare {
+        return bare::serve(file);
+    }
     let mut out = std::io::stdout().lock();
     if options.list {
         for row in ROWS {
@@ -361,6 +369,8 @@ fn programs(options: &Options, roadstead: &str) -> Result<Vec<ServerKind>> {
         ServerKind::Gateway,
         ServerKind::NginxProxy,
         ServerKind::HaproxyProxy,
+        ServerKind::Bare,
+        ServerKind::BareProxy,
     ]);
     all.retain(|program| {
         let is_wanted = options.peers.as_ref().is_none_or(|wanted| {
@@ -376,7 +386,7 @@ fn programs(options: &Options, roadstead: &str) -> Result<Vec<ServerKind>> {
 fn notes(options: &Options, programs: &[ServerKind], bench: &Bench) -> Vec<String> {
     let mut notes = Vec::new();
     if options.without_logs {
-        notes.push("Roadstead logs no requests".to_owned());
+        notes.push("Roadstead and nginx log no requests".to_owned());
     }
     if bench.weed.is_none() {
         notes.push("SeaweedFS is not installed, and nothing is measured over a bucket".to_owned());
@@ -463,6 +473,8 @@ fn field<'a>(
             !matches!(row.field(), Field::Proxies | Field::ClusterAlone)
         }
         ServerKind::Peer(_) => matches!(row.field(), Field::Registries | Field::RegistriesAndFiles),
+        ServerKind::Bare => matches!(row.name, "blob-1k" | "push-1" | "mirror-unlimited"),
+        ServerKind::BareProxy => row.name == "proxy-manifest",
         ServerKind::NginxProxy if row.has_limited_upstream() => true,
         ServerKind::Files => matches!(row.field(), Field::RegistriesAndFiles | Field::Tls),
         ServerKind::Gateway | ServerKind::NginxProxy | ServerKind::HaproxyProxy => {

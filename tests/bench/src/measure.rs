@@ -85,6 +85,8 @@ pub(crate) struct Sample {
     pub(crate) peak: f64,
     /// Memory after the work, in MiB.
     pub(crate) resident: f64,
+    /// The same without pages of files, which processes share and the kernel can reclaim.
+    pub(crate) private: f64,
     /// The share of the machine that other processes used, from 0 to 1.
     pub(crate) others: f64,
     /// Requests to the store per unit.
@@ -287,7 +289,7 @@ impl Bench {
     ) -> Result<Sample> {
         let mut wall = Duration::ZERO;
         let mut last = None;
-        let (mut cpu, mut resident) = (0.0, 0);
+        let mut cpu = 0.0;
         for _ in 0..STARTS {
             drop(last.take());
             let server = Server::start(program, self.setting(&images.root, "/v2/"))?;
@@ -296,9 +298,7 @@ impl Bench {
             last = Some(server);
         }
         pause(SETTLES_WITHIN);
-        if let Some(server) = &last {
-            resident = server.used()?.resident;
-        }
+        let idle = last.context("no server has started")?.used()?;
         let (units, seconds) = (real_of(STARTS), wall.as_secs_f64());
         Ok(Sample {
             row: row.name,
@@ -310,8 +310,9 @@ impl Bench {
             rate: row.unit.rate(units, seconds),
             cost: row.unit.cost(cpu, units),
             p99: None,
-            peak: mebibytes(resident),
-            resident: mebibytes(resident),
+            peak: mebibytes(idle.resident),
+            resident: mebibytes(idle.resident),
+            private: mebibytes(idle.private),
             others: 0.0,
             asked_store: None,
             copies: None,
@@ -373,6 +374,7 @@ impl Snapshot {
             p99: figures::at(&done.latencies, 0.99),
             peak: mebibytes(self.server.peak),
             resident: mebibytes(self.server.resident),
+            private: mebibytes(self.server.private),
             others: (others / machine).max(0.0),
             asked_store: None,
             copies: None,

@@ -3,7 +3,6 @@
 //! Filling a bucket takes longer than measuring it. So, unlike in other rows, each registry is started once, and the
 //! others are idle while one is measured.
 
-pub(crate) mod aims;
 mod loads;
 mod stack;
 
@@ -22,6 +21,7 @@ use crate::rows::{Row, Work};
 use crate::server::ServerKind;
 use crate::store::Store;
 use crate::work::WorkDone;
+pub(crate) use stack::{DIRECTORY, EARLIER, FILES, PRODUCTION, WITHOUT_CACHES};
 use stack::{SetUp, Stack};
 
 /// An idle cluster is counted from this time after its start: a new node polls for half a minute, and its first jobs follow.
@@ -52,7 +52,7 @@ impl Scenario {
             SetUp::WithoutCaches => matches!(self, Self::Mix | Self::RollOut | Self::Manifest),
             SetUp::Directory => matches!(self, Self::Manifest | Self::Layer),
             SetUp::Earlier(_) => matches!(self, Self::Manifest | Self::TagMove { .. }),
-            SetUp::Files => matches!(self, Self::Mix | Self::RollOut),
+            SetUp::Files { .. } => matches!(self, Self::Mix | Self::RollOut),
             SetUp::AllFeatures => self == Self::Idle,
             SetUp::Peer(_) => matches!(self, Self::Mix | Self::RollOut | Self::Outage),
         }
@@ -142,7 +142,7 @@ impl<'a> Production<'a> {
         let bytes = real(stack.door.traffic().bytes - traffic.bytes);
         let image = real(loads::roll_out_bytes(self.bench));
         let (asked_store, copies) = match scenario {
-            _ if matches!(stack.set_up, SetUp::Directory | SetUp::Files) => (None, None),
+            _ if matches!(stack.set_up, SetUp::Directory | SetUp::Files { .. }) => (None, None),
             Scenario::RollOut => {
                 let nodes = real_of(NODES);
                 (Some(requests / nodes), Some(bytes / image / nodes))
@@ -202,12 +202,11 @@ fn set_ups(programs: &[ServerKind], earlier: Option<String>) -> Vec<SetUp> {
         SetUp::Directory,
     ];
     all.extend(earlier.map(SetUp::Earlier));
-    all.extend(
-        programs
-            .contains(&ServerKind::Files)
-            .then_some(SetUp::Files),
-    );
+    let has_nginx = programs.contains(&ServerKind::Files);
+    let files = |is_proxied| has_nginx.then_some(SetUp::Files { is_proxied });
+    all.extend(files(false));
     if machine::is_installed("haproxy") {
+        all.extend(files(true));
         let peers = programs.iter().filter_map(|program| match program {
             ServerKind::Reference => Some(Peer::reference()),
             ServerKind::Peer(peer) if peer.has_bucket() => Some(peer.clone()),

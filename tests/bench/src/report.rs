@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
+use crate::aims::{self, Aim};
 use crate::figures::{Quartiles, short};
 use crate::measure::Sample;
-use crate::production::aims::{self, Aim};
 use crate::rows::{ROWS, Row};
 
 /// Above this share of the machine, other processes distort the result.
@@ -236,6 +236,7 @@ mod tests {
             p99: None,
             peak: 10.0,
             resident: 5.0,
+            private: 1.0,
             others: 0.0,
             asked_store: None,
             copies: None,

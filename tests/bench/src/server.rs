@@ -11,6 +11,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
+use crate::bare::BareSettings;
 use crate::cluster;
 use crate::content::ACCEPT;
 use crate::http::{Connection, Target};
@@ -39,6 +40,9 @@ pub(crate) enum ServerKind {
     Gateway,
     NginxProxy,
     HaproxyProxy,
+    /// This program as a [bare](crate::bare) registry or mirror.
+    Bare,
+    BareProxy,
 }
 
 impl ServerKind {
@@ -53,6 +57,8 @@ impl ServerKind {
             Self::Gateway => "roadstead gateway",
             Self::NginxProxy => "nginx (proxy)",
             Self::HaproxyProxy => "haproxy",
+            Self::Bare => "bare server",
+            Self::BareProxy => "bare proxy",
         }
     }
 
@@ -70,6 +76,7 @@ impl ServerKind {
             Self::Reference => "docker-registry",
             Self::Peer(peer) => peer.command.first().map_or("", String::as_str),
             Self::Files | Self::NginxProxy => "nginx",
+            Self::Bare | Self::BareProxy => "/proc/self/exe",
             Self::HaproxyProxy => "haproxy",
         }
     }
@@ -116,7 +123,7 @@ pub(crate) struct ServerOptions<'a> {
     pub(crate) prefix: &'a str,
     /// The line `cache` below `storage`, or nothing.
     pub(crate) caches: &'a str,
-    /// Roadstead's further sections, such as `log`.
+    /// Roadstead's section `log`. With one, nginx logs no requests either.
     pub(crate) logs: &'a str,
     /// The upstream of a proxy or a mirror.
     pub(crate) upstream: Option<SocketAddr>,
@@ -197,6 +204,7 @@ impl Server {
             let used = machine::used(process.pid())?;
             all.cpu += used.cpu;
             all.resident += used.resident;
+            all.private += used.private;
             all.peak += used.peak;
         }
         Ok(all)
@@ -263,28 +271,22 @@ fn configure(
         ServerKind::Cluster | ServerKind::Machines => {
             bail!("a cluster has no single configuration")
         }
-        ServerKind::Files => nginx(
-            setting.connections,
-            home,
-            &listen(setting, port, home)?,
-            &files(setting),
-            "",
-        ),
+        ServerKind::Files => nginx(setting, home, port, &files(setting), "")?,
         ServerKind::Gateway => gateway(setting, port, home)? + setting.logs,
         ServerKind::NginxProxy => {
             let pool = format!(
                 "upstream node {{ server {}; keepalive 64; }}",
                 upstream(setting)?
             );
-            nginx(
-                setting.connections,
-                home,
-                &listen(setting, port, home)?,
-                NGINX_PROXY,
-                &pool,
-            )
+            nginx(setting, home, port, NGINX_PROXY, &pool)?
         }
         ServerKind::HaproxyProxy => haproxy(setting, &[upstream(setting)?], port, home)?,
+        ServerKind::Bare | ServerKind::BareProxy => serde_json::to_string(&BareSettings {
+            port,
+            root: setting.root.display().to_string(),
+            upstream: setting.upstream,
+            hashes: *program == ServerKind::Bare,
+        })?,
     };
     let file = home.join("config.yml");
     fs::write(&file, text)?;
@@ -305,6 +307,7 @@ fn configure(
         ServerKind::Files | ServerKind::NginxProxy => words(&["-e", "stderr", "-c"]),
         ServerKind::Gateway => words(&["gateway"]),
         ServerKind::HaproxyProxy => words(&["-db", "-f"]),
+        ServerKind::Bare | ServerKind::BareProxy => words(&["--bare"]),
     })
 }
 
@@ -400,13 +403,25 @@ fn files(setting: ServerOptions<'_>) -> String {
     )
 }
 
-fn nginx(connections: usize, home: &Path, listen: &str, location: &str, more: &str) -> String {
+fn nginx(
+    setting: ServerOptions<'_>,
+    home: &Path,
+    port: u16,
+    location: &str,
+    more: &str,
+) -> Result<String> {
+    let (listen, connections) = (listen(setting, port, home)?, setting.connections);
     let home = home.display();
-    format!(
+    let log = if setting.logs.is_empty() {
+        &format!("{home}/access")
+    } else {
+        "off"
+    };
+    Ok(format!(
         "daemon off; worker_processes auto; user root; pid {home}/pid; error_log stderr warn;
          events {{ worker_connections {connections}; }}
          http {{
-           access_log {home}/access;
+           access_log {log};
            client_body_temp_path {home}/body; proxy_temp_path {home}/proxy;
            fastcgi_temp_path {home}/f; uwsgi_temp_path {home}/u; scgi_temp_path {home}/s;
            {more}
@@ -416,7 +431,7 @@ fn nginx(connections: usize, home: &Path, listen: &str, location: &str, more: &s
              location / {{ {location} }}
            }}
          }}"
-    )
+    ))
 }
 
 fn listen(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String> {

@@ -16,7 +16,8 @@ fn every_row_of_one_node_and_of_proxies_is_measured() {
         .partition(|row| row.starts_with("s3-") || row.starts_with("cluster-"));
     assert!(here.len() > 15 && elsewhere.len() > 5, "{rows:?}");
     let here: Vec<&str> = here.into_iter().map(String::as_str).collect();
-    measured(&here);
+    let printed = measured(&here);
+    assert_eq!(printed.matches("| bare ").count(), 4, "{printed}");
 }
 
 #[test]
@@ -54,6 +55,7 @@ fn the_production_set_up_is_measured_against_its_aims() {
         line(row, "roadstead cluster");
     }
     line("production-mix", "nginx (files)");
+    line("production-rollout", "nginx (files), haproxy");
     // The reference shares no reads and remembers no tags, so it shows that the door counts and fails.
     let copies = line("production-rollout", "docker-registry")["copies"].as_f64();
     assert!(copies >= Some(2.0), "{printed}");
@@ -61,7 +63,7 @@ fn the_production_set_up_is_measured_against_its_aims() {
     assert_eq!(*succeeded, 0.0, "{printed}");
     // All but the comparison with an earlier build, and the cluster without caches.
     let aims = report["aims"].as_array().expect("aims");
-    assert_eq!(aims.len(), 8, "{printed}");
+    assert_eq!(aims.len(), 10, "{printed}");
 }
 
 #[test]

@@ -71,7 +71,7 @@ pub(super) fn fill(stack: &mut Stack, bench: &Bench, scenarios: &[Scenario]) -> 
     if scenarios.contains(&Scenario::Mix) {
         let add = |name: &str, tag: &str, image: &Image| stack.add_image(name, tag, image);
         let mut mix = Mix::of(MIX_OBJECTS, bench.is_quick, add)?;
-        mix.has_pushes = stack.set_up != SetUp::Files;
+        mix.has_pushes = !matches!(stack.set_up, SetUp::Files { .. });
         if stack.set_up == SetUp::Production {
             let content: Vec<KnownContent> = mix.content().cloned().collect();
             pull_at_each_node(stack, &content)?;

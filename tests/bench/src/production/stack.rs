@@ -47,16 +47,19 @@ pub(super) enum SetUp {
     Earlier(String),
     /// A cluster that gets no requests.
     AllFeatures,
-    /// nginx sends the same bytes from files, with TLS but without proxy, store, logins and pushes: the limit of the machine.
-    Files,
+    /// nginx sends the same bytes from files, with TLS but without store, logins and pushes: the limit of the machine, or behind
+    /// haproxy that of a registry with a proxy.
+    Files {
+        is_proxied: bool,
+    },
     Peer(Peer),
 }
 
-pub(super) const PRODUCTION: &str = "roadstead cluster";
-pub(super) const WITHOUT_CACHES: &str = "roadstead, no caches";
-pub(super) const DIRECTORY: &str = "roadstead, directory";
-pub(super) const FILES: &str = "nginx (files)";
-pub(super) const EARLIER: &str = "earlier roadstead";
+pub(crate) const PRODUCTION: &str = "roadstead cluster";
+pub(crate) const WITHOUT_CACHES: &str = "roadstead, no caches";
+pub(crate) const DIRECTORY: &str = "roadstead, directory";
+pub(crate) const FILES: &str = "nginx (files)";
+pub(crate) const EARLIER: &str = "earlier roadstead";
 
 impl SetUp {
     pub(super) fn name(&self) -> &str {
@@ -65,7 +68,8 @@ impl SetUp {
             Self::WithoutCaches => WITHOUT_CACHES,
             Self::Directory => DIRECTORY,
             Self::Earlier(_) => EARLIER,
-            Self::Files => FILES,
+            Self::Files { is_proxied: false } => FILES,
+            Self::Files { is_proxied: true } => "nginx (files), haproxy",
             Self::Peer(peer) => &peer.name,
         }
     }
@@ -116,7 +120,7 @@ impl Stack {
                 setting.caches = ALL_CACHES;
                 more += FEATURES;
             }
-            SetUp::WithoutCaches | SetUp::Files | SetUp::Peer(_) => {}
+            SetUp::WithoutCaches | SetUp::Files { .. } | SetUp::Peer(_) => {}
         }
         let place = BucketPlace {
             store: door.addr,
@@ -138,7 +142,7 @@ impl Stack {
 
     /// Makes an image available to clients.
     pub(super) fn add_image(&self, name: &str, tag: &str, image: &Image) -> Result<()> {
-        if self.set_up != SetUp::Files {
+        if !matches!(self.set_up, SetUp::Files { .. }) {
             return Client::new(&self.server.target)?.push_image_whole(name, tag, image);
         }
         let blobs = image.blobs.iter().map(|(_, bytes)| bytes);
@@ -162,10 +166,16 @@ fn servers(
     more: &str,
 ) -> Result<(Server, Vec<Target>)> {
     let (mut server, (proxy, entry)) = match set_up {
-        SetUp::Files => {
+        SetUp::Files { is_proxied } => {
             write_file(setting.root, "/v2/index.html", b"{}")?;
             setting.ready = "/v2/";
-            return Ok((Server::start(&ServerKind::Files, setting)?, Vec::new()));
+            let tls = setting.tls.filter(|_| !is_proxied);
+            let mut server = Server::start(&ServerKind::Files, ServerOptions { tls, ..setting })?;
+            if *is_proxied {
+                let (proxy, entry) = haproxy(&server, setting)?;
+                server.put_behind(proxy, entry);
+            }
+            return Ok((server, Vec::new()));
         }
         SetUp::Peer(peer) => {
             let server = instances(peer, place)?;
@@ -218,7 +228,8 @@ fn instances(peer: &Peer, place: &BucketPlace<'_>) -> Result<Server> {
 
 fn haproxy(instances: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
     let (home, [port]) = (instances.home.path(), ports()?);
-    let upstreams = [0, 1, 2].map(|node| instances.target_of(node).addr);
+    let targets = [&instances.target].into_iter().chain(&instances.others);
+    let upstreams: Vec<_> = targets.map(|it| it.addr).collect();
     let file = home.join("haproxy.cfg");
     fs::write(&file, server::haproxy(setting, &upstreams, port, home)?)?;
     let arguments = ["-db", "-f", &file.display().to_string()].map(str::to_owned);

@@ -1,11 +1,11 @@
-//! The aims for a cluster on a bucket and for replication, as ratios and counts of one run.
+//! The aims, as ratios and counts of one run.
 
 use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use super::stack::{DIRECTORY, EARLIER, FILES, PRODUCTION, WITHOUT_CACHES};
 use crate::figures::short;
+use crate::production::{DIRECTORY, EARLIER, FILES, PRODUCTION, WITHOUT_CACHES};
 use crate::replication::SKOPEO;
 use crate::report::Line;
 
@@ -24,8 +24,49 @@ enum Bound {
     AtMost(f64),
 }
 
+/// The least rate in a row, as a share of that of a server. Some need a peer of this name in `--more`.
+const RATES: [(&str, &str, f64); 16] = [
+    ("base", "angos", 1.0),
+    ("manifest-tag", "angos", 1.0),
+    ("manifest-digest", "angos", 1.0),
+    ("manifest-tag-head", "angos", 1.0),
+    ("manifest-digest-head", "angos", 1.0),
+    ("blob-head", "angos", 1.0),
+    ("blob-1k", "angos", 1.0),
+    ("blob-1k", FILES, 0.8),
+    ("manifest-digest", FILES, 0.8),
+    ("ranges", FILES, 0.8),
+    ("pull-1", FILES, 0.95),
+    ("proxy-manifest", "haproxy", 1.0),
+    ("proxy-manifest-tls", "haproxy", 1.0),
+    ("mirror-unlimited", "docker-registry", 1.0),
+    ("production-mix", "docker-registry", 1.0),
+    ("production-mix", FILES, 0.8),
+];
+
 /// The aims whose rows and servers took part.
 pub(crate) fn of(lines: &[Line]) -> Vec<Aim> {
+    let line =
+        |row: &str, server: &str| lines.iter().find(|it| it.row == row && it.server == server);
+    let rates = RATES.into_iter().filter_map(|(row, server, least)| {
+        let ratio = line(row, server)?.rate_ratio?.median;
+        Some(Aim::new(
+            &format!("{row}, to {server}"),
+            ratio,
+            Bound::AtLeast(least),
+        ))
+    });
+    let push = line("push-1", "registry 3").and_then(|it| it.cost_ratio);
+    let idle = line("start", "roadstead");
+    rates
+        .chain(push.map(|it| Aim::new("push-1, CPU to registry 3", it.median, Bound::AtMost(0.8))))
+        .chain(idle.map(|it| Aim::new("idle memory in MiB", it.peak, Bound::AtMost(20.0))))
+        .chain(of_production(lines))
+        .chain(of_replication(lines))
+        .collect()
+}
+
+fn of_production(lines: &[Line]) -> Vec<Aim> {
     use Bound::{AtLeast, AtMost};
     let line = |row: &str, server: &str| {
         let mut lines = lines.iter();
@@ -37,21 +78,8 @@ pub(crate) fn of(lines: &[Line]) -> Vec<Aim> {
     let mut add = |what: &str, measured: Option<f64>, bound: Bound| {
         aims.extend(measured.map(|measured| Aim::new(what, measured, bound)));
     };
-    for peer in lines.iter().filter(|it| it.row == "production-mix") {
-        let name = peer.server.as_str();
-        let times = if name.starts_with("registry 3") {
-            10.0
-        } else {
-            1.0
-        };
-        if ![PRODUCTION, WITHOUT_CACHES, FILES].contains(&name) {
-            add(
-                &format!("the real mix, to {name}"),
-                ratio("mix", name),
-                AtLeast(times),
-            );
-        }
-    }
+    let time = ratio("rollout", FILES).map(f64::recip);
+    add("roll-out, time to its limit", time, AtMost(1.4));
     for server in [PRODUCTION, WITHOUT_CACHES] {
         let line = line("rollout", server);
         let what = format!("roll-out, store requests for each node: {server}");
@@ -80,7 +108,6 @@ pub(crate) fn of(lines: &[Line]) -> Vec<Aim> {
     );
     let what = "store requests of an idle cluster in an hour";
     add(what, rate("idle"), AtMost(2500.0));
-    aims.extend(of_replication(lines));
     aims
 }
 
