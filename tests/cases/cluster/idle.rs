@@ -158,3 +158,41 @@ fn five_hundred_pinned_repositories_are_listed_once() {
         .filter(|it| is_listing(it) && it.contains("_manifests"));
     assert_eq!(listings.count(), 0);
 }
+
+#[test]
+fn an_idle_registry_lists_no_tokens_and_still_finds_a_revocation_of_1_0_0() {
+    let (seaweed, upstream, home) = (Seaweed::start(), MockUpstream::start(), scratch());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let options = Options::default().storage(seaweed::storage(&proxy.addr().to_string(), "idle"));
+    let registry = Registry::roadstead(options.yaml(&features(home.path(), &upstream)));
+    let create = "token create ci --repositories app --actions pull --expires 1d --config";
+    let create = command().args(create.split(' ')).arg(registry.config());
+    create.deadline(DEADLINE).ok();
+    let mut listed = Instant::now();
+    wait_for("a check lists no tokens", IDLE_WITHIN, || {
+        if proxy
+            .seen()
+            .iter()
+            .any(|it| is_listing(it) && it.contains("tokens"))
+        {
+            listed = Instant::now();
+        }
+        (listed.elapsed() > WINDOW * 3 / 4).then_some(())
+    });
+
+    // That release writes the revocation and removes the marks, without a wake-up.
+    for key in seaweed.keys("idle/roadstead/tokens/") {
+        if let Some(token) = key.strip_suffix(".json") {
+            seaweed.write(&format!("{token}.revoked"), b"{}");
+        }
+    }
+    for mark in seaweed.keys("idle/roadstead/tokens/marks/") {
+        seaweed.remove(&mark);
+    }
+    wait_for("the registry knows the revocation", 2 * WINDOW, || {
+        registry
+            .log()
+            .contains("access token revoked")
+            .then_some(())
+    });
+}

@@ -129,6 +129,24 @@ impl TokenFiles {
         Wakeup::send(&*self.0.store, Addressee::Leader).await;
     }
 
+    /// Whether no token was revoked since `mark` was taken, by one read: each revocation removes the earlier marks.
+    /// Otherwise this takes the current one, and the caller has to [load](Self::load) the files.
+    pub(super) async fn keeps(&self, mark: &mut Option<StorePath>) -> bool {
+        let store = &*self.0.store;
+        let is_kept = match mark {
+            Some(mark) => store.get(mark, FILE_BYTES).await.is_ok(),
+            None => self.last().is_some_and(|last| last.tokens.is_empty()),
+        };
+        if !is_kept {
+            *mark = store
+                .list_paths(&own::TOKEN_MARKS)
+                .await
+                .unwrap_or_default()
+                .pop();
+        }
+        is_kept
+    }
+
     /// Lists the files, and reads the new ones.
     pub(super) async fn load(&self) -> Result<Arc<StoredTokens>, StoreError> {
         let _loading = self.0.loading.lock().await;

@@ -41,6 +41,7 @@ impl AccessTokenCache {
     /// `begun` is dropped after the first attempt.
     pub(super) async fn keep(&self, users: &AccountSource, begun: oneshot::Sender<()>) {
         let (mut begun, failures) = (Some(begun), FailureStreak::default());
+        let mut mark = None;
         loop {
             let wakeup = self.0.wakeup.get().cloned().unwrap_or_default();
             let mut wakeups = wakeup.subscribe();
@@ -55,12 +56,14 @@ impl AccessTokenCache {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
             let checked = Instant::now();
-            // Also an idle leader checks: `token revoke` of 1.0.0 sends no wake-up.
+            // An idle leader reads the mark: `token revoke` of 1.0.0 sends no wake-up.
             let due = async {
                 while timeout(pause, wakeups.changed()).await.is_err()
                     && pause == CHECK_INTERVAL
-                    && wakeup.may_leave_to_leader(checked)
-                {}
+                    && (wakeup.may_leave_to_leader(checked)
+                        || (wakeup.may_skip_check(checked) && self.0.files.keeps(&mut mark).await))
+                {
+                }
             };
             tokio::select! {
                 () = self.0.changed.notified() => {}
