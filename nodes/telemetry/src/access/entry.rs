@@ -48,37 +48,43 @@ impl AccessEntry<'_> {
         out.push_str(" [");
         write_common_log(out, self.time);
         out.push_str("] \"");
-        escape(out, self.method.as_bytes());
+        text(out, self.method);
         out.push(' ');
-        escape(out, redact::uri(self.uri).as_bytes());
+        text(out, &redact::uri(self.uri));
         out.extend([" ", protocol(self.version), "\" "]);
         out.extend([itoa::Buffer::new().format(self.status), " "]);
         out.extend([itoa::Buffer::new().format(self.written), " \""]);
         // A referer is a URL, which may contain secrets.
-        let referer = String::from_utf8_lossy(self.referer);
-        escape(out, redact::uri(&referer).as_bytes());
+        if !self.referer.is_empty() {
+            text(out, &redact::uri(&String::from_utf8_lossy(self.referer)));
+        }
         out.push_str("\" \"");
         escape(out, self.user_agent);
         out.push('"');
         if !self.more.is_empty() {
             out.push(' ');
-            escape(out, self.more.as_bytes());
+            text(out, self.more);
         }
         out.push('\n');
     }
 }
 
 /// A field without quotes: spaces are escaped, and an empty one is `-`.
-fn word(out: &mut String, text: &str) {
-    if text.is_empty() {
-        out.push('-');
+fn word(out: &mut String, word: &str) {
+    let start = out.len();
+    text(out, if word.is_empty() { "-" } else { word });
+    if word.contains(' ') {
+        let spaced = out.split_off(start);
+        out.push_str(&spaced.replace(' ', "\\x20"));
     }
-    for part in text.split_inclusive(' ') {
-        let spaced = part.strip_suffix(' ');
-        escape(out, spaced.unwrap_or(part).as_bytes());
-        if spaced.is_some() {
-            out.push_str("\\x20");
-        }
+}
+
+/// As [`escape`], without a second check that it is UTF-8.
+fn text(out: &mut String, text: &str) {
+    if text.len() <= LONGEST && UNESCAPED.contains_all(text.as_bytes()) {
+        out.push_str(text);
+    } else {
+        escape(out, text.as_bytes());
     }
 }
 
