@@ -100,7 +100,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for NodeStream<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.large.poll_read(&mut this.stream, context, buffer))?;
-        if this.class.is_narrow && this.large.is_reserved() {
+        if this.class.is_narrow && this.large.has_memory() {
             this.class.is_narrow = false;
             let socket = socket2::SockRef::from((this.socket)(&this.stream));
             let _only_slower = socket.set_recv_buffer_size(WIDENED);

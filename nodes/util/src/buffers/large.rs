@@ -19,6 +19,10 @@ const MOVING: usize = 64 * 1024;
 /// The same while many have them. More than the sockets take for a client that reads nothing.
 const FAST: usize = 1 << 20;
 
+/// The size of reads for a moving stream that is past [`FAST`] bytes, if large buffers are taken. In a roll-out hundreds of
+/// streams share the processors, so none is fast, and small reads would double their cost.
+const MEDIUM_READ: usize = 64 * 1024;
+
 /// Shorter reads and writes gain nothing from large buffers, and do not read the clock.
 const COUNTED_FROM: usize = SMALL_BUFFER / 4;
 
@@ -34,6 +38,8 @@ pub struct LargeBuffers {
     /// The start of the period, and the bytes since.
     since: Instant,
     moved: usize,
+    /// The bytes of all periods.
+    total: usize,
 }
 
 impl LargeBuffers {
@@ -47,10 +53,16 @@ impl LargeBuffers {
             memory,
             since: Instant::now(),
             moved: 0,
+            total: 0,
         }
     }
 
     pub fn is_reserved(&self) -> bool {
+        self.memory.bytes() >= self.size
+    }
+
+    /// Whether the stream has memory for medium or large reads.
+    pub fn has_memory(&self) -> bool {
         self.memory.bytes() > 0
     }
 
@@ -70,6 +82,7 @@ impl LargeBuffers {
             (self.since, self.moved) = (now, 0);
         }
         self.moved = self.moved.saturating_add(bytes);
+        self.total = self.total.saturating_add(bytes);
         if self.moved >= MOVING && !self.is_reserved() {
             let quarters = if self.moved >= FAST { 3 } else { 1 };
             self.memory.resize_within(self.size, quarters);
@@ -79,7 +92,7 @@ impl LargeBuffers {
     /// Call it when the large buffers are freed.
     pub fn release(&mut self) {
         self.memory.release();
-        self.moved = 0;
+        (self.moved, self.total) = (0, 0);
     }
 
     /// Whether the memory is reserved and has not been used for a while.
@@ -88,7 +101,7 @@ impl LargeBuffers {
     }
 
     /// Reads for hyper, which doubles its buffer whenever a read fills it. Without permission, reads stay one byte
-    /// short of a small buffer.
+    /// short of a small or medium buffer.
     pub fn poll_read(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -99,7 +112,13 @@ impl LargeBuffers {
         if buffer.remaining() < SMALL_BUFFER || self.is_allowed() {
             ready!(Pin::new(stream).poll_read(context, buffer))?;
         } else {
-            let mut limited = stream.take(SMALL_BUFFER as u64 - 1);
+            // One piece waits for its receiver while the next is read.
+            if self.total >= FAST && self.moved >= MOVING && !self.has_memory() {
+                self.memory.resize_if_plenty(2 * MEDIUM_READ);
+            }
+            let has_room = self.has_memory() && !self.memory.exceeds(4);
+            let size = if has_room { MEDIUM_READ } else { SMALL_BUFFER };
+            let mut limited = stream.take(size as u64 - 1);
             ready!(Pin::new(&mut limited).poll_read(context, buffer))?;
         }
         self.record(buffer.filled().len() - before);
@@ -135,6 +154,26 @@ mod tests {
         let mut unsent = BUDGET.for_connection();
         unsent.charge(3 << 20);
         assert_eq!(allowed(&fast), 0, "the budget is overdrawn");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_of_steady_streams_gets_medium_reads_within_the_budget() {
+        static BUDGET: BufferBudget = BufferBudget::new(16 << 20);
+        let mut crowd =
+            [(); 40].map(|()| (LargeBuffers::with(1 << 20, BUDGET.for_connection()), 0));
+        let (mut stream, mut bytes) = (tokio::io::repeat(7), vec![0; 2 * MEDIUM_READ]);
+        for _ in 0..2 * FAST / SMALL_BUFFER {
+            for (large, length) in &mut crowd {
+                let mut buffer = ReadBuf::new(&mut bytes);
+                let read = std::future::poll_fn(|it| large.poll_read(&mut stream, it, &mut buffer));
+                read.await.unwrap();
+                *length = buffer.filled().len();
+            }
+            tokio::time::sleep(PERIOD / 8).await;
+        }
+        let reading = |length| crowd.iter().filter(|it| it.1 == length).count();
+        let sizes = [2 * MEDIUM_READ, MEDIUM_READ - 1, SMALL_BUFFER - 1];
+        assert_eq!((sizes.map(reading), BUDGET.used()), ([2, 32, 6], 6 << 20));
     }
 
     #[tokio::test(start_paused = true)]
