@@ -17,13 +17,16 @@ fn optimize(home: &Path, profdata: &str, benchmark: &str) -> Run {
     let (bin, target) = (home.join("bin"), home.join("my target"));
     let rustc = r#"case "$*" in *host-tuple) echo host ;; *) echo "LLVM version: 99.1.2" ;; esac"#;
     stand_in(&bin.join("rustc"), rustc);
-    let cargo = r#"echo "step: cargo $6 $CARGO_ENCODED_RUSTFLAGS""#;
+    let cargo = r#"echo "step: cargo $6 $CARGO_ENCODED_RUSTFLAGS" | tr '\37' ,"#;
     stand_in(&bin.join("cargo"), cargo);
     let profdata = format!(
         r#"case $1 in merge) echo "step: merge" >&2 ;; *) echo "LLVM version {profdata}" ;; esac"#
     );
     stand_in(&bin.join("llvm-profdata"), &profdata);
-    stand_in(&target.join("dist/roadstead-bench"), benchmark);
+    stand_in(&target.join("release/roadstead-bench"), benchmark);
+    for file in ["pgo/host/dist/roadstead", "pgo/merged.profdata"] {
+        stand_in(&target.join(file), "roadstead_api.12ab-cgu.0");
+    }
     Run::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/optimize"))
         .env("PATH", format!("{}:/usr/bin:/bin", bin.display()))
         .env("CARGO_TARGET_DIR", target)
@@ -45,23 +48,42 @@ fn the_program_is_built_with_the_profile_of_a_benchmark() {
     let program = format!("{work}/host/dist/roadstead");
     let expected = [
         "cargo roadstead-bench",
-        &format!("cargo roadstead -Cprofile-generate={work}/samples"),
+        &format!(
+            "cargo roadstead -Cdebuginfo=0,-Cprofile-generate={work}/samples,-Clto=off,-Clinker-plugin-lto=no"
+        ),
         &format!("benchmark {program}"),
         "merge",
-        &format!("cargo roadstead -Cprofile-use={work}/merged.profdata"),
+        &format!("cargo roadstead -Cdebuginfo=0,-Cprofile-use={work}/merged.profdata"),
     ];
     assert_eq!(steps(&output), expected);
     assert_eq!(output.text(), program);
 }
 
 #[test]
-fn only_the_final_program_is_linked_for_an_older_glibc() {
+fn both_programs_are_built_for_an_older_glibc() {
     let home = scratch();
     let script = optimize(home.path(), "99.1.8", "true");
     stand_in(&home.path().join("bin/cargo"), r#"echo "step: $1 $8""#);
     let output = script.args(["--glibc", "2.17"]).ok();
-    let expected = ["build", "build host", "merge", "zigbuild host.2.17"];
+    let expected = ["build", "zigbuild host.2.17", "merge", "zigbuild host.2.17"];
     assert_eq!(steps(&output), expected);
+}
+
+#[test]
+fn a_profile_that_does_not_fit_gives_no_program() {
+    let home = scratch();
+    let script = optimize(home.path(), "99.1.8", "true");
+    stand_in(
+        &home.path().join("my target/pgo/merged.profdata"),
+        "roadstead_api.34cd-cgu.0",
+    );
+    let output = script.fails();
+    assert!(
+        output.stderr.contains("the profile does not fit"),
+        "{}",
+        output.printed()
+    );
+    assert_eq!(output.text(), "");
 }
 
 #[test]
