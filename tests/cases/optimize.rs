@@ -87,6 +87,16 @@ fn a_profile_that_does_not_fit_gives_no_program() {
 }
 
 #[test]
+fn a_profile_is_kept_only_for_the_same_build() {
+    let home = scratch();
+    let counted = ["", "", "-Ctarget-cpu=native"].map(|flags| {
+        let script = optimize(home.path(), "99.1.8", "true");
+        steps(&script.env("RUSTFLAGS", flags).ok()).len()
+    });
+    assert_eq!(counted, [4, 1, 4]);
+}
+
+#[test]
 fn another_version_of_llvm_is_refused_before_the_first_build() {
     let output = optimize(scratch().path(), "19.1.7", "true").output();
     assert!(!output.status.success());
