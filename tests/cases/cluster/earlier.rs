@@ -20,6 +20,8 @@ use crate::replication::sites::{APP, copy_tree};
 /// Its `undo` is ten years, so that the archives do not expire.
 const RETENTION: &str = "{interval: 0, undo: 87600h, rules: [{repositories: ['ci/**'], tags: ['*'], keep: {newest: 1}}]}";
 
+const HISTORY: &str = "history: {undo: 87600h}\n";
+
 /// All unreferenced content is removed regardless of its age; the rest must stay.
 const GC: &str = "gc: {grace: 0s, window: 1s}\n";
 
@@ -227,7 +229,8 @@ fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
         let (mut settings, upstream) = (note["settings"].clone(), MockUpstream::start());
         settings["mirrors"]["up"]["remoteurl"] = upstream.url().into();
         let mirrors = &settings["mirrors"];
-        let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{GC}");
+        let history = note.get("overwritten").map_or("", |_| HISTORY);
+        let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{GC}{history}");
         let options = Options::default().root(&root).yaml(&settings);
 
         let mut registry = Registry::roadstead(options.clone().yaml(&robots_only(&root)));
@@ -256,6 +259,10 @@ fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
             ("up/lib/base", "v1", "cached"),
         ] {
             pull(&registry.repository(name), tag, &digest_at(&note[key]));
+        }
+        if let Some(overwritten) = note.get("overwritten") {
+            says(&registry, &["restore", "team/app:moved", "--config"]);
+            pull(&registry.repository(APP), "moved", &digest_at(overwritten));
         }
     }
 }

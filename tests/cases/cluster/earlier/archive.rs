@@ -10,7 +10,7 @@ use roadstead_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{RETENTION, robots_only};
+use super::{HISTORY, RETENTION, robots_only};
 use crate::auth::access_tokens::{status, token};
 use crate::cluster::nodes::{Cluster, path_of};
 use crate::replication::sites::{APP, apart, catch_up, copy_tree, image, referrer};
@@ -97,12 +97,15 @@ fn rich(root: &Path) -> Value {
     let (upstream, users) = (MockUpstream::start(), scratch());
     upstream.push("lib/base", "v1", &image(6));
     let mirrors = json!({"up": {"remoteurl": upstream.url(), "ttl": "87600h"}});
-    let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}");
+    let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{HISTORY}");
     let options = Options::default().root(root).yaml(&settings);
 
     let mut registry = Registry::roadstead(options.clone());
     for (tag, seed) in [("old", 7), ("new", 8)] {
         registry.repository("ci/app").push(tag, &image(seed));
+    }
+    for seed in [12, 13] {
+        registry.repository(APP).push("moved", &image(seed));
     }
     let base = registry.repository("up/lib/base");
     base.assert_serves("v1", &image(6));
@@ -121,6 +124,7 @@ fn rich(root: &Path) -> Value {
     json!({
         "settings": {"mirrors": mirrors},
         "removed": image(7).root().digest,
+        "overwritten": image(12).root().digest,
         "cached": image(6).root().digest,
         "token": valid,
         "revoked": revoked,
