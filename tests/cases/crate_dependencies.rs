@@ -51,7 +51,7 @@ const ALLOWED: &str = "
     server: acme admin api auth cache clouds config content disk-cache webhooks gateway http-client http-server jobs listen tokens metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
     roadstead: admin archive auth check config content gc http-client jobs last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
-    gateway: admission config http-server metadata-client oci pem telemetry
+    gateway: admission config http-client http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
     fuzz: archive config content metadata-client oci replication storage-driver

@@ -3,7 +3,7 @@
 mod archive;
 mod backups;
 mod bounds;
-mod certificates;
+pub(crate) mod certificates;
 mod combinations;
 mod copies;
 mod corners;

@@ -134,11 +134,7 @@ fn digest(files: &UpstreamTls) -> FilesDigest {
 
 fn read(files: &UpstreamTls, alpn: &str) -> Result<ClientConfig, UpstreamTlsError> {
     let roots = roadstead_pem::authorities(&files.ca).map_err(UpstreamTlsError::Authorities)?;
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(UpstreamTlsError::Refused)?
-        .with_root_certificates(roots);
+    let builder = roadstead_http_client::trusting_roots(roots.into());
     let mut config = match &files.identity {
         None => builder.with_no_client_auth(),
         Some((chain, key)) => {

@@ -11,6 +11,7 @@ use roadstead_tests::{Gateway, Options, Registry, Run, scratch, wait_until};
 use super::wire::{PLAIN, Recorder};
 use super::{SOON, node};
 use crate::raw::Raw;
+use crate::replication::certificates::self_signed;
 
 const OPEN: &str = "  health: {expect: 200, interval: 200ms, slowstart: 0}\n";
 
@@ -247,4 +248,17 @@ fn the_proxy_protocol_passes_the_client_address() {
     wait_until("the request is logged", SOON, || {
         gateway.log().contains("without a valid PROXY header")
     });
+}
+
+#[test]
+fn the_authority_of_nodes_may_be_their_self_signed_certificate() {
+    let dir = scratch();
+    let [own, other] = ["own", "other"].map(|name| self_signed(dir.path(), name));
+    let options = Options::default().env("REGISTRY_HTTP_TLS_CERTIFICATE", &own[0]);
+    let registry = Registry::roadstead(options.env("REGISTRY_HTTP_TLS_KEY", &own[1]));
+    let addr = registry.addr();
+    for (ca, state) in [(&own[0], "up"), (&other[0], "down")] {
+        let settings = format!("{OPEN}  upstreamtls: {{ca: {ca}}}\n");
+        Gateway::start(&[addr], &settings, "").wait_until(addr, state);
+    }
 }

@@ -9,7 +9,7 @@ use roadstead_tests::{Options, Run, Site, scratch};
 use super::sites::{APP, image};
 
 /// As most guides create it: openssl marks it as a CA certificate. Returns the paths of certificate and key.
-fn self_signed(dir: &Path, name: &str) -> [String; 2] {
+pub(crate) fn self_signed(dir: &Path, name: &str) -> [String; 2] {
     let words = format!(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN={name} \
          -addext subjectAltName=IP:127.0.0.1 -keyout {name}.key -out {name}.pem"

@@ -20,7 +20,9 @@ pub use client::{Client, ClientOptions, RequestError, drain, reach};
 pub use hyper::body::Incoming;
 pub use proxies::{OutgoingProxy, Proxies, Variables};
 pub use redirect::redirect_target;
-pub use trust::{InvalidIdentity, NoSystemCertificates, TlsTrust, add_system_certificates};
+pub use trust::{
+    InvalidIdentity, NoSystemCertificates, TlsTrust, add_system_certificates, trusting_roots,
+};
 pub use url::ServerUrl;
 
 /// The environment belongs to the process, and so do its proxies.

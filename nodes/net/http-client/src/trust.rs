@@ -11,8 +11,9 @@ use http::Uri;
 use http::uri::Scheme;
 use parking_lot::Mutex;
 use roadstead_pem::FileError;
+use rustls::client::WantsClientCert;
 use rustls::crypto::aws_lc_rs;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use tokio::time::Instant;
 
 use identity::Identity;
@@ -77,7 +78,7 @@ impl TlsTrust {
 
     /// Any certificate, also an expired one or one for another name. The server must still have its key.
     pub fn unverified() -> Self {
-        Self::fixed(trusting(Trusted::Any))
+        Self::fixed(trusting(Trusted::Any).with_no_client_auth())
     }
 
     /// Shows this certificate to servers that ask for one. Each new connection reads the files again. Blocks.
@@ -160,10 +161,15 @@ fn read_system_certificates() -> Result<Arc<ClientConfig>, NoSystemCertificates>
 }
 
 fn config(roots: Arc<RootCertStore>) -> ClientConfig {
+    trusting_roots(roots).with_no_client_auth()
+}
+
+/// Begins a configuration that accepts what these roots have signed, and their own certificates.
+pub fn trusting_roots(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     trusting(Trusted::Roots(roots))
 }
 
-fn trusting(trusted: Trusted) -> ClientConfig {
+fn trusting(trusted: Trusted) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = ServerVerifier {
         trusted,
@@ -174,5 +180,4 @@ fn trusting(trusted: Trusted) -> ClientConfig {
         .expect("the provider has cipher suites for TLS 1.2 and 1.3")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth()
 }
