@@ -22,6 +22,9 @@ use crate::responses::{set, with_content};
 /// Bytes between two ranges that are read and dropped, since another request to the store would take longer.
 const GAP: u64 = 128 * 1024;
 
+/// The same for all gaps of one read. Further ranges get a read that runs beside it.
+const GAPS: u64 = 8 * GAP;
+
 /// The memory of one response for sections that are read before their turn. A longer one outweighs its round trip anyway.
 const AHEAD: usize = 4 << 20;
 
@@ -87,7 +90,12 @@ impl MultipartRanges {
 
     /// The parts that one read covers: this one, and those close behind it.
     fn section(&self, first: usize) -> Option<&[Range<u64>]> {
-        let is_close = |a: &Range<u64>, b: &Range<u64>| b.start >= a.end && b.start - a.end <= GAP;
+        let mut dropped = 0;
+        let is_close = |a: &Range<u64>, b: &Range<u64>| {
+            let gap = b.start.checked_sub(a.end).filter(|gap| *gap <= GAP);
+            dropped += gap.unwrap_or_default();
+            gap.is_some() && dropped <= GAPS
+        };
         self.parts.get(first..)?.chunk_by(is_close).next()
     }
 }
@@ -212,6 +220,19 @@ mod tests {
             .unwrap();
         assert_eq!(body.len(), length);
         (media_type, body.to_vec())
+    }
+
+    #[test]
+    fn a_long_row_of_small_ranges_is_read_in_several_sections() {
+        let digest = Digest::of(roadstead_oci::Algorithm::Sha256, b"");
+        let first_section = |length: u64| {
+            let parts = (0..150).map(|n| n * GAP..n * GAP + length).collect();
+            MultipartRanges::new(&digest, 150 * GAP, parts)
+                .section(0)
+                .unwrap()
+                .len()
+        };
+        assert_eq!([1000, GAP - 1000].map(first_section), [9, 150]);
     }
 
     /// Parses the parts of a response like a client.
