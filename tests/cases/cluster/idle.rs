@@ -167,7 +167,10 @@ fn an_idle_registry_lists_no_tokens_and_still_finds_a_revocation_of_1_0_0() {
     let registry = Registry::roadstead(options.yaml(&features(home.path(), &upstream)));
     let create = "token create ci --repositories app --actions pull --expires 1d --config";
     let create = command().args(create.split(' ')).arg(registry.config());
-    create.deadline(DEADLINE).ok();
+    create
+        .dir(registry.config().parent().expect("a directory"))
+        .deadline(DEADLINE)
+        .ok();
     let mut listed = Instant::now();
     wait_for("a check lists no tokens", IDLE_WITHIN, || {
         if proxy
