@@ -28,7 +28,7 @@ use crate::{admin, configuration, process, progress};
 const PROBLEM: u8 = 1;
 const UNCHECKED: u8 = 2;
 
-/// Three of the intervals at which the leading node saves the status.
+/// Longer than the interval at which the leading node saves the status.
 const SAVED_WITHIN: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]

@@ -24,6 +24,9 @@ const RECORD: JsonRecord<SiteStatus> = JsonRecord::new(own::REPLICATION_STATUS, 
 /// An idle site writes this often. The lag that others see is up to this much too large.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A bucket charges for each write, and may keep it as a version. `replication status` waits 15 s for one, also in 1.0.0.
+const BUCKET_SAVE_INTERVAL: Duration = Duration::from_secs(12);
+
 /// The lists are for people, and are written every few seconds.
 const LISTED_FAILURES: usize = 100;
 const LISTED_CONFLICTS: usize = 200;
@@ -320,7 +323,11 @@ impl StatusBoard {
         };
         let is_current = {
             let written = self.written.lock();
-            let is_recent = |at: Timestamp| (at..at.plus(SAVE_INTERVAL)).contains(&now);
+            let interval = match self.store.name() {
+                "filesystem" => SAVE_INTERVAL,
+                _ => BUCKET_SAVE_INTERVAL,
+            };
+            let is_recent = |at: Timestamp| (at..at.plus(interval)).contains(&now);
             written.saved.is_some_and(is_recent) && written.essence() == status.essence()
         };
         if is_current || status.peers.is_empty() {

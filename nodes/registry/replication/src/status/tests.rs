@@ -83,9 +83,9 @@ async fn an_idle_site_writes_rarely_and_a_failure_at_once() {
     let (board, store) = board();
     for (second, error, expected) in [
         (0, None, 0),
-        (4, None, 0),
-        (5, None, 5),
-        (6, Some("refused"), 6),
+        (11, None, 0),
+        (12, None, 12),
+        (13, Some("refused"), 13),
     ] {
         board.update("us", |us| {
             us.answered(at(second));
