@@ -69,7 +69,7 @@ const ONLY_IN: &str = "
     instant-acme: acme
     rcgen: acme metadata-client
     aws-lc-rs: acme auth metadata-client redirects
-    aws-lc-sys: redirects
+    aws-lc-sys: oci redirects
     aws-sdk-s3: s3
     aws-config: s3
     object_store: clouds
