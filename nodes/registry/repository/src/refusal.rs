@@ -94,7 +94,7 @@ impl CollectRefusal {
     /// Tells the operator what a collection that continues does about this damage.
     pub(crate) fn consequence(&self) -> &'static str {
         match self {
-            Self::TagWithoutManifest(_) => "the images that the tag may have pointed to are kept",
+            Self::TagWithoutManifest(_) => "all that the tag may mean stays",
             Self::UnlinkedManifest(_) => "its layers stay",
             Self::MissingLayer(_) => "its images cannot be pulled",
             _ => "all content of this repository stays",
