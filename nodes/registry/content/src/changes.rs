@@ -135,6 +135,8 @@ pub struct LinkChange {
     pub reason: Option<String>,
     /// The repository had all layers of the pushed or deleted manifest, so a restoration may link them again.
     pub is_complete: bool,
+    /// The manifests in the index whose tag retention has removed, if the site replicates.
+    pub parts: Vec<Digest>,
 }
 
 impl LinkChange {
@@ -146,6 +148,7 @@ impl LinkChange {
             is_confirmed: true,
             reason: None,
             is_complete: false,
+            parts: Vec::new(),
         }
     }
 

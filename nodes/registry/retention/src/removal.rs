@@ -23,6 +23,9 @@ use crate::{AT_ONCE, Retention};
 /// Tags that are listed, announced, and then removed, together.
 const BATCH: usize = 1000;
 
+/// Manifests of an index that replication remembers: thirty platforms with their attestations.
+const PARTS: usize = 64;
+
 /// Some stores report the time of a file in whole seconds in one answer and in milliseconds in another.
 const TIME_STEP: Duration = Duration::from_secs(1);
 
@@ -148,6 +151,12 @@ impl Retention {
         }
         let mut change = LinkChange::new(Reference::Tag(image.tag.clone()), old, None);
         change.reason = Some(reason.to_string());
+        if self.config().replication.is_some() {
+            // The use of a manifest in an unreadable index keeps only itself.
+            let tree = self.content.manifests.reader.tree(&image.digest).await;
+            let parts = tree.into_iter().flatten().filter(|it| *it != image.digest);
+            change.parts = parts.take(PARTS).collect();
+        }
         Ok(Some((change, seen)))
     }
 }

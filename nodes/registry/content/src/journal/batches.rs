@@ -3,9 +3,9 @@
 //! ```text
 //! /roadstead/replication/notes/<milliseconds in 16 digits>-<id>[-<hash of its only repository>]      a list in JSON
 //! ```
-//! Release 1.0.0 writes and reads these files for replication, without `entries`.
+//! Release 1.0.0 writes and reads these files for replication, without `entries` and `parts`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -39,6 +39,9 @@ pub struct PendingEdit {
     pub at: Timestamp,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) entries: Vec<JournalEntry>,
+    /// The manifests in each index that lost a tag to retention. It may be collected before the leader reads this.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parts: BTreeMap<Digest, Vec<Digest>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +118,7 @@ impl Journal {
                     action: PendingAction::Removed,
                     at: super::now(),
                     entries: Vec::new(),
+                    parts: BTreeMap::new(),
                 })
             });
             let changes: Vec<_> = changes.collect();

@@ -94,17 +94,20 @@ impl PendingEdit {
         if keys.is_empty() || new.is_none() {
             keys.extend(manifest);
         }
+        let indexes = keys.iter().filter(|it| !it.parts.is_empty());
+        let parts = indexes.filter_map(|it| Some((it.old.clone()?, it.parts.clone())));
         Some(Self {
             repository: update.name.clone(),
             keys: keys.iter().map(|it| it.reference.to_string()).collect(),
             action,
             at: now(),
             entries: Vec::new(),
+            parts: parts.collect(),
         })
     }
 
     fn links(&self) -> usize {
-        self.keys.len().max(self.entries.len())
+        self.keys.len().max(self.entries.len()) + self.parts.values().flatten().count()
     }
 }
 

@@ -12,9 +12,6 @@ use super::{ReplicationWriter, Step, report_loss};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::version::{State, Target};
 
-/// Manifests of an index in its record: thirty platforms with their attestations.
-const PARTS: usize = 64;
-
 type Actions<'a> = Vec<(&'a Action, Timestamp)>;
 
 /// A peer, the digest that replication wrote, and that of the client.
@@ -66,9 +63,10 @@ impl ReplicationWriter {
         let mut step = self.step().await;
         let links = self.read_links(&changed.keys().collect::<Vec<_>>()).await?;
         let mut losses = Vec::new();
+        let parts = changes_in(files).flat_map(|it| &it.parts).collect();
         for ((image, actions), link) in changed.iter().zip(links) {
             if step.record_change(image, actions, link.as_ref()) {
-                step.release_image(image).await;
+                step.release_image(image, &parts);
                 continue;
             }
             step.record_if_restored(image, link.as_ref()).await?;
@@ -178,7 +176,7 @@ impl Step<'_> {
 
     /// The image of a tag that retention has removed stays for the time of `undo`. Peers must not take it for an untagged
     /// one. The next review finds it again if it has further tags, or is in use.
-    async fn release_image(&mut self, image: &ImageKey) {
+    fn release_image(&mut self, image: &ImageKey, parts: &BTreeMap<&Digest, &Vec<Digest>>) {
         let tag = self.get(image);
         let Some(digest) = tag.removed.filter(|_| tag.state.target == Target::Removed) else {
             return;
@@ -186,11 +184,10 @@ impl Step<'_> {
         let manifest = (image.0.clone(), Key::Manifest(digest.clone()));
         let record = self.get(&manifest);
         if record.state.target != Target::Deleted {
-            // Retention has just read them. The use of an unreadable one keeps only itself.
-            let reader = &self.writer.site.content.manifests.reader;
-            let tree = reader.tree(&digest).await.into_iter().flatten();
             let mut record = record.without_link(Target::Removed);
-            record.parts = tree.filter(|it| *it != digest).take(PARTS).collect();
+            if let Some(&parts) = parts.get(&digest) {
+                record.parts.clone_from(parts);
+            }
             self.set(&manifest, record);
         }
     }
