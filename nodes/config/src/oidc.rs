@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use crate::access::AccessSettings;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
@@ -85,11 +84,11 @@ impl OidcSettings {
     }
 
     /// `None` without the section, and after a mistake.
-    pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut SettingReader<'_>, has_access: bool) -> Option<Self> {
         if reader.is_blank("ui.oidc") {
             return None;
         }
-        if AccessSettings::is_absent(reader) {
+        if !has_access {
             let reason = "needs auth.htpasswd, whose file may be empty, and access.rules that name users or groups of \
                           the provider, as in groups: ['oidc:developers']";
             reader.mistake("ui.oidc", reason);

@@ -1,5 +1,6 @@
 //! `ui`: the web UI. Roadstead's own.
 
+use crate::access::AccessSettings;
 use crate::oidc::OidcSettings;
 use crate::reader::SettingReader;
 use crate::scalar;
@@ -14,9 +15,10 @@ pub struct UiSettings {
 
 impl UiSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
+        let has_access = !AccessSettings::is_absent(reader);
         Self {
             enabled: reader.read_or("ui.enabled", scalar::boolean, true),
-            oidc: OidcSettings::read(reader),
+            oidc: OidcSettings::read(reader, has_access),
         }
     }
 }
