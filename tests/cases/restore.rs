@@ -351,7 +351,8 @@ fn a_followed_deletion_is_undone_at_both_sites() {
     app.push("v1", index);
     eu.wait_for_tag("team/app", "v1", index);
     app.delete_manifest(&digest(index)).expect_status(202);
-    eu.wait_for_no_tag("team/app", "v1");
+    // The tag goes before the manifest, and a restoration between the two loses against the deletion.
+    eu.wait_for("the manifest is gone", || !eu.stores("team/app", index));
     eu.command(&["restore", "team/app:v1"]).ok();
     us.wait_for_tag("team/app", "v1", index);
     app.assert_serves("v1", index);
