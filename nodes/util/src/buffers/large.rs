@@ -20,7 +20,7 @@ const MOVING: usize = 64 * 1024;
 const FAST: usize = 1 << 20;
 
 /// The size of reads for a moving stream that is past [`FAST`] bytes, if large buffers are taken. In a roll-out hundreds of
-/// streams share the processors, so none is fast, and small reads would double their cost.
+/// streams share the processors, so none is fast, and small reads would cost a third more.
 const MEDIUM_READ: usize = 64 * 1024;
 
 /// Shorter reads and writes gain nothing from large buffers, and do not read the clock.
