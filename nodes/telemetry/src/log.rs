@@ -1,6 +1,6 @@
 //! The process log on standard error, in the CNCF registry's formats.
 //!
-//! A line carries the fields of its event, of the surrounding spans and of the process; for equal names, the innermost
+//! A line carries the fields of its event, of its request and of the process; for equal names, the innermost
 //! wins. Each line is formatted first, and written whole by a thread, so lines never mix. If no process reads standard
 //! error, requests and the shutdown do not wait: the queue is bounded, and a later line reports the number of dropped
 //! ones. A panic waits a moment, since the process may end with it.
@@ -30,6 +30,7 @@ use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 use crate::line_writer::{LIMITS, LineWriter, WriteProblem};
 use crate::mail::LogMailer;
 use crate::traces::Traces;
+pub(crate) use fields::RecordedFields;
 use layer::LogLayer;
 use line::{LogLine, Severity};
 
@@ -37,6 +38,8 @@ use line::{LogLine, Severity};
 pub(crate) const FATAL: &str = "roadstead::fatal";
 /// The target of panics: `level=panic`.
 pub(crate) const PANIC: &str = "roadstead::panic";
+/// The target of spans, which only traces need.
+pub(crate) const TRACES: &str = "roadstead::traces";
 
 /// The identity of this process, in each of its log lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,8 +125,9 @@ pub fn start(
     let output: Output = Arc::new(move |line| taking.push(line));
     let mailers = Arc::<[LogMailer]>::from(mailers);
     let log_layer = LogLayer::new(options, system_clock(), output, Arc::clone(&mailers));
+    let spans = traces.map_or(LevelFilter::OFF, |_| LevelFilter::ERROR);
     tracing_subscriber::registry()
-        .with(filter(options.settings.level))
+        .with(filter(options.settings.level).with_target(TRACES, spans))
         .with(log_layer)
         .with(traces.map(Traces::layer))
         .try_init()

@@ -1,13 +1,16 @@
 //! The log lines of a request, with the CNCF registry's fields and messages.
 //!
-//! Enter [`RequestFields::span`] while the request is handled: each line within it carries the request's fields. The
-//! user is recorded on the span once it is known.
+//! Enter [`RequestFields::context`] while the request is handled: each line within it carries the request's fields. The
+//! user is added once it is known.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::Span;
-use tracing::field::Empty;
+use parking_lot::Mutex;
+use roadstead_util::LogContext;
+use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
+use crate::log::{RecordedFields, TRACES};
 use crate::redact;
 use crate::time_format::GoDuration;
 
@@ -34,29 +37,63 @@ pub struct RequestFields<'a> {
 }
 
 impl RequestFields<'_> {
-    /// The span of the request. It exists at every log level: errors need its fields most.
-    pub fn span(&self) -> Span {
-        let host = self.host.rsplit('@').next();
-        let referer = self.referer.filter(|text| !text.is_empty());
-        tracing::error_span!(
-            "request",
-            otel.kind = "server",
-            otel.name = span_name(self.method),
-            http.request.host = host,
-            http.request.id = self.id,
-            http.request.method = self.method,
-            http.request.remoteaddr = self.remote_addr,
-            http.request.uri = &*redact::uri(self.uri),
-            http.request.useragent = self.user_agent.unwrap_or_default(),
-            http.request.referer = referer.map(redact::uri).as_deref(),
-            http.request.contenttype = self.content_type.filter(|text| !text.is_empty()),
-            auth.user.name = Empty,
-            auth.token.name = Empty,
-            vars.name = self.route.name,
-            vars.reference = self.route.reference,
-            vars.digest = self.route.digest,
-            vars.uuid = self.route.uuid,
-        )
+    /// The context exists at every log level: errors need its fields most.
+    pub fn context(&self) -> LogContext {
+        let referer = self.referer.filter(|it| !it.is_empty()).map(redact::uri);
+        let content_type = self.content_type.filter(|it| !it.is_empty());
+        let (uri, name) = (redact::uri(self.uri), span_name(self.method));
+        let fields = [
+            ("http.request.host", self.host.rsplit('@').next()),
+            ("http.request.id", Some(self.id)),
+            ("http.request.method", Some(self.method)),
+            ("http.request.remoteaddr", Some(self.remote_addr)),
+            ("http.request.uri", Some(&*uri)),
+            ("http.request.useragent", self.user_agent.or(Some(""))),
+            ("http.request.referer", referer.as_deref()),
+            ("http.request.contenttype", content_type),
+            ("vars.name", self.route.name),
+            ("vars.reference", self.route.reference),
+            ("vars.digest", self.route.digest),
+            ("vars.uuid", self.route.uuid),
+        ];
+        let span =
+            tracing::error_span!(target: TRACES, "request", otel.kind = "server", otel.name = name);
+        context(RecordedFields::new(), span, &fields)
+    }
+}
+
+/// The context of a command, with the request that led to it at this or another node.
+pub fn of_command(id: &str, address: &str, user: Option<&str>) -> LogContext {
+    let fields = [
+        ("http.request.id", Some(id)),
+        ("http.request.remoteaddr", Some(address)),
+        ("auth.user.name", user),
+    ];
+    let span = tracing::error_span!(target: TRACES, "request");
+    context(RecordedFields::of_request(), span, &fields)
+}
+
+type Fields<'a> = [(&'static str, Option<&'a str>)];
+
+fn context(recorded: RecordedFields, span: tracing::Span, fields: &Fields<'_>) -> LogContext {
+    let context = LogContext {
+        fields: Some(Arc::new(Mutex::new(recorded))),
+        span,
+    };
+    add(&context, fields);
+    context
+}
+
+/// Adds fields to the later lines of a request, and to its trace.
+fn add(context: &LogContext, fields: &Fields<'_>) {
+    let Some(mut recorded) = RecordedFields::lock(context.fields.as_deref()) else {
+        return;
+    };
+    let given = fields.iter().filter_map(|it| Some((it.0, it.1?)));
+    given.clone().for_each(|it| recorded.add(it.0, it.1));
+    drop(recorded);
+    if !context.span.is_disabled() {
+        given.for_each(|(name, text)| context.span.set_attribute(name, text.to_owned()));
     }
 }
 
@@ -87,14 +124,14 @@ pub fn authorizing() {
 }
 
 /// The client used the access token with this name. All later lines of the request have it.
-pub fn with_access_token(span: &Span, name: &str) {
-    span.record("auth.token.name", name);
+pub fn with_access_token(name: &str) {
+    add(&LogContext::current(), &[("auth.token.name", Some(name))]);
 }
 
 /// The access check passed. All later lines of the request name the user.
-pub fn authorized(span: &Span, user: &str) {
-    span.record("auth.user.name", user);
-    tracing::info!(parent: span, "authorized request");
+pub fn authorized(user: &str) {
+    add(&LogContext::current(), &[("auth.user.name", Some(user))]);
+    tracing::info!("authorized request");
 }
 
 /// The access check failed. `why` contains no secret.
@@ -139,15 +176,14 @@ pub struct ResponseError<'a> {
 
 impl ResponseFields<'_> {
     /// Logs a successful request.
-    pub fn completed(&self, request: &Span) {
+    pub fn completed(&self) {
         let duration = GoDuration(self.duration);
         tracing::info!(
-            parent: request,
             http.response.contenttype = self.content_type,
             http.response.duration = %duration,
             http.response.status = self.status,
             http.response.written = self.written,
-            "response completed"
+            message = "response completed"
         );
     }
 

@@ -157,7 +157,7 @@ fn resource(collector: &TraceCollector, identity: &ProcessIdentity) -> Resource 
 /// Adds `span` to the client's trace, if the request has a `traceparent` header. Must be called before the span is
 /// entered; has no effect without [`Traces`].
 pub fn continue_from(span: &Span, headers: &HeaderMap) {
-    if !headers.contains_key(const { http::HeaderName::from_static("traceparent") }) {
+    if span.is_disabled() || !headers.contains_key("traceparent") {
         return;
     }
     let context = TraceContextPropagator::new().extract(&HeaderExtractor(headers));

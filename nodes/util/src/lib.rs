@@ -7,6 +7,7 @@ mod clock;
 mod database;
 mod error_chain;
 mod forward_writes;
+mod log_context;
 mod masking;
 mod plural;
 mod refreshed;
@@ -28,6 +29,7 @@ pub use clock::{
 };
 pub use database::{open_database, open_private};
 pub use error_chain::error_chain;
+pub use log_context::LogContext;
 pub use masking::{MASK, mask_tokens};
 pub use plural::counted;
 pub use refreshed::{Freshness, Reading, Refreshed};

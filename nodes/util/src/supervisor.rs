@@ -8,7 +8,8 @@ use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::Instrument as _;
+
+use crate::LogContext;
 
 /// Workers that end together. Clones share them, and dropping the supervisor does not end them.
 #[derive(Debug, Clone, Default)]
@@ -67,7 +68,7 @@ impl Supervisor {
             }
             ended.ok()
         });
-        self.tasks.spawn(work.in_current_span())
+        self.tasks.spawn(LogContext::current().around(work))
     }
 
     /// Tells the workers to end, and waits for them.

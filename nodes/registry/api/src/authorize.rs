@@ -10,7 +10,6 @@ use roadstead_auth::{AuthRequest, ChallengeReason, Denied, Granted, MAX_HEADER, 
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_telemetry::request as telemetry;
 use serde_json::{Value, json};
-use tracing::Span;
 
 use crate::error::ErrorResponse;
 use crate::location;
@@ -62,10 +61,10 @@ fn may_hold_back_login(api: &Api, request: &ApiRequest) -> bool {
 /// Stores the access in the request, and names its user and access token in the log.
 pub fn record(request: &mut ApiRequest, granted: Granted) {
     if let Some(token) = granted.token() {
-        telemetry::with_access_token(&Span::current(), token);
+        telemetry::with_access_token(token);
     }
     if let Some(user) = granted.user() {
-        telemetry::authorized(&Span::current(), user);
+        telemetry::authorized(user);
         let _once = request.logged_user.set(user.to_owned());
     }
     request.granted = Some(granted);

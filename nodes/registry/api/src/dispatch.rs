@@ -14,6 +14,7 @@ use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::responses::{API_VERSION, DEGRADED, live};
 use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
 use roadstead_storage_driver::budget;
+use roadstead_util::LogContext;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -43,7 +44,7 @@ pub(crate) async fn answer(
     let mut response = if has_host {
         let responding = pin!(respond(api, request, path, body));
         let mut limited = pin!(within_deadline(&context, responding));
-        poll_fn(|task| log.span.in_scope(|| limited.as_mut().poll(task))).await
+        poll_fn(|task| log.context.in_scope(|| limited.as_mut().poll(task))).await
     } else {
         responses::no_host()
     };
@@ -216,10 +217,7 @@ fn spawn_write(
         response
     };
     let work = budget::inherit(client::with_client(left, work));
-    tracker.spawn(tracing::Instrument::instrument(
-        work,
-        tracing::Span::current(),
-    ))
+    tracker.spawn(LogContext::current().around(work))
 }
 
 /// The handler of each endpoint. All but the most frequent are boxed, or each request would copy the state of the largest.

@@ -15,8 +15,8 @@ use roadstead_telemetry::access::AccessEntry;
 use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
 use roadstead_telemetry::traces;
+use roadstead_util::LogContext;
 use tokio::time::Instant;
-use tracing::Span;
 use uuid::Uuid;
 
 use crate::error::LoggedError;
@@ -28,7 +28,7 @@ use crate::state::Api;
 pub(crate) struct RequestLog {
     api: Arc<Api>,
     request: Arc<RequestContext>,
-    pub(crate) span: Span,
+    pub(crate) context: LogContext,
     handler: Option<Handler>,
     began: Instant,
     _in_flight: Option<GaugeGuard>,
@@ -67,12 +67,12 @@ impl RequestLog {
             content_type: request.header(header::CONTENT_TYPE),
             route: vars(path),
         };
-        let span = fields.span();
-        traces::continue_from(&span, &request.headers);
+        let context = fields.context();
+        traces::continue_from(&context.span, &request.headers);
         Self {
             api: Arc::clone(api),
             request: Arc::clone(request),
-            span,
+            context,
             _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
             handler,
             began: Instant::now(),
@@ -115,9 +115,8 @@ impl RequestLog {
             duration: self.began.elapsed(),
         };
         let Some(error) = &answer.error else {
-            return response.completed(&self.span);
+            return response.completed();
         };
-        let _entered = self.span.enter();
         response.completed_with_error(&ResponseError {
             code: &error.code,
             message: &error.message,
@@ -179,7 +178,7 @@ impl Drop for RequestLog {
             };
             metrics.http_finished(handler, self.request.method.as_str(), &finished);
         }
-        self.log(answer);
+        self.context.in_scope(|| self.log(answer));
         self.log_access(answer);
     }
 }

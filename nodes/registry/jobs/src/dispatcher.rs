@@ -15,9 +15,9 @@ use roadstead_gc::{Collector, carry_out};
 use roadstead_metadata_client::{Command, Outcome, encode_access_tokens};
 use roadstead_mirror::MirrorAdmin;
 use roadstead_retention::Retention;
+use roadstead_util::LogContext;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tracing::{Instrument as _, Span};
 
 use crate::repair::Repairer;
 
@@ -47,17 +47,10 @@ impl Handler for Dispatcher {
     }
 
     fn start(&self, envelope: Envelope, posted: Option<PostedCommand>) -> Replies {
-        let span = envelope
-            .requester
-            .as_ref()
-            .map_or_else(Span::current, |it| {
-                tracing::error_span!(
-                    "request",
-                    http.request.id = it.request,
-                    http.request.remoteaddr = it.address,
-                    auth.user.name = it.user,
-                )
-            });
+        let requester = envelope.requester.as_ref();
+        let context = requester.map_or_else(LogContext::current, |it| {
+            roadstead_telemetry::request::of_command(&it.request, &it.address, it.user.as_deref())
+        });
         let (this, (output, replies)) = (self.clone(), mpsc::unbounded_channel());
         let running = async move {
             match Box::pin(this.execute(envelope, posted, &output)).await {
@@ -68,7 +61,7 @@ impl Handler for Dispatcher {
             }
         };
         let running = self.drain.clone().run_until_cancelled_owned(running);
-        self.backend().background.spawn(running.instrument(span));
+        self.backend().background.spawn(context.around(running));
         replies
     }
 

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use roadstead_config::{Config, MirrorSettings, PeerSettings, ReplicationSettings};
 use roadstead_oci::{Digest, Name};
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry, within};
+use roadstead_util::LogContext;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::Instrument as _;
 
 use crate::rules::PullRules;
 
@@ -211,7 +211,7 @@ impl Peer {
             drop(trial);
             answer
         };
-        let asking = tokio::spawn(asking.in_current_span());
+        let asking = tokio::spawn(LogContext::current().around(asking));
         let answer = async { asking.await.unwrap_or_else(|_stopped| Err(silent())) };
         let answer = within(patience, answer).await;
         if matches!(answer, Err(PullError::Unavailable(_))) {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::budget::RequestBudget;
+use roadstead_util::LogContext;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
-use tracing::Instrument as _;
 
 use crate::observer::{Observer, SharingEvent};
 
@@ -215,7 +215,7 @@ where
                 sleep(FOUND_LASTS).await;
             }
         };
-        tokio::spawn(run.in_current_span());
+        tokio::spawn(LogContext::current().around(run));
     }
 }
 

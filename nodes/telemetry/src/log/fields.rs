@@ -1,10 +1,13 @@
-//! The recorded fields of a span or an event. All texts share one buffer, since each request has some twenty.
+//! The recorded fields of a request or an event. All texts share one buffer, since each request has some twenty.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};
 use std::mem::take;
 use std::ops::Range;
 
+use parking_lot::{Mutex, MutexGuard};
+use roadstead_util::LogContext;
 use tracing::field::{Field, Visit};
 
 use super::line::Value;
@@ -27,10 +30,10 @@ pub(crate) struct RecordedFields {
     named: NamedValues,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 enum RecordedValue {
     /// A range of the shared buffer.
-    Text(Range<usize>),
+    Text(usize, usize),
     Plain(Value<'static>),
 }
 
@@ -57,22 +60,31 @@ impl RecordedFields {
 
     pub(crate) fn value(&self, index: usize) -> Value<'_> {
         match &self.named[index].1 {
-            RecordedValue::Text(range) => Value::Text(self.text(range)),
+            RecordedValue::Text(start, end) => Value::Text(self.text(&(*start..*end))),
             RecordedValue::Plain(value) => *value,
         }
     }
 
-    /// Adds the fields of a span.
-    pub(crate) fn inherit(&mut self, span: &Self) {
-        let at = self.texts.len();
-        self.texts.push_str(&span.texts);
-        let moved = span.named.iter().map(|(name, value)| match value {
-            RecordedValue::Text(text) => {
-                (*name, RecordedValue::Text(at + text.start..at + text.end))
-            }
-            RecordedValue::Plain(value) => (*name, RecordedValue::Plain(*value)),
-        });
-        self.named.extend(moved);
+    /// The fields of a [`LogContext`]. Nothing may log while they are locked.
+    pub(crate) fn lock(fields: Option<&(dyn Any + Send + Sync)>) -> Option<MutexGuard<'_, Self>> {
+        fields?.downcast_ref().map(Mutex::lock)
+    }
+
+    /// A copy of the fields of this task's request.
+    pub(crate) fn of_request() -> Self {
+        let mut copy = Self::new();
+        if let Some(request) = Self::lock(LogContext::current_fields().as_deref()) {
+            copy.texts.push_str(&request.texts);
+            copy.named.extend_from_slice(&request.named);
+        }
+        copy
+    }
+
+    pub(crate) fn add(&mut self, name: &'static str, text: &str) {
+        let start = self.texts.len();
+        self.texts.push_str(text);
+        let value = RecordedValue::Text(start, self.texts.len());
+        self.named.push((name, value));
     }
 
     fn text(&self, range: &Range<usize>) -> &str {
@@ -89,7 +101,9 @@ impl RecordedFields {
         let text = start..self.texts.len();
         match field.name() {
             "message" => self.message = text,
-            name => self.named.push((name, RecordedValue::Text(text))),
+            name => self
+                .named
+                .push((name, RecordedValue::Text(start, text.end))),
         }
     }
 
@@ -115,9 +129,9 @@ impl Drop for RecordedFields {
     }
 }
 
-/// `log.*` fields hold the origin of records of the `log` crate; `otel.*` fields are for traces only.
+/// `log.*` fields hold the origin of records of the `log` crate.
 fn is_logged(field: &Field) -> bool {
-    !field.name().starts_with("log.") && !field.name().starts_with("otel.")
+    !field.name().starts_with("log.")
 }
 
 impl Visit for RecordedFields {

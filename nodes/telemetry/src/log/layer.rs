@@ -1,4 +1,4 @@
-//! Converts events to lines: collects the fields of the process, the spans and the event, then writes and mails the
+//! Converts events to lines: collects the fields of the process, the request and the event, then writes and mails the
 //! line.
 
 use std::sync::Arc;
@@ -6,11 +6,9 @@ use std::sync::Arc;
 use roadstead_config::LogFormat;
 use roadstead_util::Clock;
 use smallvec::SmallVec;
-use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
-use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
 use super::fields::RecordedFields;
 use super::line::{Caller, LogLine, Severity, Value};
@@ -71,43 +69,11 @@ impl LogLayer {
             LogFormat::Json | LogFormat::Logstash => name.to_owned(),
         }
     }
-
-    /// Writes the line in the configured format.
-    fn write(&self, out: &mut String, line: &LogLine<'_>) {
-        match self.format {
-            LogFormat::Text if self.is_terminal => terminal::write(out, line),
-            LogFormat::Text => text::write(out, line),
-            LogFormat::Json => json::write(out, line, &json::LOGRUS, &[]),
-            LogFormat::Logstash => json::write(out, line, &json::LOGSTASH, &[("@version", "1")]),
-        }
-    }
 }
 
-impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
-    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        if let Some(span) = context.span(id) {
-            let mut fields = RecordedFields::new();
-            attributes.record(&mut fields);
-            span.extensions_mut().replace(fields);
-        }
-    }
-
-    fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
-        // Before the span is locked: formatting a value may log.
-        let mut more = RecordedFields::new();
-        values.record(&mut more);
-        if let Some(span) = context.span(id)
-            && let Some(fields) = span.extensions_mut().get_mut::<RecordedFields>()
-        {
-            fields.inherit(&more);
-        }
-    }
-
-    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        let mut recorded = RecordedFields::new();
-        if let Some(span) = context.event_span(event) {
-            inherit(&mut recorded, &span);
-        }
+impl<S: Subscriber> Layer<S> for LogLayer {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut recorded = RecordedFields::of_request();
         event.record(&mut recorded);
         let order = FieldOrder::of(&self.own, &recorded, |name| self.written_name(name));
         let value = |index: usize| match self.own.get(index) {
@@ -115,7 +81,10 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
             None => recorded.value(index - self.own.len()),
         };
         let mut fields = SmallVec::<[_; 32]>::new();
-        fields.extend(order.sorted.iter().map(|it| (it.0.as_str(), value(it.1))));
+        // The text format needs only its template.
+        if self.format != LogFormat::Text || self.is_terminal || !self.mailers.is_empty() {
+            fields.extend(order.sorted.iter().map(|it| (it.0.as_str(), value(it.1))));
+        }
 
         let metadata = event.metadata();
         let caller = self.report_caller.then(|| Caller {
@@ -131,19 +100,15 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
             fields: &fields,
             own: &self.own,
         };
-        with_line(|out| self.write(out, &line), &*self.output);
+        let write = |out: &mut String| match self.format {
+            LogFormat::Text if self.is_terminal => terminal::write(out, &line),
+            LogFormat::Text => text::write(out, &line, &order.template, &recorded),
+            LogFormat::Json => json::write(out, &line, &json::LOGRUS, &[]),
+            LogFormat::Logstash => json::write(out, &line, &json::LOGSTASH, &[("@version", "1")]),
+        };
+        with_line(write, &*self.output);
         for mailer in &*self.mailers {
             mailer.offer(&line);
         }
-    }
-}
-
-/// Adds the fields of a span and of those around it, the outermost first.
-fn inherit<'a>(recorded: &mut RecordedFields, span: &SpanRef<'a, impl LookupSpan<'a>>) {
-    if let Some(parent) = span.parent() {
-        inherit(recorded, &parent);
-    }
-    if let Some(fields) = span.extensions().get::<RecordedFields>() {
-        recorded.inherit(fields);
     }
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::fields::RecordedFields;
+use super::text::Template;
 
 /// More than the kinds of lines that pulls and pushes write.
 const REMEMBERED: usize = 16;
@@ -19,6 +20,7 @@ pub(super) struct FieldOrder {
     recorded: Vec<&'static str>,
     /// Each name as it is written, with the index of its last value. The process's fields come before the recorded ones.
     pub(super) sorted: Vec<(String, usize)>,
+    pub(super) template: Template,
 }
 
 impl FieldOrder {
@@ -41,9 +43,9 @@ impl FieldOrder {
         let names = own.iter().map(|it| written(&it.0));
         let names = names.chain(recorded.iter().map(|it| written(it)));
         let sorted = Vec::from_iter(names.zip(0..).collect::<BTreeMap<_, _>>());
-        let own = Arc::clone(own);
         let order = Rc::new(Self {
-            own,
+            template: Template::new(own, &sorted),
+            own: Arc::clone(own),
             recorded,
             sorted,
         });

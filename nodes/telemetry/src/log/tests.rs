@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use self::text_parser::parse_text;
 use super::*;
 use crate::request::{
-    RequestFields, ResponseError, ResponseFields, RouteFields, authorized, authorizing,
+    RequestFields, ResponseError, ResponseFields, RouteFields, authorized, authorizing, of_command,
     unauthorized,
 };
 
@@ -53,7 +53,7 @@ fn logged(options: &LogOptions, act: impl FnOnce()) -> String {
 }
 
 fn whole_request() {
-    let span = RequestFields {
+    RequestFields {
         host: "127.0.0.1:5987",
         id: "c77808d9",
         method: "GET",
@@ -68,17 +68,20 @@ fn whole_request() {
             ..RouteFields::default()
         },
     }
-    .span();
-    let _within = span.enter();
+    .context()
+    .in_scope(steps_of_a_request);
+}
+
+fn steps_of_a_request() {
     authorizing();
-    authorized(&span, "al ice");
+    authorized("al ice");
     let response = ResponseFields {
         status: 404,
         written: 96,
         content_type: Some("application/json; charset=utf-8"),
         duration: Duration::from_nanos(1_028_549),
     };
-    response.completed(&tracing::Span::current());
+    response.completed();
     response.completed_with_error(&ResponseError {
         code: "manifest unknown",
         message: "manifest unknown",
@@ -250,15 +253,23 @@ fn callers_are_logged_if_configured() {
 #[test]
 fn the_innermost_field_wins() {
     let lines = logged(&options(LogFormat::Text), || {
-        let outer = tracing::info_span!("outer", a = 1, b = 1, service = "span");
-        let _outer = outer.enter();
-        let inner = tracing::info_span!("inner", b = 2, c = 2);
-        let _inner = inner.enter();
-        tracing::info!(c = 3, "here");
+        let request = RequestFields {
+            method: "1",
+            id: "1",
+            ..RequestFields::default()
+        };
+        let command = request.context().in_scope(|| of_command("2", "2", None));
+        let task = command.around(async {
+            tracing::info!(service = "event", http.request.remoteaddr = 3, "here");
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().build();
+        runtime.unwrap().block_on(task);
     });
     let line = parse_text(&lines).unwrap();
-    let values = ["a", "b", "c", "service"].map(|name| line[name].as_str());
-    assert_eq!(values, ["1", "2", "3", "span"]);
+    let values =
+        ["method", "id", "remoteaddr"].map(|it| line[&format!("http.request.{it}")].as_str());
+    assert_eq!(values, ["1", "2", "3"]);
+    assert_eq!(line["service"], "event");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The text format of logrus: `time="…" level=info msg="…" key=value`, with sorted fields.
 
+use super::fields::RecordedFields;
 use super::line::{LogLine, Value};
 use super::quote::write_value;
 use crate::time_format::write_rfc3339;
@@ -10,11 +11,33 @@ pub(crate) fn is_reserved(name: &str, report_caller: bool) -> bool {
         || (report_caller && matches!(name, "func" | "file"))
 }
 
-pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
+/// The constant text of a kind of line: the names, and the fields of the process.
+#[derive(Default)]
+pub(super) struct Template {
+    /// The text before each recorded value, and that value's index.
+    parts: Vec<(String, usize)>,
+    end: String,
+}
+
+impl Template {
+    pub(super) fn new(own: &[(String, String)], sorted: &[(String, usize)]) -> Self {
+        let Self { mut parts, mut end } = Self::default();
+        for (name, index) in sorted {
+            pair(&mut end, name, own.get(*index).map_or("", |it| &it.1));
+            if let Some(recorded) = index.checked_sub(own.len()) {
+                parts.push((std::mem::take(&mut end), recorded));
+            }
+        }
+        end.push('\n');
+        Self { parts, end }
+    }
+}
+
+pub(super) fn write(out: &mut String, line: &LogLine<'_>, of: &Template, fields: &RecordedFields) {
     out.push_str("time=\"");
     write_rfc3339(out, line.time);
-    out.push('"');
-    pair(out, "level", line.severity.name());
+    out.push_str("\" level=");
+    out.push_str(line.severity.name());
     if !line.message.is_empty() {
         pair(out, "msg", line.message);
     }
@@ -22,14 +45,15 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
         pair(out, "func", caller.module);
         pair(out, "file", &caller.location());
     }
-    for (name, value) in line.fields {
-        match value {
-            Value::Text(text) => pair(out, name, text),
-            Value::Unsigned(number) => pair(out, name, itoa::Buffer::new().format(*number)),
-            other => pair(out, name, &other.to_string()),
+    for (before, index) in &of.parts {
+        out.push_str(before);
+        match fields.value(*index) {
+            Value::Text(text) => write_value(out, text),
+            Value::Unsigned(number) => out.push_str(itoa::Buffer::new().format(number)),
+            other => write_value(out, &other.to_string()),
         }
     }
-    out.push('\n');
+    out.push_str(&of.end);
 }
 
 pub(crate) fn pair(out: &mut String, name: &str, value: &str) {

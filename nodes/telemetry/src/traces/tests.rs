@@ -72,18 +72,20 @@ fn a_request_reaches_the_collector_without_its_secrets() {
     let traces = start(&traced_to(&address)).unwrap();
     let subscriber = tracing_subscriber::registry().with(traces.layer());
     tracing::subscriber::with_default(subscriber, || {
-        let span = RequestFields {
+        let context = RequestFields {
             method: "GET",
             uri: "/v2/?_state=hush&n=1",
             ..RequestFields::default()
         }
-        .span();
+        .context();
         let mut headers = HeaderMap::new();
         let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         headers.insert("traceparent", parent.parse().unwrap());
-        continue_from(&span, &headers);
-        let _within = span.enter();
-        tracing::info!("response completed");
+        continue_from(&context.span, &headers);
+        context.in_scope(|| {
+            crate::request::authorized("annette");
+            tracing::info!(message = "response completed");
+        });
     });
     traces.finish(TIMEOUT);
     let (path, body) = first_batch(&server);
@@ -92,6 +94,7 @@ fn a_request_reaches_the_collector_without_its_secrets() {
         "GET",
         "/v2/?_state=REDACTED&n=1",
         "response completed",
+        "annette",
         "service.version",
         "registry",
     ] {

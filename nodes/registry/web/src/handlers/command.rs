@@ -17,12 +17,12 @@ use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_tokens::AccessTokenAdmin;
+use roadstead_util::LogContext;
 use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
-use tracing::{Instrument as _, Span};
 
 use super::tokens::TokenPage;
 use super::{Visit, retention, session, status};
@@ -86,11 +86,11 @@ impl Commands {
             events,
             runtime: Handle::current(),
         });
-        let (runner, span) = (self.runner, Span::current());
+        let (runner, context) = (self.runner, LogContext::current());
         let held = (slot, caller.backend().background.token());
         let thread = std::thread::Builder::new().stack_size(STACK);
         let started = thread.spawn(move || {
-            let status = span.in_scope(|| runner(Arc::clone(&caller), &words));
+            let status = context.in_scope(|| runner(Arc::clone(&caller), &words));
             caller.print(CommandEvent::Exit(status));
             drop((caller, held));
         });
@@ -243,7 +243,7 @@ impl Caller {
                 }
             };
             let background = &api.registry.content.backend.background;
-            background.spawn(sending.in_current_span());
+            background.spawn(LogContext::current().around(sending));
             replies
         }))
     }

@@ -8,8 +8,8 @@ use roadstead_api::{Api, error};
 use roadstead_content::{Cause, Origin, RegistryError, refuse_abandoned};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_util::LogContext;
 use tokio::time::timeout;
-use tracing::Instrument as _;
 
 use super::form::Form;
 use super::{PageError, PageResult, Visit, Web, page};
@@ -173,7 +173,12 @@ pub(super) async fn in_background(
         result
     };
     // The span gives the lines of the audit log their user.
-    match timeout(ANSWER_WITHIN, background.spawn(work.in_current_span())).await {
+    match timeout(
+        ANSWER_WITHIN,
+        background.spawn(LogContext::current().around(work)),
+    )
+    .await
+    {
         Ok(Ok(result)) => result.map(|()| false),
         Ok(Err(_stopping)) => Err(RegistryError::Busy("the registry is stopping")),
         Err(_elapsed) => Ok(true),

@@ -12,8 +12,8 @@ use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Unavailable;
 use roadstead_retention::{RepositoryDecisions, Retention, RetentionPlanner, TagCount};
+use roadstead_util::LogContext;
 use tokio::time::timeout;
-use tracing::Instrument as _;
 
 use super::deletion::ANSWER_WITHIN;
 use super::form::Form;
@@ -148,7 +148,12 @@ async fn run(visit: &Visit, web: &Web) -> PageResult {
         ended.inspect_err(|error| tracing::error!(%error, "a requested run of retention failed"))
     };
     let background = &visit.backend().background;
-    let text = match timeout(ANSWER_WITHIN, background.spawn(running.in_current_span())).await {
+    let text = match timeout(
+        ANSWER_WITHIN,
+        background.spawn(LogContext::current().around(running)),
+    )
+    .await
+    {
         Ok(Ok(summary)) => format!("{}.", plain(&summary.map_err(command_error)?)),
         Ok(Err(_stopping)) => return Err(command_error(AdminError::Disconnected).into()),
         Err(_elapsed) => "The run goes on in the background.".to_owned(),

@@ -34,13 +34,11 @@ proptest! {
     #[test]
     fn any_value_makes_one_line_of_text_that_reads_back(message in any_text(), value in any_text(), other in any_text()) {
         let line = logged(&options(LogFormat::Text), || {
-            let span = tracing::info_span!("request", a.b = value);
-            let _within = span.enter();
-            tracing::info!(other, "{message}");
+            of_command(&value, "", None).in_scope(|| tracing::info!(other, "{message}"));
         });
         assert_one_line(&line);
         let pairs = parse_text(&line).expect("pairs");
-        prop_assert_eq!(&pairs["a.b"], &value);
+        prop_assert_eq!(&pairs["http.request.id"], &value);
         prop_assert_eq!(&pairs["other"], &other);
         prop_assert_eq!(pairs.get("msg").cloned().unwrap_or_default(), message);
         prop_assert_eq!(&pairs["level"], "info");
