@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::connection::{ARRIVAL_GRACE, Connection, HEADER_TIMEOUT};
 use super::connection_limit::ConnectionPermit;
 use super::connection_service::{ConnectionParts, ConnectionService};
+use super::head_timer::HeadTimer;
 use super::header_limit::HEADER_BYTES;
 use super::http_stream::HttpStream;
 use super::poll_on_wake::PollOnWake;
@@ -47,7 +48,6 @@ impl HttpBuilders {
     pub(super) fn new() -> Self {
         let mut http1 = http1::Builder::new();
         http1
-            .timer(TokioTimer::new())
             // The CNCF registry writes `Docker-Content-Digest` like this, and some scripts match the exact case.
             .title_case_headers(true)
             // A client may close its sending side after the request, and still read the response.
@@ -69,6 +69,7 @@ impl HttpBuilders {
 
     fn http1(&self, head_timeout: Duration) -> http1::Builder {
         let mut http1 = self.http1.clone();
+        http1.timer(HeadTimer::new(head_timeout));
         http1.header_read_timeout(head_timeout);
         http1
     }
