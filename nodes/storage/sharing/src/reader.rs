@@ -29,7 +29,7 @@ const LARGE_BUFFERS: usize = 2 * UNRESERVED;
 pub(crate) struct SharedContent {
     memory: Arc<BlockMemory>,
     blob: Arc<SharedBlob>,
-    _is_reader: Arc<()>,
+    _is_reader: Option<Arc<()>>,
 }
 
 impl SharedContent {
@@ -37,18 +37,30 @@ impl SharedContent {
         OpenFile {
             size: blob.opened.size,
             modified: blob.opened.modified,
-            object: Box::new(Self {
-                memory: Arc::clone(memory),
-                _is_reader: Arc::clone(&blob.readers),
-                blob,
-            }),
+            object: Self::unread(memory, blob).for_reader(),
         }
+    }
+
+    /// Counts as no reader, unlike its duplicates.
+    pub(crate) fn unread(memory: &Arc<BlockMemory>, blob: Arc<SharedBlob>) -> Self {
+        Self {
+            memory: Arc::clone(memory),
+            blob,
+            _is_reader: None,
+        }
+    }
+
+    fn for_reader(self) -> Box<Self> {
+        Box::new(Self {
+            _is_reader: Some(Arc::clone(&self.blob.readers)),
+            ..self
+        })
     }
 }
 
 impl FileContent for SharedContent {
     fn duplicate(&self) -> Option<Box<dyn FileContent>> {
-        Some(Box::new(self.clone()))
+        Some(self.clone().for_reader())
     }
 
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{Driver, OpenFile, StoreError, StorePath, layout};
-use roadstead_util::BufferBudget;
+use roadstead_storage_driver::{Driver, FileContent, OpenFile, StoreError, StorePath, layout};
+use roadstead_util::{BUFFERS, BufferBudget};
 
 use crate::blob::SharedBlob;
 use crate::blocks::BlockMemory;
@@ -21,6 +21,7 @@ use crate::reader::SharedContent;
 #[derive(Debug, Clone)]
 pub struct SharedReads {
     store: Arc<dyn Driver>,
+    memory: Arc<BlockMemory>,
     /// `None` for a store whose reads cost less than sharing them.
     sharing: Option<Arc<Sharing>>,
 }
@@ -30,7 +31,6 @@ struct Sharing {
     /// By path and limit.
     files: SharedCalls<(StorePath, usize), Bytes>,
     opens: SharedCalls<Digest, Arc<SharedBlob>>,
-    memory: Arc<BlockMemory>,
 }
 
 impl SharedReads {
@@ -40,23 +40,30 @@ impl SharedReads {
         let sharing = Sharing {
             files: SharedCalls::new(&observer),
             opens: SharedCalls::new(&observer),
-            memory: Arc::new(BlockMemory::new(budget, observer)),
         };
-        let sharing = Some(Arc::new(sharing));
-        Self { store, sharing }
+        Self {
+            store,
+            memory: Arc::new(BlockMemory::new(budget, observer)),
+            sharing: Some(Arc::new(sharing)),
+        }
     }
 
     /// Passes each read to the store.
     pub fn direct(store: Arc<dyn Driver>) -> Self {
-        let sharing = None;
-        Self { store, sharing }
+        let mut reads = Self::new(store, &BUFFERS);
+        reads.sharing = None;
+        reads
     }
 
     /// Reports events from now on. Only the first call has an effect.
     pub fn observe(&self, listener: impl Fn(SharingEvent) + Send + Sync + 'static) {
-        if let Some(sharing) = &self.sharing {
-            sharing.memory.observer.set(Box::new(listener));
-        }
+        self.memory.observer.set(Box::new(listener));
+    }
+
+    /// A blob from elsewhere, whose content can be duplicated. Only the duplicates of the result share its bytes.
+    pub fn share(&self, digest: &Digest, opened: OpenFile) -> Box<dyn FileContent> {
+        let blob = SharedBlob::new(Arc::clone(&self.store), digest.clone(), opened);
+        Box::new(SharedContent::unread(&self.memory, Arc::new(blob)))
     }
 
     /// A table in which callers can share work that takes several reads. `None` if this store's reads are not shared.
@@ -66,7 +73,8 @@ impl SharedReads {
         V: Clone + Send + Sync + 'static,
         E: SharedError,
     {
-        Some(SharedCalls::new(&self.sharing.as_ref()?.memory.observer))
+        let observer = &self.memory.observer;
+        self.is_shared().then(|| SharedCalls::new(observer))
     }
 
     /// Whether reads are shared. If not, generations are not needed.
@@ -121,7 +129,7 @@ impl SharedReads {
         let Some(sharing) = &self.sharing else {
             return self.store.open(&layout::blob_data(digest)).await;
         };
-        let memory = &sharing.memory;
+        let memory = &self.memory;
         if let Some(blob) = memory.blob(digest).filter(|it| it.opened.size == size) {
             let is_sound = Box::pin(memory.has_sound(&blob)).await;
             if is_sound.unwrap_or_else(|| blob.is_being_read()) {
@@ -138,7 +146,7 @@ impl SharedReads {
         digest: &Digest,
         earlier: Earlier,
     ) -> Result<OpenFile, StoreError> {
-        let (store, memory) = (Arc::clone(&self.store), Arc::clone(&sharing.memory));
+        let (store, memory) = (Arc::clone(&self.store), Arc::clone(&self.memory));
         let (key, digest) = (digest.clone(), digest.clone());
         let open = async move {
             let opened = store.open(&layout::blob_data(&digest)).await?;
@@ -149,14 +157,12 @@ impl SharedReads {
             Ok(memory.register(SharedBlob::new(store, digest, opened)))
         };
         let blob = sharing.opens.read(key, earlier, open);
-        Ok(SharedContent::open(&sharing.memory, blob.await?))
+        Ok(SharedContent::open(&self.memory, blob.await?))
     }
 
     /// Call it when stored content was replaced, or found to be damaged: later readers get no bytes from before.
     pub fn forget_blobs(&self) {
-        if let Some(sharing) = &self.sharing {
-            sharing.memory.forget_blobs();
-        }
+        self.memory.forget_blobs();
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use roadstead_content::{Backend, Content, FoundBlob, RegistryError};
-use roadstead_oci::{Digest, Hasher, Name};
+use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, Optional as _, layout};
 use roadstead_upstream::{BlobDownload, PullError};
 use roadstead_util::Supervisor;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::WAIT_WITHOUT_CACHED;
 use super::claims::FetchClaims;
 use super::transfer::{ArrivingBlob, Transfers};
-use super::unstored::UnstoredBlob;
+use super::unstored::UnstoredBlobs;
 
 /// Attempts to read a blob whose size is known only once it is stored: it may be evicted right after that.
 const ATTEMPTS: usize = 3;
@@ -73,6 +73,7 @@ pub struct Downloads {
     pub(super) kind: &'static str,
     pub(super) tasks: Supervisor,
     pub(super) transfers: Arc<Transfers>,
+    pub(super) unstored: UnstoredBlobs,
     /// The end of the pause after a refused write.
     paused_until: Mutex<Option<Instant>>,
     pub(super) claims: FetchClaims,
@@ -87,6 +88,7 @@ impl Downloads {
             kind,
             tasks: Supervisor::default().tracked_by(backend.background.clone()),
             transfers: Arc::default(),
+            unstored: Mutex::default(),
             paused_until: Mutex::default(),
             claims: FetchClaims {
                 backend: backend.clone(),
@@ -254,7 +256,7 @@ impl RemoteBlobs {
         self.in_time(digest, self.source.size(digest)).await
     }
 
-    async fn in_time<T>(
+    pub(super) async fn in_time<T>(
         &self,
         digest: &Digest,
         pull: impl Future<Output = Result<T, PullError>>,
@@ -267,24 +269,5 @@ impl RemoteBlobs {
         let error = PullError::Failed(format!("no result within {WAIT_WITHOUT_CACHED:?}"));
         self.source.observe(digest, DownloadEvent::Late(&error));
         error
-    }
-
-    async fn unstored_blob(&self, digest: &Digest) -> Result<FoundBlob, PullError> {
-        let opening = self.download(digest, 0..u64::MAX);
-        let download = self.in_time(digest, opening).await?;
-        let size = match download.size {
-            Some(size) => size,
-            None => self.confirm_blob(digest).await?,
-        };
-        let blob = UnstoredBlob {
-            repository: self.clone(),
-            digest: digest.clone(),
-            size,
-            from: 0,
-            hasher: Hasher::new(digest.algorithm()),
-            has_ranges: download.has_ranges,
-            download: Arc::new(Mutex::new(Some(download))),
-        };
-        Ok(FoundBlob::not_stored(digest, size, Some(Box::new(blob))))
     }
 }

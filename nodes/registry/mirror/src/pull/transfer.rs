@@ -159,7 +159,7 @@ enum TransferState {
     },
     /// The store has the blob.
     Complete,
-    /// The rest cannot be stored. Each client gets it from the upstream registry.
+    /// The rest cannot be stored. Clients get it from the upstream registry.
     Interrupted {
         stored: u64,
         hasher: Box<Hasher>,

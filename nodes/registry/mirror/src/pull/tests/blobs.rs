@@ -187,6 +187,36 @@ async fn a_read_only_registry_passes_verified_blobs_on() {
     assert!(read(&mut client, usize::MAX).await.is_err());
 }
 
+#[tokio::test]
+async fn clients_share_a_download_that_is_not_stored() {
+    let (mirror, content) = (TestMirror::proxy().await, content(3 * MIB));
+    mirror.registry.backend.set_read_only(true);
+    let digest = mirror.upstream.add("a/b", content.clone());
+    let mut stalled = mirror.blob("a/b", &digest).await.unwrap();
+    for _ in 0..5 {
+        let mut client = mirror.blob("a/b", &digest).await.unwrap();
+        assert!(read(&mut client, usize::MAX).await.unwrap() == content);
+    }
+    assert_eq!(mirror.upstream.requests().len(), 1);
+    assert!(mirror.blob("a/c", &digest).await.is_err());
+    assert!(read(&mut stalled, usize::MAX).await.unwrap() == content);
+}
+
+#[tokio::test]
+async fn wrong_bytes_that_are_not_stored_fail_all_their_clients_and_no_later_one() {
+    let (mirror, content) = (TestMirror::proxy().await, content(MIB));
+    mirror.registry.backend.set_read_only(true);
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.send_wrong_bytes(true);
+    let mut first = mirror.blob("a/b", &digest).await.unwrap();
+    let mut second = mirror.blob("a/b", &digest).await.unwrap();
+    assert!(read(&mut first, usize::MAX).await.is_err());
+    mirror.upstream.send_wrong_bytes(false);
+    let mut later = mirror.blob("a/b", &digest).await.unwrap();
+    assert!(read(&mut later, usize::MAX).await.unwrap() == content);
+    assert!(read(&mut second, usize::MAX).await.is_err());
+}
+
 fn proxy() -> Config {
     let yaml = "version: 0.1\nstorage: inmemory\nproxy: {remoteurl: 'https://upstream.example'}\n";
     Config::load(yaml, []).unwrap().config

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::WAIT_WITHOUT_CACHED;
 use super::super::downloads::RemoteBlobs;
-use super::super::unstored::{UnstoredBlob, read_failed};
+use super::super::unstored::read_failed;
 use super::arriving::{ArrivingSegment, SegmentRead};
 use super::segments::LONGEST;
 use super::{ReaderGuard, Transfer, TransferState};
@@ -141,18 +141,11 @@ impl ArrivingBlob {
         }
     }
 
-    /// The rest, by a download for this client alone. `hasher` is over the bytes before `from`.
+    /// The rest, from the other registry. `hasher` is over the bytes before `from`.
     fn unstored(&self, from: u64, hasher: Hasher, range: Range<u64>) -> ByteStream {
-        let rest = UnstoredBlob {
-            repository: self.repository.clone(),
-            digest: self.reader.0.digest.clone(),
-            size: self.size,
-            from,
-            hasher,
-            download: Arc::default(),
-            has_ranges: false,
-        };
-        Box::new(rest).read(range)
+        let digest = &self.reader.0.digest;
+        let rest = self.repository.unstored(digest, from, hasher);
+        rest.read_of(self.size, range)
     }
 }
 
