@@ -1,5 +1,7 @@
 //! The requests that idle servers send to their bucket, and what still wakes them.
 
+mod hourly;
+
 use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
@@ -197,5 +199,36 @@ fn an_idle_registry_lists_no_tokens_and_still_finds_a_revocation_of_1_0_0() {
             .log()
             .contains("access token revoked")
             .then_some(())
+    });
+}
+
+#[test]
+fn a_read_only_registry_lists_no_tokens_and_still_refuses_a_revoked_one() {
+    let (seaweed, upstream, home) = (Seaweed::start(), MockUpstream::start(), scratch());
+    let proxy = FaultProxy::to(seaweed.addr());
+    let keys = features(home.path(), &upstream);
+    let start = |more: &str| {
+        let storage = seaweed::storage(&proxy.addr().to_string(), "idle") + more;
+        let auth = keys.split_inclusive('\n').next().expect("the key auth");
+        Registry::roadstead(Options::default().storage(storage).yaml(auth))
+    };
+    let writer = start("");
+    let run = |words: &str| {
+        let (config, run) = (writer.config(), command().args(words.split(' ')));
+        let run = run.dir(config.parent().expect("a directory"));
+        run.arg("--config").arg(&config).deadline(DEADLINE).ok()
+    };
+    run("token create ci --repositories app --actions pull --expires 1d");
+    let reader = start("  maintenance: {readonly: {enabled: true}}\n");
+    let mut reads = 0;
+    wait_for("five checks in a row only read", WINDOW, || {
+        for request in proxy.seen().iter().filter(|it| it.contains("tokens")) {
+            reads = if is_listing(request) { 0 } else { reads + 1 };
+        }
+        (reads >= 5).then_some(())
+    });
+    run("token revoke ci");
+    wait_for("the reader knows the revocation", WINDOW / 2, || {
+        reader.log().contains("access token revoked").then_some(())
     });
 }

@@ -164,8 +164,8 @@ async fn record_copy_after_joining(dispatcher: Dispatcher) {
 
 /// Saves the times of pulls, and counts the space of quotas.
 async fn account(content: Arc<Content>, metrics: Metrics, served: CancellationToken) {
-    let (collection, metrics) = (&content.backend.collection, metrics.retention());
-    let counting = content.quotas.keep_counting(collection, &metrics);
+    let metrics = metrics.retention();
+    let counting = content.quotas.keep_counting(&content.backend, &metrics);
     tokio::join!(
         content.pulls.keep_saving(&served),
         served.run_until_cancelled(counting)

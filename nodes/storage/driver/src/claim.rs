@@ -37,7 +37,7 @@ use lease::UnreadName;
 use liveness_probe::LivenessProbe;
 use record::ClaimRecord;
 use removals::UnclaimedRemovals;
-pub use wakeup::{Addressee, IDLE_CHECK_INTERVAL, Wakeup};
+pub use wakeup::{Addressee, IDLE_CHECK_INTERVAL, IDLE_LIST_INTERVAL, Wakeup};
 
 use crate::layout::own;
 use crate::{Driver, Optional as _, StoreError, StorePath};

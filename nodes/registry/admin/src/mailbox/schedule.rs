@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_content::Backend;
-use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
+use roadstead_storage_driver::claim::IDLE_LIST_INTERVAL;
 use roadstead_storage_driver::layout::own::COLLECT;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -47,7 +47,7 @@ impl CheckSchedule {
                 None => None,
             };
             self.backend.wakeup.set_leading(leads);
-            let is_quiet = |at: &Instant| !is_woken && at.elapsed() < IDLE_CHECK_INTERVAL;
+            let is_quiet = |at: &Instant| !is_woken && at.elapsed() < IDLE_LIST_INTERVAL;
             let empty_at = self.empty_at.take();
             if leads == Some(true) {
                 self.empty_at = empty_at.filter(is_quiet);

@@ -18,7 +18,6 @@ use super::breakdown::{HeldBytes, KeptContent};
 use super::counter::{UsageCounter, children, stored_sizes};
 use crate::backend::Backend;
 use crate::catalog::RepositoryFilter as _;
-use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
 use crate::images::RepositoryImages;
 use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal, UsageReport};
@@ -203,9 +202,9 @@ impl Quotas {
     }
 
     /// Counts at the start, after each garbage collection and now and then, and reports the counts as metrics.
-    pub async fn keep_counting(&self, collection: &CollectionTracker, metrics: &RetentionMetrics) {
+    pub async fn keep_counting(&self, backend: &Backend, metrics: &RetentionMetrics) {
         let quotas = self.0.iter();
-        join_all(quotas.map(|it| it.keep_counting(collection, metrics))).await;
+        join_all(quotas.map(|it| it.keep_counting(backend, metrics))).await;
     }
 }
 
@@ -238,15 +237,26 @@ impl Quota {
             .await
     }
 
-    async fn keep_counting(&self, collection: &CollectionTracker, metrics: &RetentionMetrics) {
+    async fn keep_counting(&self, backend: &Backend, metrics: &RetentionMetrics) {
         self.started.get_or_init(Instant::now);
-        let mut collected = collection.view().stamp;
+        let mut collected = backend.collection.view().stamp;
         loop {
-            let stamp = collection.view().stamp;
+            let stamp = backend.collection.view().stamp;
             let is_counted = if stamp.is_over && std::mem::replace(&mut collected, stamp) != stamp {
                 self.count_unless(|_| false, Duration::MAX).await
             } else {
-                self.renew(VALID_FOR_METRICS, Duration::MAX).await
+                // A count costs listings for each repository. The node that takes a push reports it.
+                let is_unchanged = |count: &Reading<Count>| {
+                    let kept = self.certainly_used(count, Some(Instant::now()));
+                    backend.wakeup.is_idle_since(count.began)
+                        && kept == count.value.report.total.bytes
+                };
+                let is_valid = |it: &Reading<Count>| {
+                    it.is_fresh()
+                        || it.age() < VALID_FOR_METRICS
+                        || (backend.is_on_bucket() && is_unchanged(it))
+                };
+                self.count_unless(is_valid, Duration::MAX).await
             };
             if !is_counted {
                 sleep(FAILURE_PAUSE).await;

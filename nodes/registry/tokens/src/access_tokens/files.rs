@@ -124,6 +124,10 @@ impl TokenFiles {
         self.0.last.write().get_or_insert_with(|| Arc::new(stored));
     }
 
+    pub(super) fn is_in_bucket(&self) -> bool {
+        self.0.store.health().has_breaker()
+    }
+
     /// Lets an idle server list the files: it may run without the log of this process.
     pub(super) async fn wake_server(&self) {
         Wakeup::send(&*self.0.store, Addressee::Leader).await;

@@ -26,6 +26,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// has not joined yet.
 const SHORT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A read-only registry lists a bucket this often while the mark stays: a revocation that has failed halfway leaves it.
+const UNMARKED_INTERVAL: Duration = Duration::from_mins(2);
+
 /// The interval of checks of the htpasswd file, while users own tokens.
 const USERS_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -56,13 +59,20 @@ impl AccessTokenCache {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
             let checked = Instant::now();
-            // An idle leader reads the mark: `token revoke` of 1.0.0 sends no wake-up.
+            let is_bucket_reader =
+                matches!(kept, Ok(false)) && !self.0.is_writable && self.0.files.is_in_bucket();
             let due = async {
-                while timeout(pause, wakeups.changed()).await.is_err()
-                    && pause == CHECK_INTERVAL
-                    && (wakeup.may_leave_to_leader(checked)
-                        || (wakeup.may_skip_check(checked) && self.0.files.keeps(&mut mark).await))
-                {
+                while timeout(pause, wakeups.changed()).await.is_err() {
+                    let is_routine = pause == CHECK_INTERVAL;
+                    if is_routine && wakeup.may_leave_to_leader(checked) {
+                        continue;
+                    }
+                    // An idle leader reads the mark, too: `token revoke` of 1.0.0 sends no wake-up.
+                    let reads_mark = (is_routine && wakeup.may_skip_check(checked))
+                        || (is_bucket_reader && checked.elapsed() < UNMARKED_INTERVAL);
+                    if !(reads_mark && self.0.files.keeps(&mut mark).await) {
+                        break;
+                    }
                 }
             };
             tokio::select! {

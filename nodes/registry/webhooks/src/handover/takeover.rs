@@ -22,7 +22,7 @@ use super::{Handover, HandoverError, LiveNodes};
 const POLL: Duration = Duration::from_secs(2);
 
 /// The pause between searches doubles up to this while the nodes stay the same.
-const IDLE_PAUSE: Duration = Duration::from_mins(5);
+const IDLE_PAUSE: Duration = roadstead_storage_driver::claim::IDLE_LIST_INTERVAL;
 
 /// The longest pause while events wait for a takeover, or while a draining node may hand over more.
 const BUSY_PAUSE: Duration = Duration::from_secs(10);

@@ -16,6 +16,8 @@ use crate::{Driver, Put, StorePath};
 
 /// Interval of the checks of a bucket that only find lost files or update reports, while a server is idle.
 pub const IDLE_CHECK_INTERVAL: Duration = Duration::from_mins(5);
+/// The same for checks that list, which costs as much as twelve reads.
+pub const IDLE_LIST_INTERVAL: Duration = Duration::from_mins(15);
 
 /// The server that a wake-up is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,14 +87,18 @@ impl Wakeup {
 
     /// Whether a routine check may be skipped: another node is known to lead, and the last one, `checked`, is recent.
     pub fn may_leave_to_leader(&self, checked: Instant) -> bool {
-        *self.0.0.leads.lock() == Some(false) && checked.elapsed() < IDLE_CHECK_INTERVAL
+        *self.0.0.leads.lock() == Some(false) && checked.elapsed() < IDLE_LIST_INTERVAL
     }
 
     /// The same, or this server leads and has been idle since.
     pub fn may_skip_check(&self, checked: Instant) -> bool {
-        let is_idle = *self.0.0.last_use.lock() < Some(checked);
-        let leads = *self.0.0.leads.lock();
-        leads.is_some_and(|leads| is_idle || !leads) && checked.elapsed() < IDLE_CHECK_INTERVAL
+        let (is_idle, leads) = (self.is_idle_since(checked), *self.0.0.leads.lock());
+        leads.is_some_and(|leads| is_idle || !leads) && checked.elapsed() < IDLE_LIST_INTERVAL
+    }
+
+    /// Whether no write and no cache has relied on the claim since.
+    pub fn is_idle_since(&self, time: Instant) -> bool {
+        *self.0.0.last_use.lock() < Some(time)
     }
 
     /// When the bucket last answered a beat, or a read of a wake-up file.
