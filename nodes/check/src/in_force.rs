@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use roadstead_config::{AuthSettings, Config};
+use roadstead_config::Config;
 use serde_json::{Value, json};
 
 use crate::verdict::Role;
@@ -20,12 +20,7 @@ pub struct InForce {
 
 impl InForce {
     pub fn of(config: &Config, role: Role) -> Self {
-        let login = match config.auth {
-            AuthSettings::None => "none",
-            AuthSettings::Silly { .. } => "silly",
-            AuthSettings::Htpasswd { .. } => "htpasswd",
-            AuthSettings::Token(_) => "token",
-        };
+        let login = roadstead_server::cluster::kind(&config.auth);
         let (storage, own) = (&config.storage, config.http.tls.as_ref());
         let deletes = storage.delete_enabled && !storage.read_only && config.proxy.is_none();
         let gateway = config.gateway.as_ref().and_then(|it| it.tls.as_ref());

@@ -38,7 +38,7 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
-    let mut out = output::stdout();
+    let mut out = output::Stdout;
     let mut in_force = Vec::new();
     let judged =
         load_to_check(path).and_then(|(loaded, name)| judge(loaded, &mut in_force).context(name));

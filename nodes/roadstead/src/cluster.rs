@@ -220,8 +220,8 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
     let (asked, mirrors, stored) = tokio::join!(asking, mirror_space(config), stored);
     let (answers, nodes) = asked?;
     let retention = retention_problems(config, nodes.as_ref()).await;
-    let view = ClusterReport::new(answers, nodes).with_stored(stored);
-    let mut view = view.with_mirrors(mirrors);
+    let mut view = ClusterReport::new(answers, nodes).with_stored(stored);
+    view.mirrors = mirrors;
     let machines = config.cluster.as_ref().and_then(|it| it.machines.as_ref());
     view.machines = machines.map(|it| it.all.clone()).unwrap_or_default();
     view.retention = retention;

@@ -64,7 +64,7 @@ pub(crate) fn run() -> Result<ExitCode> {
     };
     let arguments = RegistryArguments::from_arg_matches(&matches)?;
     let config = options::one_file(&CommonOptions::of(&matches).files)?;
-    let mut out = output::stdout();
+    let mut out = output::Stdout;
     if arguments.version {
         // Three words, as the CNCF registry prints them: name, program, version.
         writeln!(out, "registry roadstead v{}", crate::VERSION)?;

@@ -85,7 +85,7 @@ pub(crate) fn run(
                 now: arguments.now,
                 no_wait: arguments.no_wait,
             },
-            text: (!arguments.quiet && !output.is_json).then(|| BufWriter::new(output::stdout())),
+            text: (!arguments.quiet && !output.is_json).then(|| BufWriter::new(output::Stdout)),
             is_json: output.is_json,
             document: CollectDocument::default(),
         };

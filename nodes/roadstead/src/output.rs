@@ -20,10 +20,6 @@ static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 #[derive(Debug)]
 pub(crate) struct Stdout;
 
-pub(crate) fn stdout() -> Stdout {
-    Stdout
-}
-
 /// Whether the reader of standard output has ended.
 pub(crate) fn is_closed() -> bool {
     IS_CLOSED.load(Ordering::Relaxed)
@@ -58,13 +54,13 @@ impl Write for Stdout {
 
 /// Prints a line on standard output.
 pub(crate) fn line(text: impl Display) -> io::Result<()> {
-    stdout().write_all(mask_tokens(&format!("{text}\n")).as_bytes())
+    Stdout.write_all(mask_tokens(&format!("{text}\n")).as_bytes())
 }
 
 /// Prints a line with a new secret. A closed pipe is an error: the secret is lost.
 pub(crate) fn secret_line(text: &str) -> io::Result<()> {
     match caller::get() {
-        Some(_) => stdout().write_all(format!("{text}\n").as_bytes()),
+        Some(_) => Stdout.write_all(format!("{text}\n").as_bytes()),
         None => writeln!(io::stdout(), "{text}"),
     }
 }

@@ -130,7 +130,7 @@ async fn follow(body: Incoming, output: &Output) -> Result<ExitCode> {
     remote::read_lines(body, |line| match serde_json::from_slice(line) {
         Ok(CommandEvent::Stdout(text)) if printed.is_ok() => {
             output.count_as_printed();
-            printed = output::stdout().write_all(text.as_bytes());
+            printed = output::Stdout.write_all(text.as_bytes());
         }
         Ok(CommandEvent::Stderr(text)) => output::note(text),
         Ok(CommandEvent::Exit(code)) => status = Some(code),

@@ -105,7 +105,7 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
     let planner = planner.context("retention: the configuration has no rules")?;
     let (mut walk, mut count, mut failure) = (planner.walk().await?, TagCount::default(), None);
     walk.lists_kept = true;
-    let (mut out, mut warnings) = (output::stdout(), Vec::new());
+    let (mut out, mut warnings) = (output::Stdout, Vec::new());
     while let Some(decided) = walk.next().await? {
         count.add(&decided);
         let text = if json {

@@ -270,7 +270,7 @@ impl JoiningNode {
     }
 }
 
-pub(crate) fn kind(auth: &AuthSettings) -> &'static str {
+pub fn kind(auth: &AuthSettings) -> &'static str {
     match auth {
         AuthSettings::None => "none",
         AuthSettings::Silly { .. } => "silly",

@@ -160,10 +160,8 @@ impl FromStr for TagSelection {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let invalid = || InvalidRetentionCommand(text.to_owned());
-        let (repository, tag) = match text.split_once(':') {
-            Some((repository, tag)) => (repository, Some(tag)),
-            None => (text, None),
-        };
+        let (repository, tag) = text.split_once(':').unzip();
+        let repository = repository.unwrap_or(text);
         let tag = tag.map(str::parse).transpose();
         Ok(Self {
             repository: repository.parse().map_err(|_malformed| invalid())?,
@@ -198,10 +196,7 @@ impl FromStr for ImageReference {
 
 impl fmt::Display for ImageReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.reference {
-            Reference::Tag(tag) => write!(f, "{}:{tag}", self.repository),
-            Reference::Digest(digest) => write!(f, "{}@{digest}", self.repository),
-        }
+        f.write_str(&self.reference.in_repository(&self.repository))
     }
 }
 

@@ -121,9 +121,8 @@ impl Selection {
 
 impl Pattern {
     fn new(text: &str, tags: &[String]) -> Result<Self, ArchiveError> {
-        let (name, digest) = text
-            .split_once('@')
-            .map_or((text, None), |(name, it)| (name, Some(it)));
+        let (name, digest) = text.split_once('@').unzip();
+        let name = name.unwrap_or(text);
         let digest = digest.map(str::parse::<Digest>).transpose();
         let digest = digest.or_else(|error| {
             refuse(format!(

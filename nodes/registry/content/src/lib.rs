@@ -40,7 +40,7 @@ mod usage_report;
 
 pub use abandoned_requests::refuse_abandoned;
 pub use backend::Backend;
-pub use backend::gc_guard::{GcGuard, blob_objects, manifest_objects};
+pub use backend::gc_guard::{GcGuard, blob_objects, manifest_objects, object_digest};
 pub use backend::links::{exists, link_digest};
 pub use blobs::{Blobs, FoundBlob};
 pub use blocklist::Blocklist;

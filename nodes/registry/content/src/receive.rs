@@ -318,12 +318,7 @@ pub async fn hash(mut hasher: Hasher, pieces: Vec<Bytes>) -> Result<Hasher, Regi
         return Ok(update());
     }
     tokio::task::spawn_blocking(update).await.map_err(|error| {
-        let source = std::io::Error::other(error);
-        StoreError::Io {
-            what: "the hash could not be computed".to_owned(),
-            source,
-        }
-        .into()
+        StoreError::other("the hash could not be computed".to_owned(), error).into()
     })
 }
 

@@ -18,7 +18,6 @@ use roadstead_metadata_client::{
     Command, EMPTY_SESSION_LIFETIME, Outcome, Segment, SessionId, SessionOrigin, Unavailable,
 };
 use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
-use roadstead_storage_driver::PublishAttempt;
 
 use crate::backend::Backend;
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
@@ -26,7 +25,7 @@ use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::receive::{ChunkObserver, ReceivedBody, receive};
 use crate::upload_token::UploadState;
-use seal::{OpenUpload, SealedUpload, check_digest};
+use seal::{SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
 use small::{SmallBlob, is_unstaged};
 use unresolved::UnresolvedSegments;
@@ -228,12 +227,7 @@ impl Uploads {
             }
             UploadPhase::Receiving { offset, hasher } => {
                 check_offset(offset, &state, chunk.range)?;
-                let current = OpenUpload {
-                    origin: &origin,
-                    offset,
-                    hasher: *hasher,
-                };
-                self.seal(current, digest, chunk).await?
+                self.seal(&origin, offset, *hasher, digest, chunk).await?
             }
         };
         let Some(sealed) = sealed else {
@@ -295,10 +289,7 @@ impl Uploads {
                 (vec![segment], received.hasher)
             }
         };
-        let whole = SealedUpload {
-            segments,
-            attempt: PublishAttempt::First,
-        };
+        let whole = SealedUpload::first(segments);
         let published = match check_digest(&hasher.finish(), digest) {
             Ok(()) => self.publish(&origin, digest, &whole).await,
             Err(error) => Err(error),

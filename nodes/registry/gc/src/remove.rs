@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::Journal;
+use roadstead_content::{Journal, object_digest};
 use roadstead_machine::GcObject;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{self, below, digest_path, revision_link, side_by_side};
@@ -36,11 +36,11 @@ pub async fn remove_objects(
     let mut remaining = remove(store, &links, still).await?;
     let linked: BTreeSet<Digest> = remaining
         .iter()
-        .map(|object| digest(object).clone())
+        .map(|object| object_digest(object).clone())
         .collect();
     let (linked, unlinked): (Vec<&GcObject>, Vec<&GcObject>) = blobs
         .into_iter()
-        .partition(|object| linked.contains(digest(object)));
+        .partition(|object| linked.contains(object_digest(object)));
     remaining.extend(linked.into_iter().cloned());
     remaining.append(&mut remove(store, &unlinked, still).await?);
     let manifests = links.iter().filter_map(|object| match object {
@@ -105,14 +105,6 @@ async fn remove(
     let remaining = objects.iter().zip(removed);
     let remaining = remaining.filter(|(_, removed)| *removed == RemovalOutcome::NotEmpty);
     Ok(remaining.map(|(object, _)| (*object).clone()).collect())
-}
-
-fn digest(object: &GcObject) -> &Digest {
-    match object {
-        GcObject::Revision { digest, .. }
-        | GcObject::Layer { digest, .. }
-        | GcObject::Data { digest } => digest,
-    }
 }
 
 fn directory(object: &GcObject) -> StorePath {

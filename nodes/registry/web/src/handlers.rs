@@ -169,11 +169,7 @@ async fn answer(
         (_, Err(NoVisitor::Denied(denied))) => Err(denied.into()),
         (_, Err(NoVisitor::NoLogin)) => {
             let text = "The users of this registry log in at a token server, which the web UI does not support.";
-            Err(PageError::refused(
-                StatusCode::FORBIDDEN,
-                "No login here",
-                text,
-            ))
+            Err(PageError::forbidden("No login here", text))
         }
     };
     answered.unwrap_or_else(|error| error_response(&visit.frame, &path, error))

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_archive::{
     Destination, ImageReply, ImportBatch, ImportOptions, Importer, Layout, Receiver, Renaming,
-    Selection, import,
+    import,
 };
 use roadstead_config::{Config, DriverKind};
 use roadstead_oci::{Name, Tag};
@@ -46,19 +46,6 @@ pub(crate) struct ImportArguments {
     dry_run: bool,
 }
 
-impl ImportArguments {
-    fn options(&self, selection: Selection) -> ImportOptions {
-        ImportOptions {
-            selection,
-            renaming: Renaming {
-                to: self.to.clone(),
-                prefix: self.prefix.clone(),
-            },
-            overwrite: self.overwrite,
-        }
-    }
-}
-
 pub(crate) fn run(
     arguments: &ImportArguments,
     file: Option<PathBuf>,
@@ -81,7 +68,14 @@ fn read_layout(
 ) -> Result<()> {
     let (config, path, selection) = arguments.common.load(file)?;
     let layout = Layout::open(path)?;
-    let options = arguments.options(selection);
+    let options = ImportOptions {
+        selection,
+        renaming: Renaming {
+            to: arguments.to.clone(),
+            prefix: arguments.prefix.clone(),
+        },
+        overwrite: arguments.overwrite,
+    };
     let importing = async |receiver: Option<Registry>| {
         let content = Box::pin(storage::content_to_read(&config)).await?;
         // Without immutable tags, an import needs neither the peers nor their certificates.

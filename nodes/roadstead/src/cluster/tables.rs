@@ -2,30 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_metadata_client::StatusResponse;
+use roadstead_metadata_client::Member;
 use roadstead_server::GatewayStatus;
 use roadstead_server::cluster_state::NodeStatus;
 
 use super::view::ClusterReport;
-use crate::table::{columns, period};
+use crate::table::{Table, columns, or, period};
 
 const NO_ANSWER: &str = "no answer";
 
 pub(super) fn processes(view: &ClusterReport) -> impl Iterator<Item = String> {
     let tables = [machines(view), members(view), nodes(view), gateways(view)];
     tables.into_iter().flatten()
-}
-
-/// `None` without rows.
-fn table<const N: usize>(
-    names: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-    right: [bool; N],
-) -> Option<String> {
-    let rows: Vec<_> = std::iter::once(names.map(str::to_owned))
-        .chain(rows)
-        .collect();
-    (rows.len() > 1).then(|| columns(&rows, right))
 }
 
 fn machines(view: &ClusterReport) -> Option<String> {
@@ -56,78 +44,58 @@ fn machines(view: &ClusterReport) -> Option<String> {
             member.map_or("-", |it| view.role(it)).to_owned(),
             number(member.and_then(|it| view.behind(it))),
             node.map_or("-", NodeStatus::state).to_owned(),
-            gateway.map_or_else(dash, GatewayStatus::state),
-            up.or_else(|| view.joined_for(node?))
-                .map_or_else(dash, period),
+            or(gateway.map(GatewayStatus::state), "-"),
+            or(up.or_else(|| view.joined_for(node?)).map(period), "-"),
             version.unwrap_or(NO_ANSWER).to_owned(),
         ]
     });
-    table(
-        names,
-        rows,
-        [false, true, false, true, false, false, true, false],
-    )
+    let mut table = vec![names.map(str::to_owned)];
+    table.extend(rows);
+    let right = [false, true, false, true, false, false, true, false];
+    (table.len() > 1).then(|| columns(&table, right))
 }
 
 fn members(view: &ClusterReport) -> Option<String> {
-    let names = [
-        "MEMBER", "ADDRESS", "ROLE", "BEHIND", "APPLIED", "UP", "VERSION",
-    ];
-    let members = view
-        .members()
-        .iter()
-        .filter(|it| !view.is_machine(&it.addr));
-    let rows = members.map(|member| {
-        let status = view.status_of(member.id);
-        let cell = |text: fn(&StatusResponse) -> String| status.map_or_else(dash, text);
-        [
-            member.id.to_string(),
-            member.addr.clone(),
-            view.role(member).to_owned(),
-            number(view.behind(member)),
-            cell(|status| number(status.applied)),
-            cell(|status| period(status.up_seconds)),
-            status
-                .map_or(NO_ANSWER, |status| &status.version)
-                .to_owned(),
-        ]
-    });
-    table(names, rows, [true, false, false, true, true, true, false])
+    let mut members = Vec::from_iter(view.members());
+    members.retain(|it| !view.is_machine(&it.addr));
+    let status = |member: &Member| view.status_of(member.id);
+    let table = Table::of(&members)
+        .right("MEMBER", |it| it.id)
+        .left("ADDRESS", |it| &it.addr)
+        .left("ROLE", |it| view.role(it))
+        .right("BEHIND", |it| number(view.behind(it)))
+        .right("APPLIED", |it| number(status(it).and_then(|it| it.applied)))
+        .right("UP", |it| {
+            or(status(it).map(|it| period(it.up_seconds)), "-")
+        })
+        .left("VERSION", |it| {
+            or(status(it).map(|it| &it.version), NO_ANSWER)
+        });
+    (!members.is_empty()).then(|| table.text())
 }
 
 fn nodes(view: &ClusterReport) -> Option<String> {
-    let names = ["NODE", "STATE", "LEASE", "SINCE", "VERSION"];
-    let nodes = view
-        .state
-        .nodes
-        .iter()
-        .filter(|it| it.announced.machine.is_none());
-    let rows = nodes.map(|node| {
-        [
-            node.address.clone(),
-            node.state().to_owned(),
-            number(node.lease.as_ref().map(|(_, lease)| lease.epoch)),
-            view.joined_for(node).map_or_else(dash, period),
-            node.version.clone(),
-        ]
-    });
-    table(names, rows, [false, false, true, true, false])
+    let mut nodes = Vec::from_iter(&view.state.nodes);
+    nodes.retain(|it| it.announced.machine.is_none());
+    let table = Table::of(&nodes)
+        .left("NODE", |it| &it.address)
+        .left("STATE", |it| it.state())
+        .right("LEASE", |it| number(it.lease.as_ref().map(|it| it.1.epoch)))
+        .right("SINCE", |it| or(view.joined_for(it).map(period), "-"))
+        .left("VERSION", |it| &it.version);
+    (!nodes.is_empty()).then(|| table.text())
 }
 
 fn gateways(view: &ClusterReport) -> Option<String> {
-    let gateways = view
-        .state
-        .gateways
-        .iter()
-        .filter(|it| !view.is_machine(&it.name));
-    let rows = gateways.map(|it| [it.name.clone(), it.state(), it.version.clone()]);
-    table(["GATEWAY", "STATE", "VERSION"], rows, [false; 3])
-}
-
-fn dash() -> String {
-    "-".to_owned()
+    let mut gateways = Vec::from_iter(&view.state.gateways);
+    gateways.retain(|it| !view.is_machine(&it.name));
+    let table = Table::of(&gateways)
+        .left("GATEWAY", |it| &it.name)
+        .left("STATE", |it| it.state())
+        .left("VERSION", |it| &it.version);
+    (!gateways.is_empty()).then(|| table.text())
 }
 
 pub(super) fn number(number: Option<u64>) -> String {
-    number.map_or_else(dash, |number| number.to_string())
+    or(number, "-")
 }

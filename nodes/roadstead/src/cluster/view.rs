@@ -98,10 +98,6 @@ impl ClusterReport {
         self.statuses().any(|status| !status.slow_disk.is_empty())
     }
 
-    pub(super) fn with_mirrors(self, mirrors: Result<Vec<MirrorSpaceStatus>, String>) -> Self {
-        Self { mirrors, ..self }
-    }
-
     pub(super) fn mirrors(&self) -> &[MirrorSpaceStatus] {
         self.mirrors.as_deref().unwrap_or_default()
     }

@@ -28,7 +28,7 @@ pub(super) fn run(shell: Shell) -> Result<ExitCode> {
         Shell::Zsh => generate(clap_complete::Shell::Zsh)?,
         Shell::Fish => generate(clap_complete::Shell::Fish)? + &fish_arguments(),
     };
-    output::stdout().write_all(script.as_bytes())?;
+    output::Stdout.write_all(script.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -3,7 +3,7 @@
 use roadstead_metadata_client::Timestamp;
 use roadstead_replication::{PeerReport, SiteReport};
 
-use crate::table::{columns, period, size};
+use crate::table::{Table, or, period, size};
 
 /// Failing images, and conflicts, of one peer. `--json` has more.
 const LISTED: usize = 10;
@@ -15,43 +15,28 @@ pub(super) fn text(report: &SiteReport, now: Timestamp) -> String {
             "Site {site} pulls from no peer. It reports its changes to the sites that pull from it."
         );
     }
-    let head = [
-        "PEER",
-        "STATE",
-        "LAG",
-        "MISSING",
-        "COPIED",
-        "LAST RESPONSE",
-        "CHANGES",
-    ];
-    let mut rows = vec![head.map(str::to_owned)];
-    rows.extend(report.peers.iter().map(|peer| row(peer, now)));
-    let table = columns(&rows, [false, false, true, true, true, false, false]);
-    let mut parts = vec![format!("Site {site} pulls from:"), table];
+    let table = Table::of(&report.peers)
+        .left("PEER", |it| &it.status.name)
+        .left("STATE", |it| it.state.label())
+        .right("LAG", |it| or(it.lag_seconds.map(period), "?"))
+        .right("MISSING", |it| or(it.backlog(), "?"))
+        .right("COPIED", |PeerReport { status, .. }| {
+            format!("{} ({})", status.copied_images, size(status.copied_bytes))
+        })
+        .left("LAST RESPONSE", |it| {
+            or(it.status.contact.map(|time| ago(time, now)), "never")
+        })
+        .left("CHANGES", |it| match it.expected_lag_seconds {
+            0 => it.source_label().to_owned(),
+            interval => format!("{} every {}", it.source_label(), period(interval)),
+        });
+    let mut parts = vec![format!("Site {site} pulls from:"), table.text()];
     parts.extend(report.peers.iter().filter_map(|peer| details(peer, now)));
     parts.join("\n\n")
 }
 
 fn ago(time: Timestamp, now: Timestamp) -> String {
     format!("{} ago", period(now.0.saturating_sub(time.0) / 1000))
-}
-
-fn row(peer: &PeerReport, now: Timestamp) -> [String; 7] {
-    let status = &peer.status;
-    let contact = status.contact.map(|time| ago(time, now));
-    [
-        status.name.clone(),
-        peer.state.label().to_owned(),
-        peer.lag_seconds.map_or_else(|| "?".to_owned(), period),
-        peer.backlog()
-            .map_or_else(|| "?".to_owned(), |it| it.to_string()),
-        format!("{} ({})", status.copied_images, size(status.copied_bytes)),
-        contact.unwrap_or_else(|| "never".to_owned()),
-        match peer.expected_lag_seconds {
-            0 => peer.source_label().to_owned(),
-            interval => format!("{} every {}", peer.source_label(), period(interval)),
-        },
-    ]
 }
 
 fn details(peer: &PeerReport, now: Timestamp) -> Option<String> {

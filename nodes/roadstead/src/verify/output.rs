@@ -10,7 +10,7 @@ use roadstead_verify::{Finding, HashProgress, VerifyReport};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::output::{note, stdout};
+use crate::output::{Stdout, note};
 use crate::table::size;
 
 /// Affected images in the text of a finding.
@@ -58,7 +58,7 @@ impl HashProgressPrinter {
 }
 
 pub(super) fn print(report: &VerifyReport, repaired: &[Finding], json: bool) -> io::Result<()> {
-    let mut out = io::BufWriter::new(stdout());
+    let mut out = io::BufWriter::new(Stdout);
     if json {
         writeln!(out, "{}", object(report, repaired))?;
         return out.flush();

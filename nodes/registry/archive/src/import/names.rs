@@ -85,10 +85,8 @@ impl EntryName {
                 tag = Some(text);
                 continue;
             }
-            let (name, digest) = text
-                .split_once('@')
-                .map_or((text, None), |(name, it)| (name, Some(it)));
-            let (name, own_tag) = split_tag(name);
+            let (name, digest) = text.split_once('@').unzip();
+            let (name, own_tag) = split_tag(name.unwrap_or(text));
             // containerd keeps our annotation when an image gets another name.
             let path = name.split_once('/').map_or(name, |it| it.1);
             let spellings = [name, path, path.trim_start_matches("library/")];

@@ -202,7 +202,7 @@ impl Backend {
     }
 }
 
-fn no_lease() -> RegistryError {
+pub(crate) fn no_lease() -> RegistryError {
     Unavailable::because("this node has no lease").into()
 }
 
@@ -253,7 +253,7 @@ pub(crate) fn revision(name: &Name, digest: &Digest) -> GcObject {
     }
 }
 
-pub(crate) fn object_digest(object: &GcObject) -> &Digest {
+pub fn object_digest(object: &GcObject) -> &Digest {
     match object {
         GcObject::Revision { digest, .. }
         | GcObject::Layer { digest, .. }

@@ -195,15 +195,6 @@ impl Backend {
         self.settle_linked(layout::layer_link(name, digest)).await
     }
 
-    pub(crate) async fn settle_manifest(
-        &self,
-        name: &Name,
-        digest: &Digest,
-    ) -> Result<Option<(Digest, u64)>, RegistryError> {
-        self.settle_linked(layout::revision_link(name, digest))
-            .await
-    }
-
     /// The digest that a link contains, with the size of its bytes, if they exist. Both are durable afterwards.
     pub(crate) async fn settle_linked(
         &self,

@@ -34,16 +34,9 @@ impl FileContent for HeldContent {
 pub(super) fn held(opened: OpenFile, in_flight: Option<Arc<InFlightGuard>>) -> OpenFile {
     match in_flight {
         Some(in_flight) if opened.object.file().is_none() => {
-            let OpenFile {
-                size,
-                modified,
-                object: content,
-            } = opened;
-            OpenFile {
-                size,
-                modified,
-                object: Box::new(HeldContent { content, in_flight }),
-            }
+            let content = opened.object;
+            let object = Box::new(HeldContent { content, in_flight });
+            OpenFile { object, ..opened }
         }
         _ => opened,
     }

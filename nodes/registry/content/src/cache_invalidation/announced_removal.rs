@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use roadstead_metadata_client::{
-    GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome, Lease, Unavailable,
+    GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome, Lease,
 };
 use tokio::time::sleep;
 
 use super::{CacheInvalidation, RETRY_PAUSE};
+use crate::backend::gc_guard::no_lease;
 use crate::error::RegistryError;
 use crate::upload_token;
 
@@ -72,7 +73,7 @@ impl AnnouncedRemoval {
     async fn announce(&mut self) -> Result<(), RegistryError> {
         let Some(epoch) = self.lease.epoch() else {
             self.is_ended = self.progress == RemovalProgress::NotStarted;
-            return Err(no_lease().into());
+            return Err(no_lease());
         };
         (self.id, self.epoch) = (upload_token::random(), epoch);
         let proposed = self.invalidation.propose(InvalidationCommand::Invalidate {
@@ -91,7 +92,7 @@ impl AnnouncedRemoval {
             }
             Ok(_fenced) => {
                 self.is_ended = self.progress == RemovalProgress::NotStarted;
-                Err(no_lease().into())
+                Err(no_lease())
             }
             Err(error) => Err(error.into()),
         }
@@ -100,7 +101,7 @@ impl AnnouncedRemoval {
     /// Call it before the store removes the link. Fails if this node has lost the lease of the announcement.
     pub(crate) fn start(&mut self) -> Result<(), RegistryError> {
         if self.lease.epoch() != Some(self.epoch) {
-            return Err(no_lease().into());
+            return Err(no_lease());
         }
         self.progress = RemovalProgress::Started;
         Ok(())
@@ -158,10 +159,6 @@ impl AnnouncedRemoval {
         }
         self.is_ended = true;
     }
-}
-
-fn no_lease() -> Unavailable {
-    Unavailable::because("this node has no lease")
 }
 
 /// The request was dropped, or the store or the metadata service did not respond: the outcome of the removal is

@@ -51,10 +51,8 @@ impl FileContent for CheckedContent {
             left = left.saturating_sub(piece.len() as u64);
             if left == 0 && hasher.clone().finish() != digest {
                 examine(Arc::clone(&records), digest.clone());
-                return Err(StoreError::Io {
-                    what: format!("sending manifest {digest}"),
-                    source: std::io::Error::other("its bytes do not match its digest"),
-                });
+                let what = format!("sending manifest {digest}");
+                return Err(StoreError::other(what, "its bytes do not match its digest"));
             }
             Ok(piece)
         });

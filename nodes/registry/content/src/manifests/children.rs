@@ -3,6 +3,7 @@
 use roadstead_config::{ManifestUrls, RequiredPlatforms, ValidationSettings};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Child, Descriptor, Digest, Manifest, Name};
+use roadstead_storage_driver::layout;
 use roadstead_verify::KNOWN_WITHIN;
 
 use super::Manifests;
@@ -83,7 +84,8 @@ impl Manifests {
                 self.backend.settle_blob(name, &blob.digest).await?
             }
             Child::Manifest(manifest) => {
-                match self.backend.settle_manifest(name, &manifest.digest).await? {
+                let link = layout::revision_link(name, &manifest.digest);
+                match self.backend.settle_linked(link).await? {
                     None => self.backend.settle_blob(name, &manifest.digest).await?,
                     found => found,
                 }

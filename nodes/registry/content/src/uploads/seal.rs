@@ -22,7 +22,7 @@ pub(super) struct SealedUpload {
 }
 
 impl SealedUpload {
-    fn first(segments: Vec<Segment>) -> Self {
+    pub(super) fn first(segments: Vec<Segment>) -> Self {
         let attempt = PublishAttempt::First;
         Self { segments, attempt }
     }
@@ -31,22 +31,6 @@ impl SealedUpload {
         let attempt = PublishAttempt::Again;
         Self { segments, attempt }
     }
-}
-
-/// A session that accepts bytes.
-pub(super) struct OpenUpload<'a> {
-    pub(super) origin: &'a SessionOrigin,
-    pub(super) offset: u64,
-    pub(super) hasher: Hasher,
-}
-
-/// All bytes of a session, including the last chunk.
-struct ReceivedContent<'a> {
-    session: SessionId,
-    offset: u64,
-    /// The hash of all bytes, including `tail`.
-    hasher: Hasher,
-    tail: Option<&'a Segment>,
 }
 
 impl Uploads {
@@ -70,15 +54,12 @@ impl Uploads {
     /// Stores the last chunk, verifies the digest and seals the session. `None` if the blob was complete already.
     pub(super) async fn seal(
         &self,
-        open: OpenUpload<'_>,
+        origin: &SessionOrigin,
+        offset: u64,
+        hasher: Hasher,
         digest: &Digest,
         chunk: Chunk,
     ) -> Result<Option<SealedUpload>, RegistryError> {
-        let OpenUpload {
-            origin,
-            offset,
-            hasher,
-        } = open;
         let taken = self
             .receive_chunk(origin, offset, hasher.clone(), chunk)
             .await?;
@@ -92,13 +73,7 @@ impl Uploads {
                 (Some(tail), received.hasher)
             }
         };
-        let content = ReceivedContent {
-            session: origin.session,
-            offset,
-            hasher,
-            tail: tail.as_ref(),
-        };
-        let checked = self.check_content(content, digest);
+        let checked = self.check_content(origin.session, offset, hasher, tail.as_ref(), digest);
         if let Err(error) = checked.await {
             self.discard(tail.into_iter().collect());
             // Another request closed the upload and moved its bytes.
@@ -167,17 +142,15 @@ impl Uploads {
 
     /// Compares the running hash with the digest. If the digest has another algorithm, all bytes are read and hashed
     /// again.
+    /// `hasher` has the hash of all bytes, including `tail`.
     async fn check_content(
         &self,
-        content: ReceivedContent<'_>,
+        session: SessionId,
+        offset: u64,
+        hasher: Hasher,
+        tail: Option<&Segment>,
         digest: &Digest,
     ) -> Result<(), RegistryError> {
-        let ReceivedContent {
-            session,
-            offset,
-            hasher,
-            tail,
-        } = content;
         if hasher.algorithm() == digest.algorithm() {
             return check_digest(&hasher.finish(), digest);
         }
@@ -227,15 +200,10 @@ impl Uploads {
         let SealedUpload { segments, attempt } = sealed;
         let staged: Vec<StagedUpload> = segments
             .iter()
-            .map(
-                |Segment {
-                     staging_key,
-                     length,
-                 }| StagedUpload {
-                    staging_key: staging_key.clone(),
-                    length: *length,
-                },
-            )
+            .map(|segment| StagedUpload {
+                staging_key: segment.staging_key.clone(),
+                length: segment.length,
+            })
             .collect();
         self.backend
             .publish_verified(digest, &staged, *attempt)

@@ -216,7 +216,8 @@ fn the_report_names_differing_clocks() {
 fn the_space_of_mirrors_is_shown_or_explained() {
     let report = |mirrors| {
         let reported = vec![("meta-1".to_owned(), Ok(status(1, Some(1))))];
-        ClusterReport::new(reported, Some(nodes())).with_mirrors(mirrors)
+        let view = ClusterReport::new(reported, Some(nodes()));
+        ClusterReport { mirrors, ..view }
     };
     let mirror = roadstead_mirror::MirrorSpaceStatus {
         mirror: "docker.io".to_owned(),
