@@ -43,7 +43,7 @@ impl RequestFields<'_> {
         let content_type = self.content_type.filter(|it| !it.is_empty());
         let (uri, name) = (redact::uri(self.uri), span_name(self.method));
         let fields = [
-            ("http.request.host", self.host.rsplit('@').next()),
+            ("http.request.host", self.host.rsplit(['@']).next()),
             ("http.request.id", Some(self.id)),
             ("http.request.method", Some(self.method)),
             ("http.request.remoteaddr", Some(self.remote_addr)),
@@ -123,14 +123,14 @@ pub fn authorizing() {
     tracing::debug!("authorizing request");
 }
 
-/// The client used the access token with this name. All later lines of the request have it.
-pub fn with_access_token(name: &str) {
-    add(&LogContext::current(), &[("auth.token.name", Some(name))]);
+/// All later lines of the request name the user, and the access token if the client used one.
+pub fn authenticated(user: &str, token: Option<&str>) {
+    let fields = [("auth.user.name", Some(user)), ("auth.token.name", token)];
+    add(&LogContext::current(), &fields);
 }
 
-/// The access check passed. All later lines of the request name the user.
-pub fn authorized(user: &str) {
-    add(&LogContext::current(), &[("auth.user.name", Some(user))]);
+/// The access check passed.
+pub fn authorized() {
     tracing::info!("authorized request");
 }
 

@@ -195,5 +195,10 @@ fn clients_log_in_with_a_token_beside_anonymous_pulls() {
     ] {
         assert!(line.contains(field), "{line}");
     }
+    let is_denial = |line: &&str| line.contains("http.response.status=403");
+    let denial = log.lines().find(is_denial).expect("a denied request");
+    for field in ["auth.user.name=ann", "auth.token.name=laptop"] {
+        assert!(denial.contains(field), "{denial}");
+    }
     assert!(!log.contains(&secret));
 }

@@ -60,14 +60,16 @@ fn may_hold_back_login(api: &Api, request: &ApiRequest) -> bool {
 
 /// Stores the access in the request, and names its user and access token in the log.
 pub fn record(request: &mut ApiRequest, granted: Granted) {
-    if let Some(token) = granted.token() {
-        telemetry::with_access_token(token);
-    }
     if let Some(user) = granted.user() {
-        telemetry::authorized(user);
-        let _once = request.logged_user.set(user.to_owned());
+        name_in_logs(request, user, granted.token());
+        telemetry::authorized();
     }
     request.granted = Some(granted);
+}
+
+fn name_in_logs(request: &ApiRequest, user: &str, token: Option<&str>) {
+    telemetry::authenticated(user, token);
+    let _once = request.logged_user.set(user.to_owned());
 }
 
 /// The response to a request that no client without a login may make. Without authentication, there is no login, and
@@ -87,6 +89,9 @@ fn challenge(api: &Api, request: &ApiRequest, wanted: &RequiredAccess) -> Option
 
 /// The response to a denial. An `Authorization` header that is too long to be checked has its own error.
 pub fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResponse {
+    if let Denied::Forbidden { user, token, .. } = &denied {
+        name_in_logs(request, user, token.as_deref());
+    }
     let length = credentials(request).map_or(0, |credential| credential.len());
     if length <= MAX_HEADER {
         match denied {

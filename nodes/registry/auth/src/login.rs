@@ -104,6 +104,7 @@ impl HtpasswdLogin {
             Some(_) if may => Ok(granted),
             Some(user) => Err(Denied::Forbidden {
                 user: user.to_owned(),
+                token: granted.token().map(str::to_owned),
                 wanted: request.wanted.clone(),
             }),
             None if has_token && may => Ok(granted),

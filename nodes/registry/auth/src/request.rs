@@ -59,6 +59,8 @@ pub enum Denied {
     Forbidden {
         /// The authenticated user.
         user: String,
+        /// The name of the access token, if the client used one.
+        token: Option<String>,
         /// For the error's detail.
         wanted: RequiredAccess,
     },

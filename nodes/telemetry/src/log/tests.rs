@@ -74,7 +74,8 @@ fn whole_request() {
 
 fn steps_of_a_request() {
     authorizing();
-    authorized("al ice");
+    crate::request::authenticated("al ice", None);
+    authorized();
     let response = ResponseFields {
         status: 404,
         written: 96,

@@ -83,7 +83,7 @@ fn a_request_reaches_the_collector_without_its_secrets() {
         headers.insert("traceparent", parent.parse().unwrap());
         continue_from(&context.span, &headers);
         context.in_scope(|| {
-            crate::request::authorized("annette");
+            crate::request::authenticated("annette", None);
             tracing::info!(message = "response completed");
         });
     });

@@ -180,6 +180,7 @@ async fn rules_allow_anonymous_pulls_and_pushes_by_users() {
     assert!(ask(&it, Some(&bob), &pull("public/a")).await.is_ok());
     let forbidden = Denied::Forbidden {
         user: "bob".to_owned(),
+        token: None,
         wanted: push("public/a"),
     };
     assert_eq!(

@@ -216,6 +216,7 @@ async fn a_user_s_token_allows_that_user_s_access() {
     let denied = it.ask(Some(&bob), &push("public/a")).await.unwrap_err();
     let forbidden = Denied::Forbidden {
         user: "bob".to_owned(),
+        token: None,
         wanted: push("public/a"),
     };
     assert_eq!(denied, forbidden);
