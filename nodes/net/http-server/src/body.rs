@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use http_body::{Frame, SizeHint};
-use roadstead_util::{BUFFERS, Reservation, UNRESERVED};
+use roadstead_util::{BUFFERS, LogContext, Reservation, UNRESERVED};
 use tokio::time::Instant;
 
 /// Why a body ended early.
@@ -35,6 +35,8 @@ pub struct Body {
     idle: Duration,
     /// Whether the client may be sending.
     is_sending: bool,
+    /// Whether the rest is read after a drop.
+    lingers: bool,
     /// The first chunk, which was looked at and not returned yet.
     front: Option<Bytes>,
 }
@@ -51,8 +53,18 @@ impl Body {
             pieces: pieces.fuse().boxed(),
             idle,
             is_sending,
+            lingers: true,
             front: None,
         }
+    }
+
+    /// Bytes that this process downloads, with timeouts of their own. The download ends with the body.
+    pub fn of_download(
+        pieces: impl Stream<Item = Result<Bytes, BodyError>> + Send + 'static,
+    ) -> Self {
+        let mut body = Self::new(pieces, Duration::MAX, false);
+        body.lingers = false;
+        body
     }
 
     /// Allocates nothing.
@@ -61,6 +73,7 @@ impl Body {
             pieces: futures::stream::empty().boxed(),
             idle: LINGER,
             is_sending: false,
+            lingers: false,
             front: None,
         }
     }
@@ -134,6 +147,7 @@ impl Body {
 impl Drop for Body {
     fn drop(&mut self) {
         if self.is_sending
+            && self.lingers
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let pieces = std::mem::replace(&mut self.pieces, futures::stream::empty().boxed());
@@ -198,15 +212,17 @@ impl AsRef<[u8]> for CollectedBytes {
     }
 }
 
-/// Passes the number of bytes of each chunk to `count`. `observer` is dropped with the body.
+/// Passes the number of bytes of each chunk to `count`. `observer` is dropped with the body, which logs in `log`.
 pub fn count_bytes<T: Send + Unpin + 'static>(
     body: axum::body::Body,
     observer: T,
+    log: LogContext,
     count: fn(&mut T, u64),
 ) -> axum::body::Body {
     axum::body::Body::new(CountedBody {
         body,
         observer,
+        log,
         count,
     })
 }
@@ -214,6 +230,7 @@ pub fn count_bytes<T: Send + Unpin + 'static>(
 struct CountedBody<T> {
     body: axum::body::Body,
     observer: T,
+    log: LogContext,
     count: fn(&mut T, u64),
 }
 
@@ -226,7 +243,8 @@ impl<T: Unpin> http_body::Body for CountedBody<T> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = self.get_mut();
-        let polled = Pin::new(&mut this.body).poll_frame(context);
+        let body = Pin::new(&mut this.body);
+        let polled = this.log.in_scope(|| body.poll_frame(context));
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
         {

@@ -99,7 +99,8 @@ impl RequestLog {
         if answer.body().is_end_stream() {
             return answer;
         }
-        answer.map(|body| count_bytes(body, self, |log, bytes| log.answer.written += bytes))
+        let context = self.context.clone();
+        answer.map(|body| count_bytes(body, self, context, |it, sent| it.answer.written += sent))
     }
 
     fn log(&self, answer: &LoggedResponse) {
@@ -192,7 +193,7 @@ fn target(uri: &Uri) -> Cow<'_, str> {
 }
 
 fn without_port(remote: &str) -> &str {
-    match remote.rsplit_once(':') {
+    match remote.rsplit_once([':']) {
         Some((address, _)) if address.ends_with(']') => address.trim_matches(['[', ']']),
         Some((address, _)) if !address.contains(':') => address,
         _ => remote,

@@ -70,7 +70,7 @@ impl Chunk {
 
     /// An empty chunk, to complete a session that has all its bytes.
     pub fn empty() -> Self {
-        Self::of(Body::new(futures::stream::empty(), Duration::ZERO, false))
+        Self::of(Body::empty())
     }
 }
 

@@ -30,9 +30,6 @@ pub(super) const LAST: u64 = 1 << 20;
 /// network.
 const READ_AHEAD: usize = 4 << 20;
 
-/// The upstream registry ends a download that is silent for long, so the bodies here never time out.
-const NEVER: Duration = Duration::from_hours(24);
-
 /// A download that several bodies read one after the other.
 #[derive(Debug, Clone)]
 pub(super) struct SegmentSource {
@@ -98,7 +95,7 @@ impl SegmentSource {
             within,
             ends: None,
         };
-        Body::new(stream::unfold(segment, SegmentBody::next), NEVER, false)
+        Body::of_download(stream::unfold(segment, SegmentBody::next))
     }
 
     pub(super) async fn failure(&self) -> Option<PullError> {
@@ -139,5 +136,26 @@ impl SegmentBody {
         };
         drop(source);
         Some((piece, self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_segment_that_is_given_up_downloads_no_more() {
+        let piece = Bytes::from(vec![0; 1000]);
+        let blob = BlobDownload {
+            size: None,
+            has_ranges: false,
+            body: stream::repeat(Ok(piece)).boxed(),
+        };
+        let source = SegmentSource::new(blob, 0);
+        source.rest().next().await.unwrap();
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        assert_eq!(source.state.lock().await.read, 1000);
     }
 }
