@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use aws_lc_rs::digest::{Context, SHA256};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
+use hyper::header::HeaderValue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
@@ -21,6 +22,16 @@ use tokio::runtime::Builder;
 use tokio::sync::Mutex;
 
 use crate::{machine, seeds, server};
+
+/// A gateway tells a node about the client in such headers, and the node reads them on the same processors.
+const FORWARDING: [(&str, &str); 6] = [
+    ("x-forwarded-for", "127.0.0.1"),
+    ("x-real-ip", "127.0.0.1"),
+    ("x-forwarded-proto", "http"),
+    ("x-forwarded-host", "localhost"),
+    ("forwarded", "for=127.0.0.1;proto=http;host=\"localhost\""),
+    ("x-request-id", "00000000-0000-4000-8000-000000000000"),
+];
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BareSettings {
@@ -64,7 +75,12 @@ async fn connection(stream: std::net::TcpStream, settings: &'static BareSettings
     let (sender, driver) = hyper::client::conn::http1::handshake(upstream).await?;
     tokio::spawn(driver);
     let sender = &Mutex::new(sender);
-    let forward = service_fn(move |request: Request<Incoming>| async move {
+    let forward = service_fn(move |mut request: Request<Incoming>| async move {
+        for (name, value) in FORWARDING {
+            request
+                .headers_mut()
+                .insert(name, HeaderValue::from_static(value));
+        }
         let mut sender = sender.lock().await;
         sender.ready().await?;
         let (head, body) = sender.send_request(request).await?.into_parts();

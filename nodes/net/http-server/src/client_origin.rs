@@ -40,20 +40,17 @@ impl ClientOrigin {
         trusted: &[IpNet],
     ) -> Self {
         let address = peer.address.map(|address| address.ip().to_canonical());
-        let own = Self {
-            scheme: if peer.is_tls { "https" } else { "http" },
-            host: host.filter(|host| is_host(host)).map(str::to_owned),
-            client: address,
-        };
         let is_trusted = |address: &IpAddr| trusted.iter().any(|range| range.contains(address));
-        if !ForwardedHeaders::are_in(headers) || !is_trusted_peer(peer.address, trusted) {
-            return own;
+        let mut told = ForwardedHeaders::default();
+        if ForwardedHeaders::are_in(headers) && is_trusted_peer(peer.address, trusted) {
+            told = ForwardedHeaders::of(headers, address, is_trusted);
         }
-        let forwarded_headers = ForwardedHeaders::of(headers);
+        let own_scheme = if peer.is_tls { "https" } else { "http" };
+        let own_host = || host.filter(|host| is_host(host)).map(str::to_owned);
         Self {
-            client: forwarded_headers.client(own.client, is_trusted),
-            scheme: forwarded_headers.scheme.unwrap_or(own.scheme),
-            host: forwarded_headers.host.or(own.host),
+            client: told.client.or(address),
+            scheme: told.scheme.unwrap_or(own_scheme),
+            host: told.host.or_else(own_host),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Parses the forwarding headers: `Forwarded` (RFC 7239), `X-Forwarded-*` and `X-Real-IP`.
 
+use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 
 use http::{HeaderMap, HeaderName, header};
@@ -11,19 +12,29 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// The maximum number of hops that are read. Real chains are shorter, and each hop costs time.
-const HOPS: usize = 64;
-
-/// The forwarding headers of a request.
+/// What the forwarding headers of a request say. Each request to a node of a cluster has all five.
 #[derive(Debug, Default)]
 pub(super) struct ForwardedHeaders {
     pub(super) scheme: Option<&'static str>,
     pub(super) host: Option<String>,
-    /// The hops in each header, from the client to this server; `None` for a hop without a valid address.
-    forwarded: Vec<Option<IpAddr>>,
-    forwarded_for: Vec<Option<IpAddr>>,
-    /// One hop at most.
-    real_ip: Vec<Option<IpAddr>>,
+    /// `None` stands for the proxy's own address.
+    pub(super) client: Option<IpAddr>,
+}
+
+/// A list of hops, read from the client to this server.
+#[derive(Debug, Default, Clone, Copy)]
+struct Hops {
+    has_any: bool,
+    /// Seen from this server: the first untrusted hop, or else the last before an unknown one.
+    nearest: Option<IpAddr>,
+}
+
+impl Hops {
+    fn and(self, hop: &str, is_trusted: impl Fn(&IpAddr) -> bool) -> Self {
+        let nearest = address(hop).map(|it| self.nearest.filter(|_| is_trusted(&it)).unwrap_or(it));
+        let has_any = true;
+        Self { has_any, nearest }
+    }
 }
 
 impl ForwardedHeaders {
@@ -39,112 +50,85 @@ impl ForwardedHeaders {
         headers.keys().any(|name| ALL.contains(name))
     }
 
-    pub(super) fn of(headers: &HeaderMap) -> Self {
-        let forwarded = all(headers, &header::FORWARDED);
-        let mut parsed = if forwarded.is_empty() {
-            Self::default()
-        } else {
-            Self::forwarded(&forwarded)
-        };
-        let first = |name: &HeaderName| {
-            let values = all(headers, name);
-            values
-                .split(',')
-                .next()
-                .map(|first| first.trim().to_owned())
-        };
-        let scheme = || first(&FORWARDED_PROTO).as_deref().and_then(scheme);
-        parsed.scheme = parsed.scheme.or_else(scheme);
-        let host = || first(&FORWARDED_HOST).filter(|host| is_host(host));
-        parsed.host = parsed.host.or_else(host);
-        parsed.forwarded_for = addresses(&all(headers, &FORWARDED_FOR));
-        parsed.real_ip = addresses(&all(headers, &REAL_IP));
-        parsed.real_ip.truncate(1);
-        parsed
-    }
-
-    /// The nearest untrusted hop, if all headers agree on it. A proxy sets one of the headers, and most forward the
-    /// others as the client sent them: if the headers differ, the proxy's own address counts.
-    pub(super) fn client(
-        &self,
+    /// The client is the nearest untrusted hop, if all headers agree on it. A proxy sets one of the headers, and most
+    /// forward the others as the client sent them: if the headers differ, the proxy's own address counts.
+    pub(super) fn of(
+        headers: &HeaderMap,
         peer: Option<IpAddr>,
-        is_trusted: impl Fn(&IpAddr) -> bool,
-    ) -> Option<IpAddr> {
-        let nearest = |hops: &[Option<IpAddr>]| {
-            let mut client = peer;
-            // From this server outwards, up to the first untrusted or unknown hop.
-            for hop in hops.iter().rev() {
-                let Some(hop) = hop else { break };
-                client = Some(*hop);
-                if !is_trusted(hop) {
-                    break;
-                }
-            }
-            client
-        };
-        let lists = [&self.forwarded[..], &self.forwarded_for];
-        let has_list = lists.iter().any(|hops| !hops.is_empty());
-        // The outer of two proxies writes the inner one's address there.
-        let is_inner = has_list && self.real_ip.iter().flatten().any(&is_trusted);
-        let real_ip = if is_inner { &[] } else { &self.real_ip[..] };
-        let named = lists.into_iter().chain([real_ip]);
-        let mut clients = named.filter(|hops| !hops.is_empty()).map(nearest);
-        let client = clients.next().unwrap_or(peer);
-        if clients.all(|other| other == client) {
-            client
-        } else {
-            peer
+        is_trusted: impl Fn(&IpAddr) -> bool + Copy,
+    ) -> Self {
+        let (mut parsed, forwarded) =
+            Self::forwarded(&all(headers, &header::FORWARDED), is_trusted);
+        if parsed.scheme.is_none() {
+            parsed.scheme = items(&all(headers, &FORWARDED_PROTO))
+                .next()
+                .and_then(scheme);
         }
+        if parsed.host.is_none() {
+            parsed.host = items(&all(headers, &FORWARDED_HOST)).next().and_then(host);
+        }
+        let hops = |name, at_most| {
+            let list = all(headers, name);
+            let named = items(&list).filter(|it| !it.is_empty()).take(at_most);
+            named.fold(Hops::default(), |hops, it| hops.and(it, is_trusted))
+        };
+        let (listed, mut real_ip) = (hops(&FORWARDED_FOR, usize::MAX), hops(&REAL_IP, 1));
+        // The outer of two proxies writes the inner one's address there.
+        if (forwarded.has_any || listed.has_any) && real_ip.nearest.as_ref().is_some_and(is_trusted)
+        {
+            real_ip = Hops::default();
+        }
+        let named = [forwarded, listed, real_ip]
+            .into_iter()
+            .filter(|it| it.has_any);
+        let mut clients = named.map(|it| it.nearest.or(peer));
+        let client = clients.next().flatten();
+        parsed.client = client.filter(|_| clients.all(|other| other == client));
+        parsed
     }
 
     /// `for=192.0.2.60;proto=https;host=example.com, for="[2001:db8::1]:4711"`: the first element is the client's.
-    fn forwarded(header: &str) -> Self {
-        let mut parsed = Self::default();
-        let elements = split_quoted(header, ',');
-        // Only the nearest hops can be verified; the first element holds the client's scheme and host.
-        let passed_over = 1..elements.len().saturating_sub(HOPS);
-        for (nth, element) in elements.into_iter().enumerate() {
-            if passed_over.contains(&nth) {
-                continue;
-            }
-            for pair in split_quoted(element, ';') {
-                let Some((name, value)) = pair.split_once('=') else {
-                    continue;
-                };
-                let value = unquoted(value.trim());
-                match name.trim().to_ascii_lowercase().as_str() {
-                    "for" => parsed.forwarded.push(address(&value)),
-                    "proto" if nth == 0 => parsed.scheme = scheme(&value),
-                    "host" if nth == 0 => parsed.host = Some(value).filter(|host| is_host(host)),
-                    _ => {}
+    fn forwarded(mut rest: &str, is_trusted: impl Fn(&IpAddr) -> bool + Copy) -> (Self, Hops) {
+        let (mut parsed, mut hops, mut is_first) = (Self::default(), Hops::default(), true);
+        while !rest.is_empty() {
+            let (pair, after) = rest.split_at(pair_length(rest));
+            if let Some((name, value)) = pair.split_once(['=']) {
+                let (name, value) = (name.trim_ascii(), unquoted(value.trim_ascii()));
+                if name.eq_ignore_ascii_case("for") {
+                    hops = hops.and(&value, is_trusted);
+                } else if is_first && name.eq_ignore_ascii_case("proto") {
+                    parsed.scheme = scheme(&value);
+                } else if is_first && name.eq_ignore_ascii_case("host") {
+                    parsed.host = host(&value);
                 }
             }
+            is_first &= !after.starts_with(',');
+            rest = after.get(1..).unwrap_or_default();
         }
-        parsed
+        (parsed, hops)
     }
 }
 
 /// All values of a header as one list.
-fn all(headers: &HeaderMap, name: &HeaderName) -> String {
+fn all<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Cow<'a, str> {
     let values = headers.get_all(name).iter();
-    let texts: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
-    texts.join(",")
+    let mut texts = values.filter_map(|value| value.to_str().ok());
+    let mut list = Cow::Borrowed(texts.next().unwrap_or_default());
+    texts.for_each(|text| list.to_mut().extend([",", text]));
+    list
 }
 
-fn addresses(list: &str) -> Vec<Option<IpAddr>> {
-    let parsed = list
-        .split(',')
-        .map(str::trim)
-        .filter(|text| !text.is_empty());
-    let mut hops: Vec<Option<IpAddr>> = parsed.map(address).collect();
-    // Only the nearest hops can be verified.
-    hops.drain(..hops.len().saturating_sub(HOPS));
-    hops
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',']).map(str::trim_ascii)
+}
+
+fn host(text: &str) -> Option<String> {
+    is_host(text).then(|| text.to_owned())
 }
 
 /// An address, with or without port and brackets.
 fn address(text: &str) -> Option<IpAddr> {
-    let text = text.trim();
+    let text = text.trim_ascii();
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     let parsed = bare.parse::<IpAddr>().ok();
     parsed
@@ -158,25 +142,23 @@ fn scheme(text: &str) -> Option<&'static str> {
         .find(|scheme| text.eq_ignore_ascii_case(scheme))
 }
 
-/// Splits at separators outside quotes.
-fn split_quoted(text: &str, separator: char) -> Vec<&str> {
-    let (mut quoted, mut escaped) = (false, false);
-    text.split(move |c: char| {
-        if escaped {
-            escaped = false;
-        } else if c == '"' {
-            quoted = !quoted;
-        } else if c == '\\' && quoted {
-            escaped = true;
+/// The bytes before the first comma or semicolon outside quotes.
+fn pair_length(text: &str) -> usize {
+    let (mut bytes, mut is_quoted) = (text.bytes().enumerate(), false);
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\\' if is_quoted => _ = bytes.next(),
+            b',' | b';' if !is_quoted => return at,
+            _ => {}
         }
-        c == separator && !quoted
-    })
-    .collect()
+    }
+    text.len()
 }
 
-fn unquoted(text: &str) -> String {
-    let inner = text
-        .strip_prefix('"')
-        .and_then(|text| text.strip_suffix('"'));
-    inner.map_or_else(|| text.to_owned(), |inner| inner.replace('\\', ""))
+fn unquoted(text: &str) -> Cow<'_, str> {
+    match text.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+        Some(inner) if inner.contains('\\') => inner.replace('\\', "").into(),
+        inner => inner.unwrap_or(text).into(),
+    }
 }
