@@ -102,12 +102,12 @@ impl GatewayCall {
     pub(crate) fn parse(
         gateway: &Arc<Gateway>,
         request: Request<Body>,
+        handle: RequestHandle,
     ) -> (Self, Option<Incoming>) {
         let config = &gateway.options.config;
         let (mut parts, body) = request.into_parts();
         let (path, query) = (parts.uri.path(), parts.uri.query());
         let route = ProxyRoute::of(&parts.method, &config.http.prefix, path, query);
-        let handle: RequestHandle = parts.extensions.remove().unwrap_or_default();
         let connection = handle.connection();
         let host = host(&parts);
         let host_text = host.as_ref().and_then(|host| host.to_str().ok());

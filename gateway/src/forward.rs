@@ -9,6 +9,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use roadstead_admission::{CLIENT, Client};
+use roadstead_http_server::RequestHandle;
 use roadstead_http_server::body::{Body as Incoming, BodyError, CollectedBytes};
 use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_util::SMALL_BUFFER;
@@ -31,9 +32,10 @@ const MAX_BUFFERED_LIST: usize = 4 << 20;
 pub(crate) fn answer(
     gateway: &Arc<Gateway>,
     request: Request<Body>,
+    handle: RequestHandle,
 ) -> impl Future<Output = Response<Body>> + use<> {
     let names_its_host = roadstead_http_server::names_its_host(&request);
-    let (mut call, body) = GatewayCall::parse(gateway, request);
+    let (mut call, body) = GatewayCall::parse(gateway, request, handle);
     admission::identify(&mut call);
     // Without a response, the client has closed the connection early.
     call.stats.status = CLIENT_CLOSED.into();

@@ -31,7 +31,6 @@ mod state_file;
 mod upload;
 mod upstream_node;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -96,9 +95,6 @@ impl Gateway {
     /// The gateway as an HTTP service. A router would box each future for its single route.
     pub fn service(self: &Arc<Self>) -> impl HttpService + use<> {
         let gateway = Arc::clone(self);
-        tower::service_fn(move |request| {
-            let answer = forward::answer(&gateway, request);
-            answer.map(Ok::<_, Infallible>).boxed()
-        })
+        move |request, handle| forward::answer(&gateway, request, handle).map(Ok).boxed()
     }
 }

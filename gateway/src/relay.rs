@@ -5,17 +5,16 @@
 mod kept_body;
 mod local_download;
 
-use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
-use futures::future::{BoxFuture, ready};
+use futures::future::ready;
 use futures::{FutureExt as _, TryFutureExt as _};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use roadstead_http_server::{
-    ATTEMPT_BUDGET, HttpService, RequestHandle, STORAGE_FAILURE, StorageFailure,
+    ATTEMPT_BUDGET, Answer, HttpService, RequestHandle, STORAGE_FAILURE, StorageFailure,
 };
 use tokio::time::{Instant, sleep};
 
@@ -61,7 +60,6 @@ pub struct LocalNode {
 
 /// A request that the node in this process has, as far as another node would need it.
 struct LocalAttempt {
-    /// Without the extensions, whose copy would cost three allocations.
     head: Parts,
     handle: RequestHandle,
     began: Instant,
@@ -69,7 +67,6 @@ struct LocalAttempt {
     may_hand_over: bool,
 }
 
-type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 type StartedGateway = (Arc<Gateway>, Instant);
 
 /// Decides which node answers a request.
@@ -108,21 +105,27 @@ impl Relay {
 
     /// The node's service, with the relay in front of it. A single registry has none.
     pub fn around<S: HttpService>(relay: Option<Arc<Self>>, local: S) -> impl HttpService + use<S> {
-        tower::service_fn(move |request| match &relay {
-            None => local.clone().call(request),
-            Some(relay) => Arc::clone(relay).answer(local.clone(), request),
-        })
+        let local = Arc::new(local);
+        move |request, handle| match &relay {
+            None => local(request, handle),
+            Some(relay) => Arc::clone(relay).answer(&local, request, handle),
+        }
     }
 
     /// Each case has a future of its own, so that those of the frequent ones stay small.
-    fn answer(self: Arc<Self>, mut local: impl HttpService, request: Request<Body>) -> Answer {
+    fn answer(
+        self: Arc<Self>,
+        local: &Arc<impl HttpService>,
+        request: Request<Body>,
+        handle: RequestHandle,
+    ) -> Answer {
         let path = request.uri().path();
         // Not `/v2/` itself, by which balancers check this node.
         let below = path.strip_prefix(&self.node.prefix);
         let is_api = below.is_some_and(|it| it.starts_with("v2/") && it != "v2/");
         if !is_api || request.headers().contains_key(ATTEMPT_BUDGET) {
             let is_readyz = path == "/readyz";
-            return Box::pin(local.call(request).map_ok(move |mut response| {
+            return Box::pin(local(request, handle).map_ok(move |mut response| {
                 if is_api {
                     self.expect_failures(&response);
                 } else if is_readyz && (self.node.ability)() != PushAbility::Able {
@@ -133,35 +136,39 @@ impl Relay {
             }));
         }
         if !self.would_fail(&request) {
-            return self.try_here(local, request);
+            return self.try_here(&**local, request, handle);
         }
+        let local = Arc::clone(local);
         Box::pin(async move {
             if self.finds(UpstreamNode::takes_pushes).await
                 && !self.is_outdated(request.method(), request.uri().path())
             {
-                return Ok(forward::answer(self.gateway(), request).await);
+                return Ok(forward::answer(self.gateway(), request, handle).await);
             }
-            self.try_here(local, request).await
+            self.try_here(&*local, request, handle).await
         })
     }
 
     /// The node has the first share of the request's deadline and retries, as behind a separate gateway.
-    fn try_here(self: Arc<Self>, mut local: impl HttpService, request: Request<Body>) -> Answer {
+    fn try_here(
+        self: Arc<Self>,
+        local: &impl HttpService,
+        request: Request<Body>,
+        handle: RequestHandle,
+    ) -> Answer {
         let (mut head, body) = request.into_parts();
-        let extensions = std::mem::take(&mut head.extensions);
         let has_other = |pool: &NodePool| pool.has_other(UpstreamNode::takes_pushes);
         let mut attempt = LocalAttempt {
             head: head.clone(),
-            handle: extensions.get().cloned().unwrap_or_default(),
+            handle: handle.clone(),
             began: Instant::now(),
             deadline: CallDeadline::default(),
             may_hand_over: KeptBody::has_room(&body) && self.pool().is_some_and(has_other),
         };
-        head.extensions = extensions;
         let share = attempt.deadline.share(attempt.may_hand_over);
         share.write(&mut head.headers);
         let (kept, body) = KeptBody::of(body);
-        let responding = local.call(Request::from_parts(head, body));
+        let responding = local(Request::from_parts(head, body), handle);
         Box::pin(responding.then(move |Ok(response)| {
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 return self
@@ -204,8 +211,8 @@ impl Relay {
         drop(response);
         sleep(deadline.take_pause()).await;
         head.extensions.insert(deadline);
-        head.extensions.insert(attempt.handle);
-        forward::answer(self.gateway(), Request::from_parts(head, body)).await
+        let request = Request::from_parts(head, body);
+        forward::answer(self.gateway(), request, attempt.handle).await
     }
 
     /// The nodes, if the gateway runs.

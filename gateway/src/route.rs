@@ -40,7 +40,7 @@ impl ProxyRoute {
         let below = path.strip_prefix(prefix.trim_end_matches('/'));
         let is_api = below.is_some_and(|below| below == "/v2" || below.starts_with("/v2/"));
         let below = below.and_then(|below| below.strip_prefix("/v2/"));
-        let mut segments = below.unwrap_or_default().rsplit('/');
+        let mut segments = below.unwrap_or_default().rsplit(['/']);
         // From the end; a name must precede the fixed ones.
         let segments = [(); 4].map(|()| segments.next());
         let session = match segments {

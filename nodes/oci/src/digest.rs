@@ -119,7 +119,7 @@ impl FromStr for Digest {
     type Err = DigestError;
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
-        let (algorithm, hex) = text.split_once(':').ok_or(DigestError::Malformed)?;
+        let (algorithm, hex) = text.split_once([':']).ok_or(DigestError::Malformed)?;
         let algorithm: Algorithm = algorithm.parse()?;
         if hex.len() != algorithm.hex_len() {
             return Err(DigestError::WrongLength);

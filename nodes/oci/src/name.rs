@@ -38,7 +38,7 @@ impl FromStr for Name {
         if text.len() > Self::MAX_LEN {
             return Err(NameError::TooLong);
         }
-        if text.split('/').all(is_component) {
+        if text.as_bytes().split(|it| *it == b'/').all(is_component) {
             Ok(Self(text.into()))
         } else {
             Err(NameError::Malformed)
@@ -47,9 +47,8 @@ impl FromStr for Name {
 }
 
 /// `[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*`
-fn is_component(component: &str) -> bool {
+fn is_component(bytes: &[u8]) -> bool {
     let alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = component.as_bytes();
     let ends_right = bytes.first().copied().is_some_and(alphanumeric)
         && bytes.last().copied().is_some_and(alphanumeric);
     let separators_right = bytes

@@ -183,7 +183,9 @@ async fn serve_from(
     let webhooks = Supervisor::default();
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
     let service = begin_serving(&registry, api, process.run_command, &membership, workers)?;
-    let service = Relay::around(relay, service);
+    let service = Relay::around(relay, move |request, handle| {
+        service.respond(request, handle)
+    });
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
     let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;

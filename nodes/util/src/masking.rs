@@ -25,6 +25,11 @@ static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!("(?-u){access}|{jwt}|{bearer}")).expect("the pattern is constant")
 });
 
+/// Each token has one of these. Two quick searches cost a log half as much as that for the encoded forms.
+static SIGNS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
+    ["%", "roadstead_|eyJ|eyA|ewo|ew0|AAAAA"].map(|it| Regex::new(it).expect("a constant"))
+});
+
 /// A pattern for these ASCII words, in which each character may be percent-encoded.
 fn any_of(words: &[&str]) -> String {
     let character = |code: u8| format!(r"(?:\x{code:02x}|{PERCENT}(?i:{code:02x}))");
@@ -34,8 +39,7 @@ fn any_of(words: &[&str]) -> String {
 
 /// The text without access tokens, bearer tokens, sessions and JWTs. JSON and quoted values stay valid.
 pub fn mask_tokens(text: &str) -> Cow<'_, str> {
-    // `replace_all` allocates also if nothing matches.
-    if !TOKENS.is_match(text) {
+    if !SIGNS.iter().any(|it| it.is_match(text)) {
         return text.into();
     }
     TOKENS.replace_all(text, |found: &Captures<'_>| {

@@ -34,7 +34,7 @@ use connection::Connection;
 use connection_limit::ConnectionLimiter;
 use http_connection::HttpBuilders;
 use http_service::SharedService;
-pub use http_service::{HttpService, routed};
+pub use http_service::{Answer, HttpService, routed};
 pub use request_handle::{RequestHandle, WaitingRequest};
 pub use response_body::FileBody;
 

@@ -15,6 +15,7 @@ use roadstead_auth::{AuthOptions, Authenticator};
 use roadstead_config::{AccessAction, AccessRule, AccessSettings, Config};
 use roadstead_content::Content;
 use roadstead_http_server::Readiness;
+use roadstead_http_server::RequestHandle;
 use roadstead_jobs::Jobs;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_mirror::Upstreams;
@@ -24,7 +25,6 @@ use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
 use roadstead_util::system_clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt as _;
 
 /// Anonymous clients may pull from it.
 const REPOSITORY: &str = "group0/app0";
@@ -143,7 +143,7 @@ async fn ask(
         .header("host", "localhost")
         .body(body.map_or_else(Body::empty, Body::from))?;
     let began = Instant::now();
-    let answer = service.clone().oneshot(request).await?;
+    let answer = service.respond(request, RequestHandle::default()).await?;
     let took = began.elapsed();
     let expected = if method == "PUT" {
         StatusCode::CREATED

@@ -107,12 +107,12 @@ impl ApiRequest {
 impl RequestContext {
     pub(crate) fn parse(
         request: Request,
+        handle: RequestHandle,
         config: Arc<Config>,
         receipts: Option<&ReceiptKey>,
         arrived_at: SystemTime,
     ) -> (Arc<Self>, Incoming) {
-        let (mut parts, body) = request.into_parts();
-        let handle: RequestHandle = parts.extensions.remove().unwrap_or_default();
+        let (parts, body) = request.into_parts();
         let (path, other_end) = (parts.uri.path(), handle.connection());
         let decode = || percent_decode_str(path).decode_utf8().unwrap_or_default();
         let authority = parts.uri.authority().map(http::uri::Authority::as_str);

@@ -95,7 +95,8 @@ impl PathMatch {
         let Some(rest) = path.strip_prefix("/v2/") else {
             return Self::outside_api(path);
         };
-        let segments: SmallVec<[&str; 8]> = rest.split('/').collect();
+        // A search for a single `char` sets up `memchr` for each segment, which costs more than it saves.
+        let segments: SmallVec<[&str; 8]> = rest.split(['/']).collect();
         let of_repository = |name: &[&str], resource| {
             let with_slashes: usize = name.iter().map(|it| it.len() + 1).sum();
             let (name, _) = rest.split_at(with_slashes - 1);

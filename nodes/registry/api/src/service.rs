@@ -1,13 +1,11 @@
 //! The API as a service. A router would only add its cost: names contain slashes, so paths are matched in `route.rs`.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
 
-use axum::BoxError;
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::Body;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::Request;
+use roadstead_http_server::{Answer, RequestHandle};
 use roadstead_jobs::StatusSource;
 
 use crate::dispatch::answer;
@@ -31,32 +29,12 @@ impl ApiService {
         Self(api)
     }
 
-    fn respond(
-        &self,
-        request: Request<Body>,
-    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+    pub fn respond(&self, request: Request<Body>, handle: RequestHandle) -> Answer {
         let has_host = roadstead_http_server::names_its_host(&request);
         let (options, config) = (&self.0.options, Arc::clone(&self.0.backend().config));
         let (receipts, now) = (options.receipts.as_ref(), options.telemetry.now());
-        let (context, body) = RequestContext::parse(request, config, receipts, now);
+        let (context, body) = RequestContext::parse(request, handle, config, receipts, now);
         Box::pin(answer(Arc::clone(&self.0), context, has_host, body))
-    }
-}
-
-impl<B> tower::Service<Request<B>> for ApiService
-where
-    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        self.respond(request.map(Body::new))
     }
 }
 

@@ -14,6 +14,7 @@ use roadstead_auth::{AuthOptions, Authenticator};
 use roadstead_config::{AuthSettings, Config};
 use roadstead_content::Content;
 use roadstead_http_server::Readiness;
+use roadstead_http_server::RequestHandle;
 use roadstead_jobs::Jobs;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_mirror::Upstreams;
@@ -24,7 +25,6 @@ use roadstead_util::system_clock;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt as _;
 
 /// Each row of a page has another image.
 const IMAGES: usize = 1000;
@@ -141,7 +141,7 @@ async fn view(service: &ApiService, path: &str) -> Outcome<(Duration, usize)> {
         .header("host", "localhost")
         .body(Body::empty())?;
     let began = Instant::now();
-    let answer = service.clone().oneshot(request).await?;
+    let answer = service.respond(request, RequestHandle::default()).await?;
     assert_eq!(answer.status(), 200, "{path}");
     let html = axum::body::to_bytes(answer.into_body(), 64 << 20).await?;
     let took = began.elapsed();

@@ -50,7 +50,7 @@ impl SharedContent {
         }
     }
 
-    fn for_reader(self) -> Box<Self> {
+    fn for_reader(self) -> Box<dyn FileContent> {
         Box::new(Self {
             _is_reader: Some(Arc::clone(&self.blob.readers)),
             ..self

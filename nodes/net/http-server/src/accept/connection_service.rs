@@ -8,13 +8,13 @@ use std::task::{Context, Poll, ready};
 use http::{HeaderValue, Method, Request, Response, Version, header};
 use hyper::body::Incoming;
 use roadstead_listen::Peer;
-use roadstead_util::Reservation;
+use roadstead_util::{LogContext, Reservation};
 use tokio_util::sync::CancellationToken;
 
 use super::active_requests::{ActiveRequest, ActiveRequests, TrackedBody};
 use super::hangup::Hangup;
 use super::header_limit::{HEADER_BYTES, HeaderLimit, header_bytes};
-use super::http_service::{ServiceFuture, SharedService};
+use super::http_service::{Answer, SharedService};
 use super::read_ahead::ReadAhead;
 use super::response_body::ResponseBody;
 use crate::NODE_PROOF;
@@ -49,19 +49,18 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         let (body, head) = connection
             .read_ahead
             .request(incoming, || header_bytes(&request));
-        let mut request = request.map(|()| body);
+        let request = request.map(|()| body);
         let active_request = connection.active_requests.start();
-        request.extensions_mut().insert(active_request.handle());
         let is_http1 = request.version() <= Version::HTTP_11;
         let is_head = request.method() == Method::HEAD;
         // HTTP/2 reports a client that leaves.
         connection.hangup.set_awaiting(is_http1);
         let is_refused = !is_http1 && header_bytes(&request) > HEADER_BYTES;
-        let response: ServiceFuture = if is_refused {
+        let response: Answer = if is_refused {
             HeaderLimit::Headers.log(connection.peer);
             Box::pin(std::future::ready(Ok(HeaderLimit::Headers.response())))
         } else {
-            connection.service.call(request)
+            connection.service.0(request, active_request.handle())
         };
         ResponseFuture {
             response,
@@ -76,7 +75,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
 
 /// The response to a request.
 pub(super) struct ResponseFuture {
-    response: ServiceFuture,
+    response: Answer,
     active_request: Option<ActiveRequest>,
     /// The memory of a large head, which handlers keep until their response is sent.
     head: Option<Reservation>,
@@ -104,7 +103,8 @@ impl Future for ResponseFuture {
             response.headers_mut().insert(header::CONNECTION, close);
         }
         if let Some(head) = this.head.take() {
-            response = response.map(|body| count_bytes(body, head, |_, _| {}));
+            response =
+                response.map(|body| count_bytes(body, head, LogContext::current(), |_, _| {}));
         }
         // HTTP/2 puts each chunk into frames in memory, so `sendfile` cannot be used.
         let files = connection.files.as_ref().filter(|_| this.is_http1);

@@ -37,7 +37,7 @@ pub(super) struct SharedConnection {
     pub(super) closed: Arc<AtomicBool>,
 }
 
-/// The only extension of each request. The default belongs to no connection. Cheap to clone.
+/// Comes with each request. The default belongs to no connection. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct RequestHandle(Arc<RequestState>);
 
