@@ -7,8 +7,10 @@ use roadstead_tests::site::EVERYTHING;
 
 use super::*;
 
-/// The first runs of the jobs read all repositories.
-const SETTLING: Duration = Duration::from_mins(10);
+/// The first runs of the jobs read all repositories, and so does the count of a quota that follows them after 15 minutes.
+const SETTLING: Duration = Duration::from_mins(20);
+/// The daily purge of uploads begins at a random time in the first hour.
+const NO_PURGE: &str = "  maintenance: {uploadpurging: {enabled: false}}\n";
 const COUNTED: Duration = Duration::from_mins(30);
 
 fn fill(bucket: &MockBucket, root: &str) {
@@ -77,7 +79,7 @@ fn servers_with_all_features_and_500_pinned_repositories_list_little() {
         let (addr, directory) = (proxies[server].addr().to_string(), home.path().display());
         let disk = format!("dir: '{directory}/{server}', maxsize: 1GB, pinned: ['**']");
         format!(
-            "{}  cache: {{disk: {{{disk}}}}}\n",
+            "{}{NO_PURGE}  cache: {{disk: {{{disk}}}}}\n",
             seaweed::storage(&addr, root)
         )
     };
