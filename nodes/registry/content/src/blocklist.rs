@@ -242,7 +242,7 @@ async fn alias_of(store: &dyn Driver, digest: &Digest) -> Result<Option<Digest>,
     Ok(digests.into_iter().find(|it| is_sound && it != digest))
 }
 
-/// Fails for blocked content, and writes an audit line. The request's span adds the user and the client's address.
+/// Fails for blocked content, and writes an audit line. The request's log context adds the user and the client's address.
 fn refuse(repository: &Name, blocked: Option<BlockedContent>) -> Result<(), RegistryError> {
     let Some(blocked) = blocked else {
         return Ok(());

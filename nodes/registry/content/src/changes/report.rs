@@ -40,7 +40,7 @@ impl TagUpdate<'_> {
         target
     }
 
-    /// Writes the audit line. The request's span adds the user, the access token, the client's address and the
+    /// Writes the audit line. The request's log context adds the user, the access token, the client's address and the
     /// request's id.
     pub fn audit(&self, change: &LinkChange) {
         let (repository, reference, cause) = (self.name, &change.reference, self.origin.cause);

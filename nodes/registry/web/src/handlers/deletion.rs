@@ -172,13 +172,9 @@ pub(super) async fn in_background(
         }
         result
     };
-    // The span gives the lines of the audit log their user.
-    match timeout(
-        ANSWER_WITHIN,
-        background.spawn(LogContext::current().around(work)),
-    )
-    .await
-    {
+    // The context gives the lines of the audit log their user.
+    let task = background.spawn(LogContext::current().around(work));
+    match timeout(ANSWER_WITHIN, task).await {
         Ok(Ok(result)) => result.map(|()| false),
         Ok(Err(_stopping)) => Err(RegistryError::Busy("the registry is stopping")),
         Err(_elapsed) => Ok(true),

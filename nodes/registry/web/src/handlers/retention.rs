@@ -148,12 +148,8 @@ async fn run(visit: &Visit, web: &Web) -> PageResult {
         ended.inspect_err(|error| tracing::error!(%error, "a requested run of retention failed"))
     };
     let background = &visit.backend().background;
-    let text = match timeout(
-        ANSWER_WITHIN,
-        background.spawn(LogContext::current().around(running)),
-    )
-    .await
-    {
+    let task = background.spawn(LogContext::current().around(running));
+    let text = match timeout(ANSWER_WITHIN, task).await {
         Ok(Ok(summary)) => format!("{}.", plain(&summary.map_err(command_error)?)),
         Ok(Err(_stopping)) => return Err(command_error(AdminError::Disconnected).into()),
         Err(_elapsed) => "The run goes on in the background.".to_owned(),
