@@ -123,6 +123,10 @@ impl From<CollectError> for RegistryError {
     }
 }
 
+pub(crate) fn no_lease() -> RegistryError {
+    Unavailable::because("this node has no lease").into()
+}
+
 impl RegistryError {
     pub fn manifest_unknown(name: &Name, reference: &impl ToString, why: Missing) -> Self {
         Self::ManifestUnknown {

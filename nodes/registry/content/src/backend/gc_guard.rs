@@ -19,7 +19,7 @@ use roadstead_oci::{Child, Digest, Manifest, Name};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
-use crate::error::RegistryError;
+use crate::error::{RegistryError, no_lease};
 use crate::in_flight::InFlightGuard;
 
 /// Attempts of a request whose objects are condemned in between. A run condemns an object once.
@@ -200,10 +200,6 @@ impl Backend {
             .iter()
             .any(|object| view.is_condemned(object))
     }
-}
-
-pub(crate) fn no_lease() -> RegistryError {
-    Unavailable::because("this node has no lease").into()
 }
 
 pub(crate) fn attempts_exhausted() -> RegistryError {

@@ -10,8 +10,7 @@ use roadstead_metadata_client::{
 use tokio::time::sleep;
 
 use super::{CacheInvalidation, RETRY_PAUSE};
-use crate::backend::gc_guard::no_lease;
-use crate::error::RegistryError;
+use crate::error::{RegistryError, no_lease};
 use crate::upload_token;
 
 /// How long a deletion waits for nodes that do not respond: for their leases to expire, and for an election before
