@@ -19,7 +19,6 @@ use bytes::Buf;
 use parking_lot::Mutex;
 use roadstead_listen::Stream;
 use roadstead_util::LargeBuffers;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -225,36 +224,7 @@ impl SendfileStream {
             }
         }
         let memory = slices.get(..before).unwrap_or_default();
-        match &mut self.stream {
-            Stream::Tcp(socket) if before < slices.len() => {
-                poll_write_head(context, socket, memory)
-            }
-            stream => Pin::new(stream).poll_write_vectored(context, memory),
-        }
-    }
-}
-
-/// Writes bytes that the kernel sends together with the file after them, which saves a segment and a wake-up of the client.
-fn poll_write_head(
-    context: &mut Context<'_>,
-    socket: &TcpStream,
-    head: &[IoSlice<'_>],
-) -> Poll<io::Result<usize>> {
-    let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
-    let send = || {
-        Ok(sendmsg(
-            socket,
-            head,
-            &mut SendAncillaryBuffer::default(),
-            flags,
-        )?)
-    };
-    loop {
-        ready!(socket.poll_write_ready(context))?;
-        match socket.try_io(Interest::WRITABLE, send) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            written => return Poll::Ready(written),
-        }
+        Pin::new(&mut self.stream).poll_write_vectored(context, memory)
     }
 }
 
