@@ -7,6 +7,7 @@ mod clock;
 mod database;
 mod error_chain;
 mod forward_writes;
+mod in_place;
 mod log_context;
 mod masking;
 mod plural;
@@ -29,6 +30,7 @@ pub use clock::{
 };
 pub use database::{open_database, open_private};
 pub use error_chain::error_chain;
+pub use in_place::pin_in_place;
 pub use log_context::LogContext;
 pub use masking::{MASK, mask_tokens};
 pub use plural::counted;

@@ -14,7 +14,7 @@ use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::responses::{API_VERSION, DEGRADED, live};
 use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
 use roadstead_storage_driver::budget;
-use roadstead_util::LogContext;
+use roadstead_util::{LogContext, pin_in_place};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -247,7 +247,9 @@ async fn handle(
             Resource::Manifest(reference) => {
                 manifests::answer(api, &request, &name, &reference, body).await
             }
-            Resource::Blob(digest) => Box::pin(blobs::answer(api, &request, &name, &digest)).await,
+            Resource::Blob(digest) => {
+                pin_in_place(|| blobs::answer(api, &request, &name, &digest)).await
+            }
             Resource::Uploads => Box::pin(uploads::open(api, &request, &name, body)).await,
             Resource::Upload(id) => {
                 Box::pin(uploads::answer(api, &request, &name, &id, body)).await

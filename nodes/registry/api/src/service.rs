@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use http::Request;
 use roadstead_http_server::{Answer, RequestHandle};
 use roadstead_jobs::StatusSource;
+use roadstead_util::pin_in_place;
 
 use crate::dispatch::answer;
 use crate::registry::Registry;
@@ -34,7 +35,7 @@ impl ApiService {
         let (options, config) = (&self.0.options, Arc::clone(&self.0.backend().config));
         let (receipts, now) = (options.receipts.as_ref(), options.telemetry.now());
         let (context, body) = RequestContext::parse(request, handle, config, receipts, now);
-        Box::pin(answer(Arc::clone(&self.0), context, has_host, body))
+        pin_in_place(|| answer(Arc::clone(&self.0), context, has_host, body))
     }
 }
 
