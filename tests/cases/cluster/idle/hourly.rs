@@ -8,6 +8,7 @@ use roadstead_tests::site::EVERYTHING;
 use super::*;
 
 /// The first runs of the jobs read all repositories, and so does the count of a quota that follows them after 15 minutes.
+/// A slow first count puts that off, so this needs an optimized program.
 const SETTLING: Duration = Duration::from_mins(20);
 /// The daily purge of uploads begins at a random time in the first hour.
 const NO_PURGE: &str = "  maintenance: {uploadpurging: {enabled: false}}\n";
