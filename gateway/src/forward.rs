@@ -9,10 +9,10 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use roadstead_admission::{CLIENT, Client};
-use roadstead_http_server::RequestHandle;
 use roadstead_http_server::body::{Body as Incoming, BodyError, CollectedBytes};
 use roadstead_http_server::responses::CLIENT_CLOSED;
-use roadstead_util::SMALL_BUFFER;
+use roadstead_http_server::{Answer, RequestHandle};
+use roadstead_util::{SMALL_BUFFER, pin_in_place};
 
 use crate::Gateway;
 use crate::admission;
@@ -33,14 +33,14 @@ pub(crate) fn answer(
     gateway: &Arc<Gateway>,
     request: Request<Body>,
     handle: RequestHandle,
-) -> impl Future<Output = Response<Body>> + use<> {
+) -> Answer {
     let names_its_host = roadstead_http_server::names_its_host(&request);
     let (mut call, body) = GatewayCall::parse(gateway, request, handle);
     admission::identify(&mut call);
     // Without a response, the client has closed the connection early.
     call.stats.status = CLIENT_CLOSED.into();
     let call = Arc::new(call);
-    async move {
+    pin_in_place(|| async move {
         let mut response = if names_its_host {
             respond(&call, body).await
         } else {
@@ -54,8 +54,8 @@ pub(crate) fn answer(
         let (status, length) = (response.status().as_u16(), response.size_hint().lower());
         call.stats.status.store(status, Ordering::Relaxed);
         call.stats.written.store(length, Ordering::Relaxed);
-        response
-    }
+        Ok(response)
+    })
 }
 
 async fn respond(call: &Arc<GatewayCall>, body: Option<Incoming>) -> Response<Body> {

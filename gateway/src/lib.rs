@@ -33,7 +33,6 @@ mod upstream_node;
 
 use std::sync::Arc;
 
-use futures::FutureExt as _;
 use roadstead_admission::{Admission, KnownCredentials};
 use roadstead_http_server::HttpService;
 use roadstead_util::{Clock, system_clock};
@@ -95,6 +94,6 @@ impl Gateway {
     /// The gateway as an HTTP service. A router would box each future for its single route.
     pub fn service(self: &Arc<Self>) -> impl HttpService + use<> {
         let gateway = Arc::clone(self);
-        move |request, handle| forward::answer(&gateway, request, handle).map(Ok).boxed()
+        move |request, handle| forward::answer(&gateway, request, handle)
     }
 }

@@ -143,7 +143,7 @@ impl Relay {
             if self.finds(UpstreamNode::takes_pushes).await
                 && !self.is_outdated(request.method(), request.uri().path())
             {
-                return Ok(forward::answer(self.gateway(), request, handle).await);
+                return forward::answer(self.gateway(), request, handle).await;
             }
             self.try_here(&*local, request, handle).await
         })
@@ -212,7 +212,8 @@ impl Relay {
         sleep(deadline.take_pause()).await;
         head.extensions.insert(deadline);
         let request = Request::from_parts(head, body);
-        forward::answer(self.gateway(), request, attempt.handle).await
+        let Ok(response) = forward::answer(self.gateway(), request, attempt.handle).await;
+        response
     }
 
     /// The nodes, if the gateway runs.

@@ -73,12 +73,8 @@ fn mask_path(path: &str) -> Cow<'_, str> {
     if !hides_secret(&named) {
         return named;
     }
-    let shown = split_before_any(&named, &['%', ';', '&', '=']);
+    let shown = named.split(['%', ';', '&', '=']).next().unwrap_or_default();
     Cow::Owned(format!("{shown}{MASK}"))
-}
-
-fn split_before_any<'a>(text: &'a str, marks: &[char]) -> &'a str {
-    text.split(marks).next().unwrap_or_default()
 }
 
 /// `http://user:password@host/` without the user information.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roadstead_util::LogContext;
+use roadstead_util::{LogContext, split_at_last};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use crate::log::{RecordedFields, TRACES};
@@ -42,8 +42,9 @@ impl RequestFields<'_> {
         let referer = self.referer.filter(|it| !it.is_empty()).map(redact::uri);
         let content_type = self.content_type.filter(|it| !it.is_empty());
         let (uri, name) = (redact::uri(self.uri), span_name(self.method));
+        let host = split_at_last(self.host, b'@').map_or(self.host, |(_user, host)| host);
         let fields = [
-            ("http.request.host", self.host.rsplit(['@']).next()),
+            ("http.request.host", Some(host)),
             ("http.request.id", Some(self.id)),
             ("http.request.method", Some(self.method)),
             ("http.request.remoteaddr", Some(self.remote_addr)),

@@ -11,23 +11,29 @@ pub const MASK: &str = "REDACTED";
 /// The beginning of a percent-encoded character, in any number of layers.
 const PERCENT: &str = "%(?:25)*";
 
+/// Each token has one of these texts: its beginning, or the upper bytes of a time.
+const ACCESS: &str = "roadstead_";
+const BRACES: [&str; 4] = ["eyJ", "eyA", "ewo", "ew0"];
+const ZEROS: &str = "AAAAA";
+
 static TOKENS: LazyLock<Regex> = LazyLock::new(|| {
     let letter = format!("(?:[0-9A-Za-z]|{PERCENT}(?i:3[0-9]|[46][1-9a-f]|[57][0-9a]))");
     let base64 = format!("(?:{letter}|{})", any_of(&["-", "_"]));
     // Also an access token that lacks its end: the checksum is no secret.
-    let access = format!("{}{letter}{{32,}}", any_of(&["roadstead_"]));
+    let access = format!("{}{letter}{{32,}}", any_of(&[ACCESS]));
     // The first two parts of a JWT begin with `{`, and a quote or white space.
-    let (brace, dot) = (any_of(&["eyJ", "eyA", "ewo", "ew0"]), any_of(&["."]));
+    let (brace, dot) = (any_of(&BRACES), any_of(&["."]));
     let jwt = format!("(?:{brace}{base64}+{dot}){{2}}{base64}{{20,}}");
     // Bearer tokens and sessions begin with their kind, and two times whose upper bytes are zero.
     let kind = any_of(&["AQAAAA", "AgAAAA", "AwAAAA", "BAAAAA", "BQAAAA"]);
-    let bearer = format!("{kind}{base64}{{6}}{}{base64}{{49,}}", any_of(&["AAAAA"]));
+    let bearer = format!("{kind}{base64}{{6}}{}{base64}{{49,}}", any_of(&[ZEROS]));
     Regex::new(&format!("(?-u){access}|{jwt}|{bearer}")).expect("the pattern is constant")
 });
 
-/// Each token has one of these. Two quick searches cost a log half as much as that for the encoded forms.
+/// Two quick searches cost a log half as much as that for the encoded forms.
 static SIGNS: LazyLock<[Regex; 2]> = LazyLock::new(|| {
-    ["%", "roadstead_|eyJ|eyA|ewo|ew0|AAAAA"].map(|it| Regex::new(it).expect("a constant"))
+    let plain = format!("{ACCESS}|{}|{ZEROS}", BRACES.join("|"));
+    ["%", &plain].map(|it| Regex::new(it).expect("a constant"))
 });
 
 /// A pattern for these ASCII words, in which each character may be percent-encoded.

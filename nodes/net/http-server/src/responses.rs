@@ -33,13 +33,13 @@ pub fn set(response: &mut Response<Body>, name: HeaderName, value: impl AsRef<st
 }
 
 /// As [`set`], for the headers of each pull: their values share a buffer, which is freed with the last of them.
-pub fn set_joined(response: &mut Response<Body>, name: HeaderName, parts: &[&str]) {
+pub fn set_joined(response: &mut Response<Body>, name: HeaderName, parts: &[impl AsRef<[u8]>]) {
     /// Enough for twenty responses.
     const BYTES: usize = 4096;
     thread_local!(static VALUES: RefCell<BytesMut> = RefCell::new(BytesMut::with_capacity(BYTES)));
     let value = VALUES.with_borrow_mut(|buffer| {
         for part in parts {
-            buffer.extend_from_slice(part.as_bytes());
+            buffer.extend_from_slice(part.as_ref());
         }
         buffer.split().freeze()
     });

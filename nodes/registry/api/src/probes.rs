@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use http::{Response, StatusCode, header};
+use http::{Response, StatusCode};
 use roadstead_config::ProbeMode;
 use roadstead_http_server::forwarded_prefix;
 use roadstead_http_server::responses::{degraded, document, is_browser, to_web_ui, uncached};
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::error::{superseded, unhealthy};
 use crate::health::storage_is_present;
 use crate::request::ApiRequest;
-use crate::responses::{empty, set_shared};
+use crate::responses::{empty, with_content};
 use crate::route::PathMatch;
 use crate::state::Api;
 
@@ -84,7 +84,5 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
 
 /// Two bytes of JSON without a newline, as in the CNCF registry.
 pub(crate) fn base() -> Response<Body> {
-    let mut response = Response::new(Body::from("{}"));
-    set_shared(&mut response, header::CONTENT_TYPE, "application/json");
-    response
+    with_content(Body::from("{}"), "application/json".into(), 2)
 }

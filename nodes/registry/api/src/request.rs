@@ -68,6 +68,12 @@ pub struct RequestContext {
     pub(crate) permit: OnceLock<Permit>,
 }
 
+impl Drop for RequestContext {
+    fn drop(&mut self) {
+        crate::responses::reuse_headers(std::mem::take(&mut self.headers));
+    }
+}
+
 impl Deref for ApiRequest {
     type Target = RequestContext;
 

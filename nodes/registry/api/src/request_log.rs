@@ -15,9 +15,9 @@ use roadstead_telemetry::access::AccessEntry;
 use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
 use roadstead_telemetry::traces;
-use roadstead_util::LogContext;
+use roadstead_util::{LogContext, split_at_last};
 use tokio::time::Instant;
-use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use crate::error::LoggedError;
 use crate::request::RequestContext;
@@ -29,6 +29,7 @@ pub(crate) struct RequestLog {
     api: Arc<Api>,
     request: Arc<RequestContext>,
     pub(crate) context: LogContext,
+    id: [u8; Hyphenated::LENGTH],
     handler: Option<Handler>,
     began: Instant,
     _in_flight: Option<GaugeGuard>,
@@ -54,11 +55,11 @@ impl LoggedResponse {
 
 impl RequestLog {
     pub(crate) fn open(api: &Arc<Api>, request: &Arc<RequestContext>, path: &PathMatch) -> Self {
-        let (handler, id) = (handler(path), &mut Uuid::encode_buffer());
+        let (handler, mut id) = (handler(path), [0; Hyphenated::LENGTH]);
         let measured = api.options.telemetry.metrics.as_ref().zip(handler);
         let fields = request::RequestFields {
             host: request.via.host.as_deref().unwrap_or_default(),
-            id: request.id.hyphenated().encode_lower(id),
+            id: request.id.hyphenated().encode_lower(&mut id),
             method: request.method.as_str(),
             remote_addr: request.remote(),
             uri: &target(&request.uri),
@@ -73,6 +74,7 @@ impl RequestLog {
             api: Arc::clone(api),
             request: Arc::clone(request),
             context,
+            id,
             _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
             handler,
             began: Instant::now(),
@@ -86,9 +88,7 @@ impl RequestLog {
 
     /// Attaches the log to the body of the response, so that it is written at its end.
     pub(crate) fn attach_to(mut self, mut answer: Response<Body>) -> Response<Body> {
-        let buffer = &mut Uuid::encode_buffer();
-        let id = self.request.id.hyphenated().encode_lower(buffer);
-        set_joined(&mut answer, REQUEST_ID, &[id]);
+        set_joined(&mut answer, REQUEST_ID, &[&self.id]);
         self.answer = LoggedResponse {
             status: answer.status().as_u16(),
             content_type: answer.headers().get(header::CONTENT_TYPE).cloned(),
@@ -193,7 +193,7 @@ fn target(uri: &Uri) -> Cow<'_, str> {
 }
 
 fn without_port(remote: &str) -> &str {
-    match remote.rsplit_once([':']) {
+    match split_at_last(remote, b':') {
         Some((address, _)) if address.ends_with(']') => address.trim_matches(['[', ']']),
         Some((address, _)) if !address.contains(':') => address,
         _ => remote,

@@ -1,9 +1,10 @@
 //! Responses that need no service, and helpers for all responses.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use axum::body::{Body, Bytes, HttpBody as _};
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 pub use roadstead_http_server::responses::page_not_found;
 use roadstead_http_server::responses::set_joined;
@@ -62,19 +63,36 @@ pub(crate) fn set_shared(response: &mut Response<Body>, name: HeaderName, value:
     }
 }
 
-/// A response with stored content, and with room for its headers, which would otherwise be moved as they grow.
+thread_local! {
+    /// The table of a finished request's headers, for the next response. It is too large for the allocator's quick path.
+    static SPARE_HEADERS: Cell<HeaderMap> = Cell::default();
+}
+
+pub(crate) fn reuse_headers(mut headers: HeaderMap) {
+    /// The table of a usual request.
+    const KEPT: usize = 24;
+    if headers.capacity() <= KEPT {
+        headers.clear();
+        let _at_exit = SPARE_HEADERS.try_with(|spare| spare.set(headers));
+    }
+}
+
+/// A response with content, and with room for its headers, which would otherwise be moved as they grow.
 pub(crate) fn with_content(
     body: Body,
     media_type: Cow<'static, str>,
     length: u64,
 ) -> Response<Body> {
     let mut response = Response::new(body);
+    *response.headers_mut() = SPARE_HEADERS.take();
     response.headers_mut().reserve(9);
     match media_type {
         Cow::Borrowed(known) => set_shared(&mut response, header::CONTENT_TYPE, known),
         Cow::Owned(other) => set_shared(&mut response, header::CONTENT_TYPE, other),
     }
-    set_length(&mut response, length);
+    if response.size_hint().exact() != Some(length) {
+        set_length(&mut response, length);
+    }
     response
 }
 
@@ -89,10 +107,12 @@ pub(crate) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
     set_joined(response, CONTENT_DIGEST, &[digest.as_str()]);
 }
 
-/// `HEAD` gets the length without the body, a successful `CONNECT` neither (RFC 9110, sections 9.3.2 and 9.3.6).
+/// `HEAD` gets the length without the body, a successful `CONNECT` neither (RFC 9110, sections 9.3.2 and 9.3.6). The HTTP
+/// library writes the length of a body that it sends.
 pub(crate) fn frame(method: &Method, response: &mut Response<Body>) {
     let is_tunnel = method == Method::CONNECT && response.status().is_success();
     if !is_tunnel
+        && (method == Method::HEAD || response.is_end_stream())
         && !response.headers().contains_key(header::CONTENT_LENGTH)
         && let Some(length) = response.size_hint().exact()
     {
@@ -135,4 +155,18 @@ pub(crate) fn method_list(methods: &[Method]) -> String {
         .map(Method::as_str)
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_has_no_header_of_an_earlier_request() {
+        let secret = HeaderValue::from_static("Basic c2VjcmV0");
+        reuse_headers(HeaderMap::from_iter([(header::AUTHORIZATION, secret)]));
+        let response = with_content(Body::from("{}"), "application/json".into(), 2);
+        let names: Vec<_> = response.headers().keys().collect();
+        assert_eq!(names, [header::CONTENT_TYPE]);
+    }
 }

@@ -18,7 +18,7 @@
 
 use http::Method;
 use roadstead_oci::Name;
-use smallvec::SmallVec;
+use roadstead_util::split_at_last;
 
 /// The paths of the web UI and of the token service, below the prefix.
 pub const UI_PATH: &str = "/ui";
@@ -95,34 +95,28 @@ impl PathMatch {
         let Some(rest) = path.strip_prefix("/v2/") else {
             return Self::outside_api(path);
         };
-        // A search for a single `char` sets up `memchr` for each segment, which costs more than it saves.
-        let segments: SmallVec<[&str; 8]> = rest.split(['/']).collect();
-        let of_repository = |name: &[&str], resource| {
-            let with_slashes: usize = name.iter().map(|it| it.len() + 1).sum();
-            let (name, _) = rest.split_at(with_slashes - 1);
+        let (front, last) = split_at_last(rest, b'/').unwrap_or(("", rest));
+        let (name, kind) = split_at_last(front, b'/').unzip();
+        let of_repository = |name: &str, resource| {
             ApiEndpoint::Repository(name.parse().map_err(|_malformed| name.to_owned()), resource)
         };
-        Self::Endpoint(match *segments {
-            [""] => ApiEndpoint::Base,
-            ["_catalog"] => ApiEndpoint::Catalog,
+        Self::Endpoint(match (name, kind.unwrap_or_default(), last) {
+            _ if rest.is_empty() => ApiEndpoint::Base,
+            _ if rest == "_catalog" => ApiEndpoint::Catalog,
             // Also without the slash at the end: a redirect would turn a POST into a GET.
-            [ref name @ .., "blobs", "uploads"] | [ref name @ .., "blobs", "uploads", ""]
-                if !name.is_empty() =>
-            {
-                of_repository(name, Resource::Uploads)
-            }
-            [.., ""] => return Self::without_slash(path),
-            ["_roadstead", "replication", part] => ApiEndpoint::Replication(part.to_owned()),
-            [ref name @ .., kind, last] if !name.is_empty() => match (name, kind, last) {
-                (_, "tags", "list") => of_repository(name, Resource::Tags),
-                (_, "manifests", _) => of_repository(name, Resource::Manifest(last.to_owned())),
-                (_, "referrers", _) => of_repository(name, Resource::Referrers(last.to_owned())),
-                (_, "blobs", _) => of_repository(name, Resource::Blob(last.to_owned())),
-                ([name @ .., "blobs"], "uploads", _) if !name.is_empty() => {
-                    of_repository(name, Resource::Upload(last.to_owned()))
+            (Some(name), "blobs", "uploads") => of_repository(name, Resource::Uploads),
+            (Some(front), "uploads", id) if let Some(name) = front.strip_suffix("/blobs") => {
+                match id {
+                    "" => of_repository(name, Resource::Uploads),
+                    _ => of_repository(name, Resource::Upload(id.to_owned())),
                 }
-                _ => return Self::NotFound,
-            },
+            }
+            (_, _, "") => return Self::without_slash(path),
+            (Some("_roadstead"), "replication", _) => ApiEndpoint::Replication(last.to_owned()),
+            (Some(name), "tags", "list") => of_repository(name, Resource::Tags),
+            (Some(name), "manifests", _) => of_repository(name, Resource::Manifest(last.into())),
+            (Some(name), "referrers", _) => of_repository(name, Resource::Referrers(last.into())),
+            (Some(name), "blobs", _) => of_repository(name, Resource::Blob(last.into())),
             _ => return Self::NotFound,
         })
     }

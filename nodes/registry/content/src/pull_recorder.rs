@@ -69,7 +69,7 @@ pub struct PullRecorder {
     activity: Option<Activity>,
     /// The uses at other sites that are not saved yet.
     at_peers: Mutex<HashMap<ManifestKey, ManifestUse>>,
-    unsaved: Mutex<HashMap<ManifestKey, RecentPull>>,
+    unsaved: Mutex<HashMap<ManifestKey, RecentPull, lru::DefaultHasher>>,
     /// A copy of `unsaved` while the store refuses it.
     local: OnceLock<Arc<Mutex<UnsavedPulls>>>,
     /// The times in the store, and when they were read.

@@ -157,7 +157,8 @@ impl ActiveRequest {
         mut response: Response<ResponseBody>,
         context: &mut Context<'_>,
     ) -> Response<TrackedBody> {
-        let length = content_length(&response).unwrap_or(0);
+        let length = content_length(&response).or_else(|| response.size_hint().exact());
+        let length = length.unwrap_or(0);
         let body = response.body_mut();
         if !(1..=SMALL_BUFFER as u64).contains(&length) || body.is_end_stream() {
             return self.watch(response);
@@ -292,7 +293,7 @@ impl http_body::Body for TrackedBody {
             (None, Some(tracker)) => tracker,
             (None, None) => return SizeHint::with_exact(0),
             (Some(Ok(only)), None) => return SizeHint::with_exact(only.remaining() as u64),
-            // The response has `Content-Length`.
+            // A body of several chunks has its length in a header.
             (Some(_), _) => return SizeHint::default(),
         };
         let sending = tracker.sending.lock();
@@ -382,6 +383,17 @@ mod tests {
             }
             assert!(!next(answer.body_mut()).await);
         }
+    }
+
+    #[tokio::test]
+    async fn a_small_body_needs_no_header_to_end_at_once_and_keeps_its_length() {
+        let active_requests = ActiveRequests::on(SharedConnection::default());
+        let response = ResponseBody::of(Response::new(Body::from("abcd")), None);
+        let context = &mut Context::from_waker(std::task::Waker::noop());
+        let request = active_requests.start();
+        let answer = request.watch_unless_small(response, context);
+        assert!(active_requests.idle_for().is_some());
+        assert_eq!(answer.size_hint().exact(), Some(4));
     }
 
     #[tokio::test(start_paused = true)]

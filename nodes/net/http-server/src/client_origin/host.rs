@@ -2,9 +2,11 @@
 
 use std::net::Ipv6Addr;
 
+use roadstead_util::split_at_last;
+
 /// Whether the text is a valid host of a URL, with or without a port.
 pub(super) fn is_host(host: &str) -> bool {
-    let with_port = host.rsplit_once([':']).filter(|(_, port)| is_port(port));
+    let with_port = split_at_last(host, b':').filter(|(_, port)| is_port(port));
     let host = with_port.map_or(host, |(host, _)| host);
     match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use roadstead_oci::Digest;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ClaimError, ClaimLease, SOON, UnclaimedRemovals, record};
@@ -101,11 +102,7 @@ impl ClaimGuard {
 }
 
 impl Interceptor for ClaimGuard {
-    fn link_at_hand(
-        &self,
-        driver: &dyn Driver,
-        link: &crate::StorePath,
-    ) -> Option<roadstead_oci::Digest> {
+    fn link_at_hand(&self, driver: &dyn Driver, link: &crate::StorePath) -> Option<Digest> {
         driver.link_at_hand(link)
     }
 

@@ -17,6 +17,7 @@ mod uploads;
 mod volumes;
 mod write;
 
+use std::cell::Cell;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -25,6 +26,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use roadstead_oci::Digest;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
@@ -221,9 +223,15 @@ impl Tree {
         self.cached.get(&self.root, relative(path), limit)
     }
 
-    pub(super) fn link_cached(&self, link: &StorePath) -> Option<roadstead_oci::Digest> {
+    pub(super) fn link_cached(&self, link: &StorePath) -> Option<Digest> {
+        // A pull by tag reads the same digest in two links, and parses it once.
+        thread_local!(static LAST: Cell<Option<Digest>> = const { Cell::new(None) });
         let buffer = &mut [0; layout::LINK_LIMIT];
-        layout::link_target(self.cached.get_into(&self.root, relative(link), buffer)?)
+        let content = self.cached.get_into(&self.root, relative(link), buffer)?;
+        let last = LAST.take().filter(|it| it.as_str().as_bytes() == content);
+        let digest = last.or_else(|| layout::link_target(content));
+        LAST.set(digest.clone());
+        digest
     }
 
     /// Like [`open_file`](Self::open_file), if it needs no disk.
