@@ -78,6 +78,8 @@ async fn a_blob_that_is_not_stored_has_several_ranges_if_the_upstream_has() {
     for range in [0..100, SIZE - 100..SIZE - 1, 0..50] {
         assert!(arrives(&*blob, range).await);
     }
+    mirror.upstream.hold_blobs_at(usize::MAX);
+    assert_reads(&*blob, SIZE - 100..SIZE).await;
     // Otherwise the next client shares its download.
     drop(blob);
     mirror.upstream.ignore_ranges();
