@@ -19,6 +19,7 @@ use bytes::Buf;
 use parking_lot::Mutex;
 use roadstead_listen::Stream;
 use roadstead_util::LargeBuffers;
+use rustix::fs::sendfile;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -45,6 +46,8 @@ struct PartToken {
     next: AtomicU64,
     /// Remaining bytes.
     left: AtomicUsize,
+    /// Further bytes of the same response follow.
+    has_more: bool,
 }
 
 /// A range of a file, in place of bytes in memory.
@@ -55,13 +58,14 @@ pub(crate) struct FilePart {
 }
 
 impl FileParts {
-    /// `length` bytes of the file from `start`.
-    pub(crate) fn part(&self, file: &Arc<File>, start: u64, length: usize) -> FilePart {
+    /// `size` bytes of the file from `start`, for a response that goes on until `end`.
+    pub(crate) fn part(&self, file: &Arc<File>, start: u64, size: usize, end: u64) -> FilePart {
         let token = Arc::new(PartToken {
             byte: [0],
             file: Arc::clone(file),
             next: AtomicU64::new(start),
-            left: AtomicUsize::new(length),
+            left: AtomicUsize::new(size),
+            has_more: start + (size as u64) < end,
         });
         let mut parts = self.0.parts.lock();
         parts.push(Arc::clone(&token));
@@ -140,6 +144,7 @@ pub(crate) struct SendfileStream {
     pub(crate) unwritten: PendingWrites,
     /// For unsent bytes in the kernel.
     large: LargeBuffers,
+    is_corked: bool,
 }
 
 /// Whether a connection has bytes that its socket has not taken. Cheap to clone.
@@ -163,6 +168,7 @@ impl SendfileStream {
             files: FileParts::default(),
             unwritten: PendingWrites::default(),
             large: LargeBuffers::new(MANY_UNSENT),
+            is_corked: false,
         }
     }
 
@@ -176,12 +182,25 @@ impl SendfileStream {
         }
     }
 
+    /// Lets the kernel send only full segments while more of a file follows (`TCP_CORK`): with BBR, that doubles the rate.
+    /// Not with the small limit of unsent bytes, which a held segment would fill.
+    fn cork(&mut self, has_more: bool) -> io::Result<()> {
+        let wanted = has_more && self.large.is_reserved();
+        match &self.stream {
+            Stream::Tcp(socket) if std::mem::replace(&mut self.is_corked, wanted) != wanted => {
+                socket2::SockRef::from(socket).set_tcp_cork(wanted)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Sends as much of the part as the socket takes.
     fn poll_send(
         &mut self,
         context: &mut Context<'_>,
         token: &PartToken,
     ) -> Poll<io::Result<usize>> {
+        self.cork(token.has_more)?;
         loop {
             let sent = match &mut self.stream {
                 Stream::Tcp(socket) => ready!(token.poll_send_tcp(context, socket)),
@@ -212,18 +231,14 @@ impl SendfileStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.files.check()?;
-        if self.files.is_empty() {
-            return Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        }
-        let mut before = 0;
-        for slice in slices {
-            match self.files.find(slice) {
-                Some(token) if before == 0 => return self.poll_send(context, &token),
-                Some(_) => break,
-                None => before += 1,
-            }
-        }
-        let memory = slices.get(..before).unwrap_or_default();
+        let searched = if self.files.is_empty() { &[] } else { slices };
+        let mut indexed = searched.iter().enumerate();
+        let memory = match indexed.find_map(|(at, slice)| Some((at, self.files.find(slice)?))) {
+            Some((0, token)) => return self.poll_send(context, &token),
+            Some((at, _)) => slices.split_at(at).0,
+            None => slices,
+        };
+        self.cork(false)?;
         Pin::new(&mut self.stream).poll_write_vectored(context, memory)
     }
 }
@@ -241,12 +256,7 @@ impl PartToken {
     fn send(&self, socket: &impl AsFd) -> io::Result<usize> {
         let mut next = self.next.load(Ordering::Relaxed);
         let left = self.left.load(Ordering::Relaxed);
-        Ok(rustix::fs::sendfile(
-            socket,
-            &self.file,
-            Some(&mut next),
-            left,
-        )?)
+        Ok(sendfile(socket, &self.file, Some(&mut next), left)?)
     }
 }
 

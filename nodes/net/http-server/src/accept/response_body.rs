@@ -165,7 +165,7 @@ impl FileChunks {
             };
             let ends = [start, start + length - 1];
             if ends.into_iter().all(|offset| is_cached(file, offset)) {
-                let part = self.files.part(file, start, size);
+                let part = self.files.part(file, start, size, self.body.range.end);
                 return Poll::Ready(Some(Ok(self.record_sent(BodyChunk::File(part)))));
             }
             // Only small chunks are read into memory.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, fstat, openat2};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 
 /// The longest file read this way. Small files are links: 71 bytes, or 135. One read takes them whole. No more than the
 /// smallest page of any kernel.
@@ -102,17 +102,8 @@ pub fn read(file: &File, start: u64, length: usize) -> Option<Bytes> {
 }
 
 fn read_at(file: &File, into: &mut [u8], at: u64) -> Result<usize, Errno> {
-    loop {
-        match preadv2(
-            file,
-            &mut [IoSliceMut::new(into)],
-            at,
-            ReadWriteFlags::NOWAIT,
-        ) {
-            Err(Errno::INTR) => {}
-            read => return read,
-        }
-    }
+    let buffers = &mut [IoSliceMut::new(into)];
+    retry_on_intr(|| preadv2(file, buffers, at, ReadWriteFlags::NOWAIT))
 }
 
 #[cfg(test)]
