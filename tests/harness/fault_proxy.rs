@@ -69,6 +69,7 @@ pub struct FaultProxy {
 struct Shared {
     to: SocketAddr,
     fault: Mutex<ProxyFault>,
+    spared: Mutex<Option<&'static str>>,
     seen: Mutex<Vec<String>>,
     cut_responses: AtomicUsize,
     held_responses: AtomicUsize,
@@ -86,6 +87,7 @@ impl FaultProxy {
         let shared = Arc::new(Shared {
             to,
             fault: Mutex::default(),
+            spared: Mutex::default(),
             seen: Mutex::default(),
             cut_responses: AtomicUsize::new(0),
             held_responses: AtomicUsize::new(0),
@@ -110,6 +112,11 @@ impl FaultProxy {
 
     pub fn set(&self, fault: ProxyFault) {
         *lock(&self.shared.fault) = fault;
+    }
+
+    /// Requests with this text in their target pass during each fault.
+    pub fn spare(&self, text: Option<&'static str>) {
+        *lock(&self.shared.spared) = text;
     }
 
     pub fn fault(&self) -> ProxyFault {
@@ -185,6 +192,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let refused = {
         let mut fault = lock(&shared.fault);
         match *fault {
+            _ if lock(&shared.spared).is_some_and(|text| target.contains(text)) => None,
             ProxyFault::None
             | ProxyFault::SlowToComplete(_)
             | ProxyFault::CompletionsHeld

@@ -99,10 +99,15 @@ impl Site {
 fn a_failing_store_gets_at_most_twice_the_requests_through_a_gateway() {
     let site = Site::start();
     let (client, proxies) = (site.gateway.client(), &site.proxies);
+    // The faults follow each other so closely that probes of writes would take them for one outage. Degraded nodes are
+    // asked without a pause, and each of them once.
+    let spare = |text| proxies.0.iter().for_each(|proxy| proxy.spare(text));
+    spare(Some("/roadstead/fence/"));
     for outage in OUTAGES {
         proxies.assert_bounded(&client, &site.image, outage);
     }
     proxies.assert_bounded(&site.cluster.node(0).client(), &site.image, OUTAGES[2]);
+    spare(None);
     site.retry_after_is_respected();
 
     proxies.set(OUTAGES[0]);
