@@ -1,5 +1,6 @@
 //! A parsed request.
 
+use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -68,9 +69,23 @@ pub struct RequestContext {
     pub(crate) permit: OnceLock<Permit>,
 }
 
+thread_local! {
+    /// The table of a finished request's headers, for the next response. It is too large for the allocator's quick path.
+    pub(crate) static SPARE_HEADERS: Cell<HeaderMap> = Cell::default();
+}
+
+pub(crate) fn reuse_headers(mut headers: HeaderMap) {
+    /// The table of a usual request.
+    const KEPT: usize = 24;
+    if headers.capacity() <= KEPT {
+        headers.clear();
+        let _at_exit = SPARE_HEADERS.try_with(|spare| spare.set(headers));
+    }
+}
+
 impl Drop for RequestContext {
     fn drop(&mut self) {
-        crate::responses::reuse_headers(std::mem::take(&mut self.headers));
+        reuse_headers(std::mem::take(&mut self.headers));
     }
 }
 

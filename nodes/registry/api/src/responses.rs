@@ -1,10 +1,9 @@
 //! Responses that need no service, and helpers for all responses.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 
 use axum::body::{Body, Bytes, HttpBody as _};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 pub use roadstead_http_server::responses::page_not_found;
 use roadstead_http_server::responses::set_joined;
@@ -12,7 +11,7 @@ pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host,
 use roadstead_oci::Digest;
 use serde::Serialize;
 
-use crate::request::ApiRequest;
+use crate::request::{ApiRequest, SPARE_HEADERS};
 
 pub(crate) const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 
@@ -60,20 +59,6 @@ pub(crate) fn json_line(document: &impl Serialize) -> Vec<u8> {
 pub(crate) fn set_shared(response: &mut Response<Body>, name: HeaderName, value: impl Into<Bytes>) {
     if let Ok(value) = HeaderValue::from_maybe_shared(value.into()) {
         response.headers_mut().insert(name, value);
-    }
-}
-
-thread_local! {
-    /// The table of a finished request's headers, for the next response. It is too large for the allocator's quick path.
-    static SPARE_HEADERS: Cell<HeaderMap> = Cell::default();
-}
-
-pub(crate) fn reuse_headers(mut headers: HeaderMap) {
-    /// The table of a usual request.
-    const KEPT: usize = 24;
-    if headers.capacity() <= KEPT {
-        headers.clear();
-        let _at_exit = SPARE_HEADERS.try_with(|spare| spare.set(headers));
     }
 }
 
@@ -164,7 +149,10 @@ mod tests {
     #[test]
     fn a_response_has_no_header_of_an_earlier_request() {
         let secret = HeaderValue::from_static("Basic c2VjcmV0");
-        reuse_headers(HeaderMap::from_iter([(header::AUTHORIZATION, secret)]));
+        crate::request::reuse_headers(http::HeaderMap::from_iter([(
+            header::AUTHORIZATION,
+            secret,
+        )]));
         let response = with_content(Body::from("{}"), "application/json".into(), 2);
         let names: Vec<_> = response.headers().keys().collect();
         assert_eq!(names, [header::CONTENT_TYPE]);
