@@ -1,6 +1,6 @@
 //! Splits the texts of requests.
 
-/// As `text.rsplit_once(mark)` for an ASCII mark, with a third of its instructions: this decodes no characters.
+/// As `text.rsplit_once(mark)` for an ASCII mark, with fewer instructions: this decodes no characters.
 #[inline]
 pub fn split_at_last(text: &str, mark: u8) -> Option<(&str, &str)> {
     let at = text.bytes().rposition(|byte| byte == mark)?;
