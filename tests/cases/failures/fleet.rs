@@ -213,6 +213,8 @@ impl Fleet {
                 let digest = super::digest(&bytes);
                 let path = repository.path(&format!("blobs/uploads/?digest={digest}"));
                 let call = repository.client().call("POST", &path).body(bytes);
+                // As from a gateway: a node without its lease would relay any other push, and seem to have recovered.
+                let call = call.header("roadstead-budget", "deadline=25000, turn=only");
                 call.try_send().is_some_and(|answer| answer.status == 201)
             });
         }
