@@ -126,11 +126,9 @@ async fn store(mut body: Incoming) -> Result<()> {
 
 /// A small blob, by the repository's link and with the headers of a registry.
 fn content(path: &str) -> Result<Response<Full<Bytes>>> {
-    let (name, hex) = path.split_once("/blobs/sha256:").context("not a blob")?;
+    let (name, digest) = path.split_once("/blobs/").context("not a blob")?;
     let name = name.trim_start_matches("/v2/");
-    let digest = String::from_utf8(read(&format!(
-        "docker/registry/v2/repositories/{name}/_layers/sha256/{hex}/link"
-    ))?)?;
+    let digest = String::from_utf8(read(&seeds::layer_link(name, digest))?)?;
     let bytes = read(seeds::data(&digest).trim_start_matches('/'))?;
     let response = Response::builder()
         .header("content-type", "application/octet-stream")

@@ -17,7 +17,7 @@ use crate::machine;
 use crate::mix::Mix;
 use crate::process::{LOOK_EVERY, pause};
 use crate::rows::{Field, ImageStore, RequestKind, Row, Unit, Work};
-use crate::seeds::{BIG, SMALL, Seeds, Sizes, TAG, TAGGED, data};
+use crate::seeds::{BIG, SMALL, Seeds, Sizes, TAG, TAGGED, data, layer_link};
 use crate::server::{Certificate, Server, ServerKind, ServerOptions};
 use crate::store::Store;
 use crate::work::{self, WorkDone};
@@ -141,8 +141,8 @@ impl Bench {
         }
         let server = start(row, program, setting).with_context(what)?;
         if row.field() == Field::Mirrors && row.warms_up() {
-            let blob = root.join(data(&images.seeds.large).trim_start_matches('/'));
-            self.fill_cache(&server, &path, &blob).with_context(what)?;
+            let link = root.join(layer_link(BIG, &images.seeds.large));
+            self.fill_cache(&server, &path, &link).with_context(what)?;
         } else if !row.reads_shared_images() && !row.writes() {
             let seeds = Seeds::push(&server.target, self.sizes, row.needed()).with_context(what)?;
             path = self::path(row, program, &seeds, self.sizes);
@@ -164,13 +164,14 @@ impl Bench {
         })
     }
 
-    /// Pulls a large blob through a mirror, and waits until the mirror has stored it.
-    fn fill_cache(&self, server: &Server, path: &str, blob: &Path) -> Result<()> {
+    /// Pulls a large blob through a mirror, and waits until the mirror has stored it. The link comes last, and the CNCF
+    /// registry answers 500 between creating and writing it.
+    fn fill_cache(&self, server: &Server, path: &str, link: &Path) -> Result<()> {
         work::pull(&server.target, path, self.sizes.large, 1)?;
         let begun = Instant::now();
-        while !blob.is_file() {
+        while !link.metadata().is_ok_and(|it| it.len() > 0) {
             if begun.elapsed() > STORES_WITHIN {
-                bail!("the mirror does not store {}", blob.display());
+                bail!("the mirror does not store {}", link.display());
             }
             pause(LOOK_EVERY);
         }

@@ -42,6 +42,12 @@ pub(crate) struct NeededSeeds {
     pub(crate) repositories: bool,
 }
 
+/// The path of a repository's link to a blob, relative to the storage root.
+pub(crate) fn layer_link(name: &str, digest: &str) -> String {
+    let hex = digest.trim_start_matches("sha256:");
+    format!("docker/registry/v2/repositories/{name}/_layers/sha256/{hex}/link")
+}
+
 /// The path of a blob's data in the reference's layout.
 pub(crate) fn data(digest: &str) -> String {
     let hex = digest.trim_start_matches("sha256:");
