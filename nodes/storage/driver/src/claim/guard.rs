@@ -61,9 +61,10 @@ impl ClaimGuard {
         Err(StoreError::Full(io::Error::other(refusal)))
     }
 
-    /// A server stays idle while only its jobs write their records, as replication does every few seconds.
+    /// A server stays idle while only its jobs write their records, as replication does every few seconds, or test fences.
     fn is_held_for(&self, operation: Operation) -> bool {
-        if operation == Operation::Put && RequestBudget::current().is_none() {
+        let is_routine = matches!(operation, Operation::Put | Operation::ProveFences);
+        if is_routine && RequestBudget::current().is_none() {
             return self.lease.is_valid();
         }
         self.lease.is_held()

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicUsize;
 
 use super::*;
-use crate::{DriverMeter, MeteredDriver};
+use crate::{DriverMeter, FencedWrites as _, MeteredDriver};
 
 /// A kept claim with its guarded driver, and the number of its requests.
 async fn kept(store: &Arc<dyn Driver>, owner: &str) -> (Wakeup, ClaimedDriver, Arc<AtomicUsize>) {
@@ -89,6 +89,7 @@ async fn a_leader_skips_routine_checks_only_while_it_is_idle() {
     assert!(!wakeup.may_skip_check(checked), "there may be no quorum");
     wakeup.set_leading(Some(true));
     guarded.put(put("a job's record")).await.unwrap();
+    guarded.prove_fences().await.unwrap();
     sleep(HELD_FOR).await;
     assert!(wakeup.may_skip_check(checked));
     guarded.ensure(put("a link")).await.unwrap();
