@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_tests::fault_proxy::{FaultProxy, ProxyFault};
 use roadstead_tests::tools::curl;
-use roadstead_tests::{Options, Registry, Seaweed, UpstreamRequest, seaweed, wait_until};
+use roadstead_tests::{Image, Options, Registry, Seaweed, UpstreamRequest, seaweed, wait_until};
 
 use super::operators::{is_managed, mirror};
 use super::streaming::large;
@@ -77,6 +77,40 @@ fn operators_manage_a_cache_in_a_bucket() {
     let options = Options::default().storage(seaweed.storage("managed"));
     let registry = Registry::roadstead(options.yaml(&settings));
     is_managed(&registry.client(), &registry.config(), &hub, &image);
+}
+
+#[test]
+fn the_status_of_a_mirror_lists_no_pushed_repository() {
+    let (seaweed, image) = (Seaweed::start(), Image::new(253).build());
+    let (proxy, hub) = (FaultProxy::to(seaweed.addr()), hub(&image));
+    let url = hub.url();
+    let prefixes = ["docker.io", "unused/mirror"].map(|it| (it, url.as_str(), "freshness: 1h"));
+    let storage = seaweed::storage(&proxy.addr().to_string(), "beside");
+    let options = Options::default().storage(storage);
+    // A purge, which may come right after the start, lists all repositories.
+    let options = options.env(
+        "REGISTRY_STORAGE_MAINTENANCE",
+        "{uploadpurging: {enabled: false}}",
+    );
+    let registry = Registry::roadstead(options.yaml(&mirrors(&prefixes)));
+    let pushed = Image::new(254).build();
+    registry.repository("team/app").push("v1", &pushed);
+    let cached = "docker.io/library/alpine";
+    mirror(&registry.config(), &["prefetch", &format!("{cached}:3")]).ok();
+
+    proxy.seen();
+    let status = mirror(&registry.config(), &["status", "--json"])
+        .ok()
+        .text();
+    let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
+    let parts = image.blobs().iter().chain([image.root()]);
+    let bytes: usize = parts.map(|it| it.bytes.len()).sum();
+    assert_eq!(status["mirrors"][0]["bytes"], bytes, "{status}");
+    let mut listings = proxy.seen();
+    listings.retain(|it| it.contains("prefix="));
+    let listings = listings.join("\n").replace("%2F", "/");
+    assert!(listings.contains(cached), "{listings}");
+    assert!(!listings.contains("/repositories/team/"), "{listings}");
 }
 
 /// The node repeats the request, and finds its own claim. It must not wait for itself.

@@ -147,6 +147,10 @@ impl Inventory {
     ) -> Result<Vec<MirrorHoldings>, CollectError> {
         let mut paths = match mirrors {
             MirrorScope::One(name) => vec![layout::repository(name)],
+            MirrorScope::Below(prefixes) => {
+                let roots: Vec<_> = prefixes.iter().map(layout::repository).collect();
+                walk::parents_of(store, roots, walk::CONTENT).await?
+            }
             _ => walk::repositories(store).await?,
         };
         let name_of = |path: &StorePath| repository_name(path).parse::<Name>();

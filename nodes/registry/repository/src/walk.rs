@@ -21,15 +21,16 @@ const CONCURRENT_LISTINGS: usize = 16;
 
 /// The directories of all repositories, sorted.
 pub async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectError> {
-    parents_of(store, &["_manifests", LAYERS]).await
+    parents_of(store, [layout::repositories()], CONTENT).await
 }
 
-/// The directories of the repositories that have one of these directories, sorted.
+/// The directories of the repositories at or below `roots` that have one of these directories, sorted.
 pub async fn parents_of(
     store: &dyn Driver,
+    roots: impl IntoIterator<Item = StorePath>,
     wanted: &[&str],
 ) -> Result<Vec<StorePath>, CollectError> {
-    let (mut found, mut pending) = (Vec::new(), vec![layout::repositories()]);
+    let (mut found, mut pending) = (Vec::new(), Vec::from_iter(roots));
     while !pending.is_empty() {
         let listings = std::mem::take(&mut pending).into_iter();
         let listings = listings.map(|directory| async move {
@@ -48,6 +49,7 @@ pub async fn parents_of(
         }
     }
     found.sort_unstable();
+    found.dedup();
     Ok(found)
 }
 
@@ -181,6 +183,7 @@ pub(crate) async fn check_file(store: &dyn Driver, path: &StorePath) -> Result<(
 
 /// Directories of a repository.
 pub const LAYERS: &str = "_layers";
+pub(crate) const CONTENT: &[&str] = &["_manifests", LAYERS];
 pub const REVISIONS: &str = "_manifests/revisions";
 pub const TAGS: &str = "_manifests/tags";
 
