@@ -248,9 +248,12 @@ fn clients_are_sent_to_the_store(store: &dyn ObjectStore) {
     let followed = curl(&["--location", &url]);
     assert_eq!(followed.answer.status, 200);
     assert!(followed.answer.body == layer.bytes);
-    let part = curl(&["--location", "--range", "3-8", &url]);
-    assert_eq!(part.answer.status, 206);
-    assert_eq!(part.answer.body, layer.bytes[3..9]);
+    for (ranges, status) in [("3-8", 307), ("3-8,99999999999-", 206)] {
+        assert_eq!(curl(&["--range", ranges, &url]).answer.status, status);
+        let part = curl(&["--location", "--range", ranges, &url]);
+        assert_eq!(part.answer.status, 206);
+        assert_eq!(part.answer.body, layer.bytes[3..9]);
+    }
     let head = curl(&["--location", "--head", &url]);
     assert_eq!(head.answer.status, 200);
     assert_eq!(

@@ -94,9 +94,11 @@ async fn send(
             }
             range => range,
         };
-        // Buckets do not serve several ranges, and one that fails would leave the client no other node to try.
+        // Buckets do not serve a list of ranges, even if only one of them exists. One that fails would leave the client no
+        // other node to try.
+        let is_list = |ranges: &str| ranges.contains(',');
         let is_redirected = found.is_stored()
-            && !matches!(range, ByteRange::Parts(_))
+            && (range == ByteRange::Whole || !request.header(header::RANGE).is_some_and(is_list))
             && !api.registry.last_known.is_outage()
             // Another site may not reach this one's bucket.
             && !request.is_from_peer();
