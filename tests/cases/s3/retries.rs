@@ -122,6 +122,32 @@ fn a_failing_store_gets_at_most_twice_the_requests_through_a_gateway() {
     site.one_node_loses_the_store();
 }
 
+/// Such a node is degraded, and still reads from its store.
+#[test]
+fn a_node_whose_store_takes_no_write_gets_one_attempt_after_the_others() {
+    let site = Site::start();
+    let (client, proxies) = (site.gateway.client(), &site.proxies);
+    proxies.0[1].set(ProxyFault::NoWrites);
+    request(&site.cluster.node(1).client(), "layer", &site.image);
+    site.gateway.wait_until(site.nodes[1], "degraded");
+
+    let list_at = |status| {
+        proxies.count();
+        request(&client, "list", &site.image).expect_status(status);
+        let is_list = |asked: &&String| asked.contains("prefix=") && asked.contains(REPOSITORY);
+        [0, 1].map(|n| proxies.0[n].seen().iter().filter(is_list).count())
+    };
+    let [working, _] = list_at(200);
+    proxies.set(OUTAGES[0]);
+    let [ready, degraded] = list_at(503);
+    assert!(
+        ready <= 2 * working && degraded <= working,
+        "{ready} and {degraded} for {working}"
+    );
+    proxies.0[1].set(ProxyFault::NoWrites);
+    assert_eq!(list_at(200)[1], working);
+}
+
 #[test]
 fn a_hanging_store_gives_503_in_time_and_gets_no_request_for_a_client_that_left() {
     let site = Site::start();
