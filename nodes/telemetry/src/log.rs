@@ -19,12 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::{LogLevel, LogSettings};
-use roadstead_util::{Clock, system_clock};
-use tracing::Subscriber;
+use roadstead_util::system_clock;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
 use crate::line_writer::{LIMITS, LineWriter, WriteProblem};
@@ -152,17 +150,6 @@ fn report(problem: &WriteProblem) {
 /// Logs the reason for the end of the process.
 pub fn fatal(why: &dyn fmt::Display) {
     tracing::error!(target: FATAL, "{why}");
-}
-
-/// The subscriber of [`start`] with another clock and output, and without mails.
-pub fn subscriber(
-    options: &LogOptions,
-    clock: Clock,
-    output: Output,
-) -> impl Subscriber + for<'span> LookupSpan<'span> + Send + Sync + 'static {
-    tracing_subscriber::registry()
-        .with(filter(options.settings.level))
-        .with(LogLayer::new(options, clock, output, Arc::default()))
 }
 
 /// The names of this project's crates begin alike. Of all others, only warnings and errors matter to an operator.

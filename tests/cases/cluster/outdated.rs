@@ -23,7 +23,7 @@ const WAY: &str = "upgrade through 1.0.0, or stop the cluster";
 const VERSION: &str = "0.1.0";
 
 fn identity() -> ClusterIdentity {
-    ClusterIdentity::from_secret(SECRET.as_bytes()).expect("an identity")
+    ClusterIdentity::from_secrets(SECRET.as_bytes(), None).expect("an identity")
 }
 
 struct OutdatedMember(u64);

@@ -182,7 +182,8 @@ impl Group {
 
 /// A client of these members.
 pub(crate) fn remote_of(members: Vec<String>) -> Arc<RemoteMetadata> {
-    let identity = Arc::new(ClusterIdentity::from_secret(SECRET.as_bytes()).expect("an identity"));
+    let identity =
+        Arc::new(ClusterIdentity::from_secrets(SECRET.as_bytes(), None).expect("an identity"));
     Arc::new(RemoteMetadata::over(identity, members, BUDGET, boot_clock()).expect("a client"))
 }
 

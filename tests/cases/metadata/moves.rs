@@ -167,7 +167,7 @@ fn a_move_waits_until_a_member_of_the_first_release_is_upgraded() {
     let earlier = Runtime::new().expect("a runtime");
     let listener = earlier.block_on(tokio::net::TcpListener::bind(&group.peers[&3]));
     let listener = listener.expect("the member's port");
-    let identity = ClusterIdentity::from_secret(SECRET.as_bytes()).expect("an identity");
+    let identity = ClusterIdentity::from_secrets(SECRET.as_bytes(), None).expect("an identity");
     earlier.spawn(async move {
         let server =
             tonic::transport::Server::builder().add_service(PeerServer::new(EarlierMember));

@@ -24,7 +24,7 @@ use tonic::Status;
 const DEADLINE: Duration = Duration::from_mins(1);
 
 fn identity() -> ClusterIdentity {
-    ClusterIdentity::from_secret(b"the secret of this test").expect("an identity")
+    ClusterIdentity::from_secrets(b"the secret of this test", None).expect("an identity")
 }
 
 /// A member with a runtime of its own, so that all its tasks end with it.

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::time::{Duration, UNIX_EPOCH};
 
 use roadstead_config::LogFormat;
+use roadstead_util::Clock;
 use serde_json::Value as Json;
 
 use self::text_parser::parse_text;
@@ -47,7 +48,10 @@ fn logged(options: &LogOptions, act: impl FnOnce()) -> String {
         let written = Arc::clone(&written);
         Arc::new(move |line| written.lock().unwrap().extend_from_slice(line.as_bytes()))
     };
-    tracing::subscriber::with_default(subscriber(options, clock, output), act);
+    let subscriber = tracing_subscriber::registry()
+        .with(filter(options.settings.level))
+        .with(LogLayer::new(options, clock, output, Arc::default()));
+    tracing::subscriber::with_default(subscriber, act);
     let written = written.lock().unwrap().clone();
     String::from_utf8(written).unwrap()
 }

@@ -60,11 +60,6 @@ pub struct ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    /// Accepts every process with the same secret, and no other.
-    pub fn from_secret(secret: &[u8]) -> Result<Self, IdentityError> {
-        Self::from_secrets(secret, None)
-    }
-
     /// Accepts every process with one of these secrets, and no other.
     pub fn from_secrets(secret: &[u8], previous: Option<&[u8]>) -> Result<Self, IdentityError> {
         let crypto = Arc::new(provider::default_provider());

@@ -33,7 +33,7 @@ impl ClusterIdentity {
         let crypto = provider::default_provider();
         let key = |secret| SecretKey::derive(secret, &crypto).unwrap().certified;
         let (owner, thief) = (key(of), key(mine));
-        let mut identity = Self::from_secret(of).unwrap();
+        let mut identity = Self::from_secrets(of, None).unwrap();
         let mut client = ClientConfig::clone(&identity.client);
         let certified = rustls::sign::CertifiedKey::new(owner.cert.clone(), Arc::clone(&thief.key));
         client.client_auth_cert_resolver =
@@ -124,7 +124,7 @@ fn assert_told(asked: Result<u64, Status>, words: &str) {
 /// The address has no listener, or another service.
 #[tokio::test]
 async fn a_failed_connection_names_its_cause() {
-    let mine = ClusterIdentity::from_secret(SECRET).unwrap();
+    let mine = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let plain = tokio::spawn(async move {
@@ -152,10 +152,10 @@ async fn ask(addr: String, identity: &ClusterIdentity) -> Result<u64, Status> {
 
 #[tokio::test]
 async fn only_the_same_secret_is_accepted() {
-    let addr = serving(&ClusterIdentity::from_secret(SECRET).unwrap()).await;
-    let same = ClusterIdentity::from_secret(SECRET).unwrap();
+    let addr = serving(&ClusterIdentity::from_secrets(SECRET, None).unwrap()).await;
+    let same = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     assert_eq!(ask(addr.to_string(), &same).await.unwrap(), 7);
-    let other = ClusterIdentity::from_secret(b"another one, as long").unwrap();
+    let other = ClusterIdentity::from_secrets(b"another one, as long", None).unwrap();
     assert_told(
         ask(addr.to_string(), &other).await,
         "it has another cluster.secret",
@@ -201,14 +201,15 @@ fn the_names_of_keys_are_frozen() {
 /// A client does not talk to a server with another key either.
 #[tokio::test]
 async fn a_server_with_another_secret_is_refused() {
-    let addr = serving(&ClusterIdentity::from_secret(b"another one, as long").unwrap()).await;
-    let mine = ClusterIdentity::from_secret(SECRET).unwrap();
+    let addr =
+        serving(&ClusterIdentity::from_secrets(b"another one, as long", None).unwrap()).await;
+    let mine = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     assert!(ask(addr.to_string(), &mine).await.is_err());
 }
 
 #[tokio::test]
 async fn plain_text_and_clients_without_a_certificate_get_no_answer() {
-    let identity = ClusterIdentity::from_secret(SECRET).unwrap();
+    let identity = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     let addr = serving(&identity).await;
     let mut plain = TcpStream::connect(addr).await.unwrap();
     plain
@@ -228,16 +229,16 @@ async fn plain_text_and_clients_without_a_certificate_get_no_answer() {
 
 #[tokio::test]
 async fn a_certificate_without_its_key_is_refused() {
-    let addr = serving(&ClusterIdentity::from_secret(SECRET).unwrap()).await;
+    let addr = serving(&ClusterIdentity::from_secrets(SECRET, None).unwrap()).await;
     let stolen = ClusterIdentity::with_stolen_certificate(SECRET, b"another one, as long");
     assert!(ask(addr.to_string(), &stolen).await.is_err());
 }
 
 #[test]
 fn a_short_secret_is_refused_and_no_secret_is_printed() {
-    let refused = ClusterIdentity::from_secret(&SECRET[..SHORTEST_SECRET - 1]);
+    let refused = ClusterIdentity::from_secrets(&SECRET[..SHORTEST_SECRET - 1], None);
     assert!(matches!(refused, Err(IdentityError::ShortSecret)));
-    let identity = ClusterIdentity::from_secret(SECRET).unwrap();
+    let identity = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     assert_eq!(format!("{identity:?}"), "ClusterIdentity");
 }
 
@@ -255,7 +256,7 @@ async fn authority_and_name_of_certificates_are_checked() {
     assert_eq!(ask(addr.clone(), &identity(&there)).await.unwrap(), 7);
     let asked = ask(addr.clone(), &identity(&stranger)).await;
     assert_told(asked, "it is not signed by cluster.tls.ca");
-    let secret = ClusterIdentity::from_secret(SECRET).unwrap();
+    let secret = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     assert!(ask(addr, &secret).await.is_err());
     let misnamed = serving(&identity(&elsewhere)).await.port();
     let addr = format!("localhost:{misnamed}");
@@ -336,7 +337,7 @@ fn signed(
 
 #[tokio::test]
 async fn an_address_is_a_host_and_a_port() {
-    let identity = ClusterIdentity::from_secret(SECRET).unwrap();
+    let identity = ClusterIdentity::from_secrets(SECRET, None).unwrap();
     for wrong in ["", "host", ":7000", "a b:1", "host:port"] {
         assert!(channel(wrong, &identity).is_err(), "{wrong}");
     }
