@@ -4,6 +4,7 @@ use roadstead_tests::{Content, Document, Download, Image, MockUpstream, Upstream
 use rustix::process::Signal;
 
 use super::streaming::large;
+use super::tags::wait_until_cached;
 use super::{hub, mirrors};
 use crate::cluster::nodes::Cluster;
 
@@ -116,6 +117,9 @@ fn cached_images_need_neither_upstream_nor_metadata_service() {
         .node(0)
         .repository(REPOSITORY)
         .assert_serves("3", &image);
+    for blob in image.blobs() {
+        wait_until_cached(&cluster.root(), REPOSITORY, blob);
+    }
     drop(hub);
     cluster.stop_metadata();
     for node in 0..3 {

@@ -2,6 +2,7 @@
 
 use roadstead_tests::{Image, Kind, Options, Registry, Signer, TokenServer, scratch, wait_until};
 
+use super::tags::wait_until_cached;
 use super::{RECOVERS_WITHIN, mirrors, platforms, proxy, registry};
 
 #[test]
@@ -26,6 +27,9 @@ fn the_cncf_registry_with_passwords_is_mirrored() {
     let registry = registry(&proxy(&upstream.url(), settings));
     let repository = registry.repository("team/app");
     repository.assert_serves("v1", &image);
+    for blob in image.blobs() {
+        wait_until_cached(registry.root(), "team/app", blob);
+    }
     drop(upstream);
     repository.assert_serves("v1", &image);
 }

@@ -1,24 +1,21 @@
 //! Few requests to the upstream: none for a digest, and one per interval for a tag.
 
+use std::path::Path;
 use std::time::Duration;
 
 use roadstead_tests::{
-    Client, Document, Fault, Image, MockUpstream, Registry, UpstreamRequest, free_port, wait_until,
+    Client, Document, Fault, Image, MockUpstream, UpstreamRequest, free_port, wait_until,
 };
 use tokio::time::Instant;
 
 use super::{hub, mirrors, platforms, proxy, registry};
 
 /// The first client has the bytes a moment before the repository has its link. A pull meanwhile asks the upstream.
-fn wait_until_cached(registry: &Registry, name: &str, blob: &Document) {
+pub(super) fn wait_until_cached(root: &Path, name: &str, blob: &Document) {
     let hex = blob.digest.hex();
     let link = format!("docker/registry/v2/repositories/{name}/_layers/sha256/{hex}/link");
     wait_until("the blob is cached", Duration::from_secs(20), || {
-        registry
-            .root()
-            .join(&link)
-            .try_exists()
-            .expect("the root is readable")
+        root.join(&link).try_exists().expect("the root is readable")
     });
 }
 
@@ -35,7 +32,7 @@ fn a_cached_image_costs_no_upstream_request() {
     );
     assert_eq!(hub.count(UpstreamRequest::BlobGet), image.blobs().len());
     for blob in image.blobs() {
-        wait_until_cached(&registry, "docker.io/library/alpine", blob);
+        wait_until_cached(registry.root(), "docker.io/library/alpine", blob);
     }
     hub.forget_requests();
     for _ in 0..3 {
@@ -54,7 +51,7 @@ fn under_proxy_each_pull_of_a_tag_costs_one_head() {
     let repository = registry.repository("library/alpine");
     repository.assert_serves("3", &image);
     for blob in image.blobs() {
-        wait_until_cached(&registry, "library/alpine", blob);
+        wait_until_cached(registry.root(), "library/alpine", blob);
     }
     hub.forget_requests();
     for _ in 0..3 {
@@ -123,7 +120,7 @@ fn pulls_are_counted_as_by_the_cncf_registry() {
         let repository = registry.repository("library/alpine");
         repository.manifest("3").expect_status(200);
         repository.blob(&image.config().digest).expect_status(200);
-        wait_until_cached(&registry, "library/alpine", image.config());
+        wait_until_cached(registry.root(), "library/alpine", image.config());
     }
     let metrics = Client::new(&format!("http://127.0.0.1:{debug}")).get("/metrics");
     let metrics = metrics.expect_status(200).text();
