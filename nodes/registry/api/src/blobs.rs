@@ -94,7 +94,7 @@ async fn send(
             }
             range => range,
         };
-        // Buckets do not serve a list of ranges, even if only one of them exists. One that fails would leave the client no
+        // Buckets do not serve a list of ranges, even if only one of them exists. A failing bucket would leave the client no
         // other node to try.
         let is_list = |ranges: &str| ranges.contains(',');
         let is_redirected = found.is_stored()
