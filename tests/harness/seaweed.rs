@@ -134,6 +134,7 @@ impl Seaweed {
         let file = self.home.path().join("first");
         std::fs::write(&file, "x").expect("a file");
         let put = self.curl_status().arg("--upload-file").arg(&file);
+        let put = put.deadline(Duration::from_mins(3));
         let output = put.arg(self.url("elsewhere/first")).ends();
         output.status.success() && output.text() == "200"
     }
@@ -171,10 +172,17 @@ impl Seaweed {
     /// Writes an object.
     #[track_caller]
     pub fn write(&self, key: &str, content: &[u8]) {
+        self.write_numbered(key, 1, content);
+    }
+
+    /// Writes so many objects, with the numbers from 0 on in place of the key's `#`.
+    #[track_caller]
+    pub fn write_numbered(&self, key: &str, count: usize, content: &[u8]) {
+        let url = self.url(key).replace('#', &format!("[0-{}]", count - 1));
         let file = self.home.path().join("object");
         std::fs::write(&file, content).expect("a file");
         let put = self.curl_status().arg("--upload-file").arg(&file);
-        assert_eq!(put.arg(self.url(key)).ok().text(), "200", "{key}");
+        assert_eq!(put.arg(url).ok().text(), "200".repeat(count), "{key}");
     }
 
     /// Whether the object exists.

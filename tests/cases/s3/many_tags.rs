@@ -115,6 +115,67 @@ fn a_tag_list_costs_listings_and_skips_a_long_history() {
     assert_eq!(page.json()["tags"], json!(["v70", "v700"]));
 }
 
+/// Many names are prefixes of others, so the orders of keys and of names differ at the ends of the ranges.
+#[test]
+fn a_long_tag_list_is_read_in_ranges_that_leave_nothing_out() {
+    let (digest, seaweed) = (manifest(0).1, Seaweed::start());
+    let (mut tags, mut keys) = (Vec::new(), Vec::new());
+    for (form, count) in [
+        ("a#", 3),
+        ("a1-1.#", 1400),
+        ("a1-1.#-rc", 1400),
+        ("b.#", 1400),
+        ("b#", 1400),
+        ("b.#-torn", 300),
+    ] {
+        let numbered =
+            |text: String| (0..count).map(move |it: usize| text.replace('#', &it.to_string()));
+        let key = if form.ends_with("torn") {
+            history(form, &digest)
+        } else {
+            tags.extend(numbered(form.to_owned()));
+            current(form)
+        };
+        seaweed.write_numbered(&key, count, digest.as_str().as_bytes());
+        keys.extend(numbered(key));
+    }
+    tags.sort();
+    let assert_lists = |storage: String| {
+        let options = Options::default().yaml("tags: {maxtags: 5000}\n");
+        let registry = Registry::roadstead(options.storage(storage));
+        for (query, expected) in [("", &tags[..]), ("?n=4600&last=a0", &tags[1..=4600])] {
+            let list = registry
+                .client()
+                .get(&format!("/v2/app/tags/list{query}"))
+                .json();
+            for (at, tag) in expected.iter().enumerate() {
+                assert_eq!(list["tags"][at], *tag, "tag {at} of list{query}");
+            }
+            assert!(
+                list["tags"][expected.len()].is_null(),
+                "list{query} is too long"
+            );
+        }
+    };
+    for ignores_start in [false, true] {
+        let options = BucketOptions {
+            ignores_start,
+            ..BucketOptions::default()
+        };
+        let bucket = filled(options, 0);
+        for key in &keys {
+            bucket.put(key, digest.as_str());
+        }
+        assert_lists(storage(&bucket));
+        let mut starts = bucket.server.log();
+        starts.retain(|it| {
+            it.contains("_manifests") && it.contains("start-after") && !it.contains("delimiter")
+        });
+        assert_eq!(starts.len() == 3, ignores_start, "{starts:#?}");
+    }
+    assert_lists(seaweed.storage("root"));
+}
+
 #[test]
 fn a_history_reads_only_the_tags_that_it_shows() {
     let bucket = filled(BucketOptions::default(), 300);

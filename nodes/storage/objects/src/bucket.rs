@@ -53,6 +53,8 @@ pub struct Bucket {
     pub(crate) finished: Mutex<LruCache<String, ObjectInfo>>,
     /// Links without a fence are refused: collections may run beside their writes.
     pub(crate) requires_fences: AtomicBool,
+    /// Each range of a long list holds a permit for each millisecond that a page takes.
+    pub(crate) listing_millis: Semaphore,
     memory: Arc<Semaphore>,
     memory_units: u32,
 }
@@ -67,6 +69,7 @@ impl Bucket {
             locks: ObjectLocks::default(),
             finished: Mutex::new(LruCache::new(REMEMBERED)),
             requires_fences: AtomicBool::new(false),
+            listing_millis: Semaphore::new(crate::list::LISTING_MILLIS.into()),
             memory: Arc::new(Semaphore::new(memory_units as usize)),
             memory_units,
         }

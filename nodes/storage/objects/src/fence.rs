@@ -38,17 +38,12 @@ pub const RETRIES: RetryPolicy = RetryPolicy {
 };
 
 /// Why a fenced write failed.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub enum FencedPutError {
     /// The lease has expired.
     Fenced,
+    #[from]
     ByStore(Failure),
-}
-
-impl From<Failure> for FencedPutError {
-    fn from(failure: Failure) -> Self {
-        Self::ByStore(failure)
-    }
 }
 
 impl FencedPutError {

@@ -1,14 +1,16 @@
 //! Listing keys: page by page, and as directories in the order of names.
 
+mod holding;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use roadstead_storage_driver::{DirectoryEntry, StoreError, StorePath, layout};
 
-use crate::failure::optional;
 use crate::names::ListedNames;
 use crate::{Failure, ListPage, ObjectInfo, ObjectListing, ObjectService, all_unordered};
+pub(crate) use holding::{LISTING_MILLIS, holding};
 
 /// Additional keys per request: for the directory itself, the previous name, and directories out of order.
 const MARGIN: usize = 8;
@@ -194,17 +196,10 @@ pub(crate) async fn list(
     let prefix = service.bucket().keys.directory(directory);
     let entries = entries(service, &prefix, after, limit).await;
     let entries = entries.map_err(Failure::into_error)?;
-    let entries = entries.ok_or_else(|| StoreError::NotFound(directory.clone()))?;
-    if entries.is_empty() {
-        let exists = is_directory(service, prefix).await;
-        if !exists.map_err(Failure::into_error)? {
-            return Err(StoreError::NotFound(directory.clone()));
-        }
-    }
-    Ok(entries)
+    entries.ok_or_else(|| StoreError::NotFound(directory.clone()))
 }
 
-/// `None` if the listing shows that no key has the prefix.
+/// `None` if no key has the prefix.
 async fn entries(
     service: &dyn ObjectService,
     prefix: &str,
@@ -217,26 +212,24 @@ async fn entries(
         .load(Ordering::Relaxed);
     if doubts && prefix.ends_with("/_manifests/tags/") {
         // Tags are many and small: their keys cost less than a question about each.
-        let tags = holding(service, prefix, layout::CURRENT_LINK, after, limit)
-            .await?
-            .into_iter();
-        return Ok(Some(
-            tags.map(|(name, is_directory)| DirectoryEntry { name, is_directory })
-                .collect(),
-        ));
+        let tags = holding(service, prefix, layout::CURRENT_LINK, after, limit).await?;
+        let exists = !tags.is_empty() || is_directory(service, prefix.to_owned()).await?;
+        let entry = |(name, is_directory)| DirectoryEntry { name, is_directory };
+        return Ok(exists.then(|| tags.into_iter().map(entry).collect()));
     }
     let mut names = ListedNames::new(prefix, after);
     let mut pages = ListPages::below(service, prefix.to_owned()).after(after);
     pages.listing.delimited = true;
     pages.listing.page_size = Some(limit.saturating_add(MARGIN));
-    let mut is_absent = after.is_none();
+    let (mut is_absent, mut has_object) = (after.is_none(), false);
     while names.len() < limit
         && let Some(mut page) = pages.next_page().await?
     {
         if doubts {
             page.directories = with_objects(service, page.directories, str::to_owned).await?;
         }
-        is_absent &= page.objects.is_empty() && page.directories.is_empty();
+        has_object |= !page.objects.is_empty();
+        is_absent &= !has_object && page.directories.is_empty();
         let files = page.objects.iter().map(|object| object.key.as_str());
         names.add(files, page.directories.iter().map(String::as_str));
     }
@@ -244,7 +237,10 @@ async fn entries(
         let missed = with_objects(service, names.missed(), |name| format!("{prefix}{name}/"));
         names.add_directories(missed.await?.into_iter());
     }
-    Ok((!(is_absent && pages.is_complete)).then(|| names.entries(limit)))
+    let exists = has_object
+        || names.len() > 0
+        || (!(is_absent && pages.is_complete) && is_directory(service, prefix.to_owned()).await?);
+    Ok(exists.then(|| names.entries(limit)))
 }
 
 /// Those of the directories that have an object.
@@ -263,40 +259,6 @@ async fn with_objects(
         .into_iter()
         .flatten()
         .collect())
-}
-
-/// The first directories that have this file. A listing without a delimiter shows the files themselves.
-pub(crate) async fn holding(
-    service: &dyn ObjectService,
-    prefix: &str,
-    file: &str,
-    after: Option<&str>,
-    limit: usize,
-) -> Result<Vec<(String, bool)>, Failure> {
-    let mut names = ListedNames::new(prefix, after);
-    let mut pages = ListPages::with_file(service, prefix, file).after(after);
-    // Most tags have two keys. If these have more, full pages follow.
-    pages.listing.page_size = Some(limit.saturating_mul(2).saturating_add(MARGIN));
-    while names.len() < limit
-        && let Some(page) = pages.next_page().await?
-    {
-        pages.listing.page_size = None;
-        let found = page.objects.iter().filter_map(|object| {
-            let (_, inner) = object.key.strip_prefix(prefix)?.split_once('/')?;
-            object.key.strip_suffix(file).filter(|_| inner == file)
-        });
-        names.add(std::iter::empty(), found);
-    }
-    if !pages.is_complete {
-        let checks = names.missed().into_iter().map(|name| async move {
-            let found = optional(service.head(&format!("{prefix}{name}/{file}")).await);
-            found.map(|found| found.map(|_| name))
-        });
-        let missed = all_unordered(checks.collect()).await?;
-        names.add_directories(missed.into_iter().flatten());
-    }
-    let entries = names.entries(limit).into_iter();
-    Ok(entries.map(|entry| (entry.name, true)).collect())
 }
 
 /// The staging keys of objects older than `before`, incomplete ones included.

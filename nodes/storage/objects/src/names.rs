@@ -16,7 +16,7 @@ pub(crate) struct ListedNames<'a> {
     /// Whether each is a directory.
     seen: BTreeMap<String, bool>,
     /// The name of the last key.
-    last: String,
+    pub(crate) last: String,
 }
 
 impl<'a> ListedNames<'a> {
