@@ -1,4 +1,4 @@
-//! The listings of an idle site in a bucket, and what still wakes it.
+//! The requests of an idle site in a bucket, and what still wakes it.
 
 use std::time::Duration;
 
@@ -60,6 +60,15 @@ fn an_idle_cluster_lists_nothing_and_still_learns_of_the_work_at_each_node() {
     let app = follower.repository(APP);
 
     wait_until_idle(&proxy);
+    // At their shortest pauses, the polls read 40 times in under five seconds. A slow machine only reads less.
+    let (began, mut reads) = (Instant::now(), 0);
+    wait_until("the polls have read 40 times", 8 * QUIET, || {
+        let is_poll = |it: &&String| it.contains("/activity") || it.contains("/replication/log/");
+        reads += proxy.seen().iter().filter(is_poll).count();
+        reads >= 40
+    });
+    let took = began.elapsed();
+    assert!(took > QUIET / 2, "{reads} reads in {took:?}");
     app.push("v2", &image(2));
     assert!(
         proxy

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_content::ActivityWatch;
+use roadstead_content::{Activity, ActivityWatch};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{ManifestKey, ManifestUse};
@@ -30,7 +30,7 @@ const PAGE_LIMIT: usize = 16 << 20;
 /// An idle feed answers this often, so that the peer's lag stays small.
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// A node that does not lead reads the log this often while a peer waits.
+/// A node that does not lead reads the log this often while a peer waits; less often at a quiet site.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Changes in a page, and records that are looked at for it.
@@ -271,13 +271,16 @@ impl Replication {
     /// Makes the records current, and returns [`FeedPage::behind`].
     async fn behind(&self, is_idle: bool) -> Result<u64, StoreError> {
         let (store, mut watch) = (&*self.content.backend.store, self.feed_watch.lock().clone());
-        if is_idle && !watch.is_due(store, ActivityWatch::ROUTINE).await {
+        // An earlier read could hide a push that has been acknowledged since.
+        let unread = Activity::default();
+        if is_idle && !watch.is_due(&unread, store, ActivityWatch::ROUTINE).await {
             return Ok(0);
         }
         // In this order, each acknowledged push is pending or in the records.
         let oldest = self.journal.oldest_batch().await?;
         self.records.refresh().await?;
-        *self.feed_watch.lock() = oldest.map_or(watch, |_| ActivityWatch::default());
+        let quiet = (is_idle && oldest.is_none()).then_some(watch);
+        *self.feed_watch.lock() = quiet.unwrap_or_default();
         Ok(oldest.map_or(0, |it| now().0.saturating_sub(it.0)))
     }
 
@@ -295,7 +298,8 @@ impl Replication {
         };
         self.records.follow().await?;
         while is_at_end() && began.elapsed() < LONGEST_WAIT && !is_stopping() {
-            let _polled = timeout(POLL_INTERVAL, written.changed()).await;
+            let pause = self.feed_watch.lock().pause().min(LONGEST_WAIT / 2);
+            let _polled = timeout(pause.max(POLL_INTERVAL), written.changed()).await;
             self.records.follow().await?;
         }
         let waited = millis(began.elapsed());

@@ -72,6 +72,13 @@ impl Replication {
     }
 }
 
+impl ReplicationWriter {
+    pub(crate) async fn is_due(&self, watch: &mut ActivityWatch, routine: Duration) -> bool {
+        let (file, store) = (&self.backend().journal.activity, &*self.backend().store);
+        watch.is_due(file, store, routine).await
+    }
+}
+
 fn log_first<T>(failures: &FailureStreak, work: &str, result: &Result<T, RegistryError>) {
     if let Some(error) = failures.first(result) {
         tracing::warn!(%error, "replication: could not {work}, and keeps trying");
@@ -82,10 +89,9 @@ async fn follow_pending(writer: Arc<ReplicationWriter>) {
     let is_single = writer.backend().lease.is_unlimited();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
     let (mut saved, failures) = (writer.site.journal.watch(), FailureStreak::default());
-    let (store, mut watch) = (&*writer.backend().store, ActivityWatch::default());
-    let mut has_work = true;
+    let (mut watch, mut has_work) = (ActivityWatch::default(), true);
     loop {
-        if has_work || watch.is_due(store, UNANNOUNCED_POLL).await {
+        if has_work || writer.is_due(&mut watch, UNANNOUNCED_POLL).await {
             let result = Box::pin(writer.record_pending()).await;
             log_first(&failures, "record pushes and deletions", &result);
             has_work = !matches!(result, Ok(true));
@@ -129,11 +135,11 @@ async fn keep_reviewing(writer: Arc<ReplicationWriter>) {
 }
 
 async fn maintain(writer: Arc<ReplicationWriter>) {
-    let (store, mut watch) = (&*writer.backend().store, ActivityWatch::default());
+    let mut watch = ActivityWatch::default();
     let (failures, mut result) = (FailureStreak::default(), Ok(()));
     loop {
         sleep(LOG_CHECK).await;
-        if result.is_err() || watch.is_due(store, ActivityWatch::ROUTINE).await {
+        if result.is_err() || writer.is_due(&mut watch, ActivityWatch::ROUTINE).await {
             result = Box::pin(writer.maintain()).await;
             log_first(&failures, "check or shorten its records", &result);
         }

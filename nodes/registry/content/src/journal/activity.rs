@@ -13,22 +13,28 @@ use uuid::Uuid;
 /// One write also announces the work of this period after it: some buckets limit the rate of writes to one object.
 const COVERS: Duration = Duration::from_secs(5);
 
+/// The file is read less often the longer it stays the same: after a minute, this often.
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
 /// The largest activity file that is read, in bytes.
 const LIMIT: usize = 64;
 
-/// Writes the activity file, and remembers when its last write began.
+/// The activity file: when this process began its last write, and its last read, which all its watches share.
 #[derive(Debug, Default)]
-pub struct Activity(Mutex<Option<Instant>>);
+pub struct Activity {
+    written: Mutex<Option<Instant>>,
+    read: Mutex<Option<(Option<Bytes>, Instant)>>,
+}
 
 impl Activity {
     /// Announces work for replication; call it after the work is stored. If it fails, a routine listing finds the work.
     pub async fn announce(&self, store: &dyn Driver) {
-        if lists_freely(store) || self.0.lock().is_some_and(|it| it.elapsed() < COVERS) {
+        if lists_freely(store) || self.written.lock().is_some_and(|it| it.elapsed() < COVERS) {
             return;
         }
         let (began, content) = (Instant::now(), Uuid::new_v4().to_string());
         match store.put_one(&REPLICATION_ACTIVITY, content.into()).await {
-            Ok(()) => *self.0.lock() = Some(began),
+            Ok(()) => *self.written.lock() = Some(began),
             Err(error) => tracing::debug!(%error, "replication: could not announce a change"),
         }
     }
@@ -47,12 +53,24 @@ impl ActivityWatch {
     /// The usual interval of listings without an announcement.
     pub const ROUTINE: Duration = Duration::from_mins(15);
 
+    /// The time by which work may be noticed later, since the site has been quiet.
+    pub fn pause(&self) -> Duration {
+        let quiet = self.seen.as_ref().map(|it| it.1.elapsed());
+        LONGEST_PAUSE.min(quiet.unwrap_or_default() / 30)
+    }
+
     /// Whether the caller has to list now: after an announcement, and each `routine`.
-    pub async fn is_due(&mut self, store: &dyn Driver, routine: Duration) -> bool {
+    pub async fn is_due(&mut self, file: &Activity, store: &dyn Driver, routine: Duration) -> bool {
         if lists_freely(store) {
             return true;
         }
-        let Ok(content) = store.get_lenient(&REPLICATION_ACTIVITY, LIMIT).await else {
+        let (last, began) = (file.read.lock().clone(), Instant::now());
+        let content = if let Some(recent) = last.filter(|it| began - it.1 < self.pause()) {
+            recent.0
+        } else if let Ok(content) = store.get_lenient(&REPLICATION_ACTIVITY, LIMIT).await {
+            *file.read.lock() = Some((content.clone(), began));
+            content
+        } else {
             *self = Self::default();
             return true;
         };
@@ -84,9 +102,14 @@ mod tests {
     async fn a_listing_follows_each_announcement_also_one_that_writes_nothing() {
         let (store, activity) = (MemoryDriver::new(), Activity::default());
         let mut watch = ActivityWatch::default();
-        let mut is_due = async || watch.is_due(&store, ActivityWatch::ROUTINE).await;
+        let mut is_due = async || {
+            watch
+                .is_due(&activity, &store, ActivityWatch::ROUTINE)
+                .await
+        };
         for _ in 0..2 {
             activity.announce(&store).await;
+            advance(LONGEST_PAUSE).await;
             assert!(is_due().await && is_due().await);
             activity.announce(&store).await;
             advance(COVERS * 10).await;

@@ -37,7 +37,7 @@ enum Wait {
 pub(super) async fn follow(writer: &ReplicationWriter, inbox: &Inbox) {
     let mut waits = HashMap::new();
     let mut added = inbox.site.read_through.wanted.added.subscribe();
-    let (store, mut watch) = (&*writer.backend().store, ActivityWatch::default());
+    let mut watch = ActivityWatch::default();
     loop {
         sleep(INTERVAL).await;
         waits.retain(|_, wait| match wait {
@@ -52,7 +52,7 @@ pub(super) async fn follow(writer: &ReplicationWriter, inbox: &Inbox) {
         let mut is_idle = waits.is_empty();
         while is_idle {
             is_idle = timeout(IDLE_INTERVAL, added.changed()).await.is_err()
-                && !watch.is_due(store, ActivityWatch::ROUTINE).await;
+                && !writer.is_due(&mut watch, ActivityWatch::ROUTINE).await;
         }
     }
 }

@@ -33,7 +33,7 @@ impl ReplicationWriter {
         let mut watch = std::mem::take(&mut last.watch);
         let is_node = !backend.lease.is_unlimited();
         let may_differ = !Arc::ptr_eq(&own, &last.own)
-            || (is_node && watch.is_due(&*backend.store, ActivityWatch::ROUTINE).await);
+            || (is_node && self.is_due(&mut watch, ActivityWatch::ROUTINE).await);
         if may_differ && !last.pulls.is_current(&*backend.store).await? {
             let in_use = hold_periods(&backend.config).in_use;
             (last.pulls, last.serial) = (PullTimes::load(&*backend.store, in_use).await?, 0);
