@@ -8,7 +8,7 @@ use roadstead_config::{CertificateSource, ClusterCredentials, Config, TlsSetting
 use roadstead_pem::Pair;
 use roadstead_server::wiring::listeners;
 use roadstead_util::{since_epoch, system_clock};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
@@ -218,14 +218,8 @@ fn trusted(chain: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
         .ok_or(rustls::Error::NoCertificatesPresented)?;
     let mut roots = RootCertStore::empty();
     roadstead_http_client::add_system_certificates(&mut roots);
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
-    verify_server_cert_signed_by_trust_anchor(
-        &ParsedCertificate::try_from(leaf)?,
-        &roots,
-        rest,
-        UnixTime::since_unix_epoch(since_epoch(system_clock()())),
-        provider.signature_verification_algorithms.all,
-    )
+    let now = UnixTime::since_unix_epoch(since_epoch(system_clock()()));
+    roadstead_http_client::verify_chain(leaf, rest, &roots, now)
 }
 
 fn covers(pair: &Pair, host: &str) -> bool {

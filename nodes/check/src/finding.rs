@@ -28,24 +28,16 @@ pub(crate) struct Problem(Outcome, String, Option<String>);
 /// The result of a check before [`Finding::of`] names it. `Ok` has the detail of a check that has passed.
 pub(crate) type Checked<T = String> = Result<T, Problem>;
 
-/// The TLS library's names for a certificate that is not trusted, each with its meaning.
-const UNTRUSTED: [(&str, &str); 2] = [
-    ("UnknownIssuer", "its authority is not trusted"),
-    (
-        "Other(OtherError(CaUsedAsEndEntity))",
-        "it is self-signed or an authority's own, and not trusted",
-    ),
-];
+/// The TLS library's name for a certificate that is not trusted.
+const UNTRUSTED: &str = "UnknownIssuer";
 
 pub(crate) fn is_untrusted(error: &str) -> bool {
-    UNTRUSTED.iter().any(|(name, _)| error.contains(name))
+    error.contains(UNTRUSTED)
 }
 
 pub(crate) fn failed<T>(detail: impl Display, remedy: impl Into<String>) -> Checked<T> {
-    let mut detail = format!("{detail:#}");
-    for (name, meaning) in UNTRUSTED {
-        detail = detail.replace(name, meaning);
-    }
+    let meaning = "it is self-signed, or its authority is not trusted";
+    let detail = format!("{detail:#}").replace(UNTRUSTED, meaning);
     Err(Problem(Outcome::Failed, detail, Some(remedy.into())))
 }
 

@@ -128,7 +128,10 @@ pub(crate) async fn try_upstream(
         PullError::RateLimited { .. } => {
             return warning(detail, "try again later; a login may have a higher limit");
         }
-        _ if is_untrusted(&detail) => "name the certificate of its authority in cacert".to_owned(),
+        _ if is_untrusted(&detail) => {
+            let cause = detail.split_once("; ").map_or(&*detail, |it| it.0);
+            return failed(cause, "name the certificate of its authority in cacert");
+        }
         _ if detail.contains("CertificateRequired") || detail.contains("UnknownCA") => {
             "name a client certificate that the registry accepts in certificate and key".to_owned()
         }

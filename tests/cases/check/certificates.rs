@@ -85,4 +85,8 @@ fn key_validity_chain_and_name_are_checked() {
         .passes()
         .has(CHAIN, "warning", "self-signed")
         .has(NAME, "ok", "127.0.0.1");
+    std::fs::write(home.path().join("root.pem"), alone.pem()).expect("a file");
+    check(&alone.pem(), &own, "127.0.0.1")
+        .passes()
+        .has(CHAIN, "ok", "this machine trusts");
 }

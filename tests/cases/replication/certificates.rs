@@ -48,6 +48,9 @@ fn cacert_may_be_the_peers_self_signed_certificate() {
     let said = remedies(&eu);
     assert!(said.contains("in cacert"), "{said}");
     assert!(said.contains("it is self-signed"), "{said}");
+    eu.wait_for("the log names the remedy", || {
+        eu.log().contains("authority in cacert")
+    });
 }
 
 #[test]

@@ -116,6 +116,16 @@ pub enum RequestError {
     NotHttps,
 }
 
+impl RequestError {
+    /// The remedy for a certificate of an unknown authority, to follow the error. Empty for other errors.
+    pub fn authority_hint(&self, setting: &str) -> String {
+        if self.to_string().contains("UnknownIssuer") {
+            return format!("; name the certificate's authority in {setting}");
+        }
+        String::new()
+    }
+}
+
 impl Client {
     /// A client without connections.
     pub fn new(options: &ClientOptions) -> Self {

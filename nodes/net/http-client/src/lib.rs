@@ -22,6 +22,7 @@ pub use proxies::{OutgoingProxy, Proxies, Variables};
 pub use redirect::redirect_target;
 pub use trust::{
     InvalidIdentity, NoSystemCertificates, TlsTrust, add_system_certificates, trusting_roots,
+    verify_chain,
 };
 pub use url::ServerUrl;
 

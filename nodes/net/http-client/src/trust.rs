@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use identity::Identity;
 pub use identity::InvalidIdentity;
+pub use verifier::verify_chain;
 use verifier::{ServerVerifier, Trusted};
 
 /// The machine's certificates are read again after this time, so that an update of them needs no restart.

@@ -22,7 +22,7 @@ pub use remote_key_set::try_key_set;
 pub(crate) use claim_values::{find_claim, quoted_list};
 pub(crate) use id_token::IdTokenVerifier;
 pub(crate) use identity_rules::{ExternalIdentity, IdentityRules};
-pub(crate) use issuer::{IssuerClient, authority_hint, discovery_url, other_issuer};
+pub(crate) use issuer::{IssuerClient, discovery_url, other_issuer};
 
 use crate::basic::after_scheme;
 use crate::challenge;

@@ -68,7 +68,7 @@ impl From<RequestError> for PullError {
             RequestError::TooManyRedirects | RequestError::RedirectTarget => {
                 Self::Invalid(error.to_string())
             }
-            _ => Self::Unavailable(error.to_string()),
+            _ => Self::Unavailable(format!("{error}{}", error.authority_hint("cacert"))),
         }
     }
 }

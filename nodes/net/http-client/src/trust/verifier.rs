@@ -5,9 +5,10 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 /// The certificates that are accepted.
 #[derive(Debug)]
@@ -44,6 +45,27 @@ fn is_root(certificate: &CertificateDer<'_>, roots: &RootCertStore, now: UnixTim
         && usage.is_ok_and(|it| it.is_none_or(|it| it.value.server_auth))
 }
 
+/// Checks that the roots vouch for a server's certificate, whatever its names are.
+pub fn verify_chain(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    roots: &RootCertStore,
+    now: UnixTime,
+) -> Result<(), rustls::Error> {
+    let parsed = ParsedCertificate::try_from(leaf)?;
+    let all = default_provider().signature_verification_algorithms.all;
+    match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
+        Err(_) if is_root(leaf, roots, now) => Ok(()),
+        // The library names the mark of a CA, but the remedy is to trust the certificate.
+        Err(rustls::Error::InvalidCertificate(CertificateError::Other(why)))
+            if why.to_string() == "CaUsedAsEndEntity" =>
+        {
+            Err(CertificateError::UnknownIssuer.into())
+        }
+        verified => verified,
+    }
+}
+
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
@@ -56,18 +78,8 @@ impl ServerCertVerifier for ServerVerifier {
         let Trusted::Roots(roots) = &self.trusted else {
             return Ok(ServerCertVerified::assertion());
         };
-        let (parsed, all) = (
-            ParsedCertificate::try_from(certificate)?,
-            self.algorithms.all,
-        );
-        let by_chain =
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all);
-        if let Err(refused) = by_chain
-            && !is_root(certificate, roots, now)
-        {
-            return Err(refused);
-        }
-        verify_server_name(&parsed, name)?;
+        verify_chain(certificate, intermediates, roots, now)?;
+        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -111,7 +123,7 @@ mod tests {
     fn accepts(root: &CertificateDer<'static>, shown: &CertificateDer<'_>, host: &str) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add(root.clone()).unwrap();
-        let provider = rustls::crypto::aws_lc_rs::default_provider();
+        let provider = default_provider();
         let verifier = ServerVerifier {
             trusted: Trusted::Roots(Arc::new(roots)),
             algorithms: provider.signature_verification_algorithms,

@@ -20,7 +20,7 @@ use super::error::known_code;
 use super::user::UserClaims;
 use super::{OidcCallback, OidcError, PendingLogin};
 use crate::error::AuthBuildError;
-use crate::token::{IssuerClient, authority_hint, discovery_url, other_issuer};
+use crate::token::{IssuerClient, discovery_url, other_issuer};
 
 /// The time limit of one request. All requests of a login must end before a proxy gives up on it.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -234,7 +234,7 @@ impl Provider {
         };
         let response = Box::pin(self.client.http.fetch(request, TIMEOUT, MAX_BYTES)).await;
         let response = response.map_err(|error| {
-            let hint = authority_hint(&error, "ui.oidc.cacert");
+            let hint = error.authority_hint("ui.oidc.cacert");
             unusable(endpoint, format!("{url}: {error}{hint}"))
         })?;
         if response.status() != StatusCode::OK {

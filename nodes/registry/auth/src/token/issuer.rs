@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use http::{HeaderMap, HeaderValue, header};
 use roadstead_config::IssuerConnection;
-use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust};
+use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
 use zeroize::Zeroizing;
 
 use super::claim_values::quoted;
@@ -94,12 +94,4 @@ pub(crate) fn other_issuer(named: &str) -> String {
         "write exactly that in issuer, and the URL of the openid-configuration in discovery if it is not below that"
     };
     format!("it names another issuer, {}: {remedy}", quoted(named))
-}
-
-/// The remedy for a certificate of an unknown authority, to follow the error. Empty for other errors.
-pub(crate) fn authority_hint(error: &RequestError, setting: &str) -> String {
-    if error.to_string().contains("UnknownIssuer") {
-        return format!("; name the certificate's authority in {setting}");
-    }
-    String::new()
 }

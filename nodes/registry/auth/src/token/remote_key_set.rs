@@ -14,7 +14,7 @@ use roadstead_util::Flight;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::issuer::{IssuerClient, authority_hint, discovery_url, other_issuer};
+use super::issuer::{IssuerClient, discovery_url, other_issuer};
 use super::jwks::{self, JwksMistake};
 use super::key::{KeySet, VerificationKey};
 use crate::error::TokenMistake;
@@ -35,7 +35,7 @@ type FetchKeySet = Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<u8>, FetchError
 /// Why a set could not be fetched. Names no part of the URL: it may hold credentials.
 #[derive(Debug, thiserror::Error)]
 enum FetchError {
-    #[error("{0}{hint}", hint = authority_hint(.0, "cacert of the issuer's settings, or in SSL_CERT_FILE"))]
+    #[error("{0}{hint}", hint = .0.authority_hint("cacert of the issuer's settings, or in SSL_CERT_FILE"))]
     Request(#[from] RequestError),
     #[error("the status is {0}, not 200")]
     Status(u16),
