@@ -140,18 +140,6 @@ impl MemberStore {
         Self::written_by(disk, id, |disk| Ok(LogWriter::start(disk)?))
     }
 
-    /// Opens a simulated disk, with delayed writes.
-    #[cfg(test)]
-    pub(crate) fn paced(
-        backend: impl redb::StorageBackend,
-        id: u64,
-        pace: WriteDelay,
-    ) -> Result<Self, MemberStoreError> {
-        Self::written_by(Disk::on(backend)?, Some(id), |disk| {
-            Ok(LogWriter::paced(disk, pace))
-        })
-    }
-
     fn written_by(
         disk: Disk,
         id: Option<u64>,

@@ -12,7 +12,7 @@ use axum::body::Body;
 use http::{Request, StatusCode};
 use roadstead_api::{ApiService, Health, HttpOptions, Registry, RequestTelemetry};
 use roadstead_auth::{AuthOptions, Authenticator};
-use roadstead_config::{AccessAction, AccessRule, AccessSettings, Config};
+use roadstead_config::{AccessAction, AccessRule, AccessSettings, AuthSettings, Config};
 use roadstead_content::Content;
 use roadstead_http_server::Readiness;
 use roadstead_http_server::RequestHandle;
@@ -80,7 +80,10 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
         actions: vec![AccessAction::Pull, AccessAction::Push],
         ..AccessRule::default()
     };
-    let mut options = AuthOptions::htpasswd("growth", &root.join("htpasswd"));
+    let mut options = AuthOptions::from(AuthSettings::Htpasswd {
+        realm: "growth".to_owned(),
+        path: root.join("htpasswd"),
+    });
     options.access = Some(AccessSettings {
         rules: (0..rules).map(rule).collect(),
         ..AccessSettings::default()

@@ -1,6 +1,5 @@
 //! The options of an [`Authenticator`](crate::Authenticator).
 
-use std::path::Path;
 use std::sync::Arc;
 
 use roadstead_config::{AccessSettings, AuthSettings, OidcSettings};
@@ -26,16 +25,6 @@ pub struct AuthOptions {
     pub token_keys: Option<TokenKeys>,
     /// Access tokens, which are accepted as passwords. By default there are none.
     pub access_tokens: Option<Arc<dyn AccessTokenStore>>,
-}
-
-impl AuthOptions {
-    /// The users of this file, without rules and with the default limits.
-    pub fn htpasswd(realm: &str, path: &Path) -> Self {
-        Self::from(AuthSettings::Htpasswd {
-            realm: realm.to_owned(),
-            path: path.to_owned(),
-        })
-    }
 }
 
 /// Without rules and with the default limits.

@@ -2,16 +2,27 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use roadstead_config::{AccessAction, AccessRule, AccessSettings};
+use roadstead_config::{AccessAction, AccessRule, AccessSettings, AuthSettings};
 
 use super::*;
 use crate::RequiredAccess;
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+impl AuthOptions {
+    /// The users of this file, without rules and with the default limits.
+    pub(crate) fn htpasswd(realm: &str, path: &Path) -> Self {
+        Self::from(AuthSettings::Htpasswd {
+            realm: realm.to_owned(),
+            path: path.to_owned(),
+        })
+    }
+}
 
 async fn ask(
     it: &Authenticator,

@@ -68,14 +68,6 @@ pub struct PushedManifest {
 }
 
 impl Manifests {
-    #[cfg(test)]
-    pub(crate) async fn push(
-        &self,
-        push: ManifestPush<'_>,
-    ) -> Result<PushedManifest, RegistryError> {
-        self.push_from(push, &Origin::of(Cause::Push), None).await
-    }
-
     /// As [`push_from`](Self::push_from), by digest and with one tag at most.
     pub async fn push_digest(
         &self,

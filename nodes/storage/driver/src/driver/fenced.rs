@@ -137,16 +137,6 @@ pub struct FencedPut {
     pub existing: Existing,
 }
 
-impl FencedPut {
-    pub fn each(puts: Vec<Put>, existing: &Existing) -> Vec<Self> {
-        let fenced = puts.into_iter().map(|put| Self {
-            put,
-            existing: existing.clone(),
-        });
-        fenced.collect()
-    }
-}
-
 impl From<Put> for FencedPut {
     fn from(put: Put) -> Self {
         let existing = Existing::Replace;

@@ -15,6 +15,16 @@ use crate::{
     PublishAttempt, PublishOutcome, UploadStore as _,
 };
 
+impl FencedPut {
+    fn each(puts: Vec<Put>, existing: &Existing) -> Vec<Self> {
+        let fenced = puts.into_iter().map(|put| Self {
+            put,
+            existing: existing.clone(),
+        });
+        fenced.collect()
+    }
+}
+
 fn path(text: &str) -> StorePath {
     text.parse().unwrap()
 }

@@ -15,6 +15,15 @@ use roadstead_util::system_clock;
 use super::*;
 use crate::content::Content;
 
+impl Manifests {
+    pub(crate) async fn push(
+        &self,
+        push: ManifestPush<'_>,
+    ) -> Result<PushedManifest, RegistryError> {
+        self.push_from(push, &Origin::of(Cause::Push), None).await
+    }
+}
+
 /// A node that, once it is paused, needs longer than a lease for each call to the store.
 async fn node(sleeps: &Arc<AtomicBool>) -> Arc<Content> {
     let seconds = Arc::new(AtomicU64::new(100));
