@@ -15,6 +15,7 @@ mod range;
 mod reference;
 mod references;
 mod sha256;
+mod text;
 
 pub use digest::{Algorithm, Digest, DigestError};
 pub use error::{ErrorCode, ErrorDocument, ErrorEntry};
@@ -27,3 +28,4 @@ pub use range::{ByteRange, ContentRange, RangeError};
 pub use reference::{Reference, ReferenceError, Tag, TagError};
 pub use references::References;
 pub use sha256::Sha256;
+pub use text::from_text;

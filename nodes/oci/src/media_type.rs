@@ -1,9 +1,8 @@
 //! The media types of manifests, and media types without parameters.
 
-use std::fmt;
-
 /// The accepted media types of manifests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}", self.as_str())]
 pub enum MediaType {
     OciManifest,
     OciIndex,
@@ -43,12 +42,6 @@ impl MediaType {
     pub fn is_nondistributable(layer: &str) -> bool {
         layer.starts_with("application/vnd.oci.image.layer.nondistributable.v1.tar")
             || layer == "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip"
-    }
-}
-
-impl fmt::Display for MediaType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

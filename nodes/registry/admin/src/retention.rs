@@ -10,7 +10,7 @@ use roadstead_content::short_digest;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_util::{Age, counted};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -33,10 +33,7 @@ pub enum RetentionCommand {
 #[serde(rename_all = "snake_case")]
 pub enum RestoreSelection {
     /// A tag with this image, or with its previous one.
-    Tag(
-        #[serde(with = "roadstead_content::as_text")] Tag,
-        Option<Digest>,
-    ),
+    Tag(Tag, Option<Digest>),
     /// A manifest, with the tags that went with it.
     Digest(Digest),
     /// The images that were overwritten or deleted within this time.
@@ -200,22 +197,7 @@ impl fmt::Display for ImageReference {
     }
 }
 
-macro_rules! serialized_as_text {
-    ($($name:ty),*) => {$(
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
-            }
-        }
-    )*};
-}
-serialized_as_text!(ImageReference, TagSelection);
+roadstead_oci::serialized_as_text!(ImageReference, TagSelection);
 
 /// A hash of each setting that affects retention, as text: `immutable=4f53…,retention.rules=0b9c…`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

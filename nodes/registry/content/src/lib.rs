@@ -55,7 +55,7 @@ pub use images::{ImageReader, RepositoryImages, UntaggedImage};
 pub use in_flight::{InFlightGuard, InFlightRequests};
 pub use journal::activity::{Activity, ActivityWatch};
 pub use journal::batches::{Batch, PendingAction, PendingChange, PendingEdit, changes_in};
-pub use journal::entry::{JournalEntry, as_text};
+pub use journal::entry::JournalEntry;
 pub use journal::history::History;
 pub use journal::page::{HistoryPage, HistoryQuery};
 pub use journal::rows::{HistoryRow, short_digest};

@@ -4,11 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use roadstead_oci::{DigestError, Name, NameError, Reference, TagError};
-use serde::{Deserialize, Serialize};
 
 /// A repository of this registry, or one image in it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageName {
     pub repository: Name,
     /// `None`: the whole repository.
@@ -68,19 +66,7 @@ impl fmt::Display for ImageName {
     }
 }
 
-impl TryFrom<String> for ImageName {
-    type Error = ImageNameError;
-
-    fn try_from(text: String) -> Result<Self, ImageNameError> {
-        text.parse()
-    }
-}
-
-impl From<ImageName> for String {
-    fn from(name: ImageName) -> Self {
-        name.to_string()
-    }
-}
+roadstead_oci::serialized_as_text!(ImageName);
 
 #[cfg(test)]
 mod tests {

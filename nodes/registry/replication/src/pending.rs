@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use roadstead_content::{Activity, Journal, PendingChange, as_text};
+use roadstead_content::{Activity, Journal, PendingChange};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::{REPLICATION_ANSWERS, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
@@ -29,15 +29,10 @@ pub enum Request {
     /// Follows the deletions that wait because of their number.
     Confirm { peer: String },
     /// Lets a peer's change replace an immutable tag.
-    Accept {
-        repository: Name,
-        #[serde(with = "as_text")]
-        tag: Tag,
-    },
+    Accept { repository: Name, tag: Tag },
     /// Gives the tag back to an image that lost it in a conflict; without a digest, to the last one.
     Restore {
         repository: Name,
-        #[serde(with = "as_text")]
         tag: Tag,
         digest: Option<Digest>,
     },

@@ -9,7 +9,7 @@ use roadstead_oci::{Digest, Name, Reference, ReferenceError, Tag};
 use roadstead_repository::ManifestUse;
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::system_clock;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Serialize};
 
 use crate::version::{State, Target};
 
@@ -81,18 +81,7 @@ impl FromStr for Key {
     }
 }
 
-impl Serialize for Key {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Key {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(from)?;
-        text.parse().map_err(de::Error::custom)
-    }
-}
+roadstead_oci::serialized_as_text!(Key);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {

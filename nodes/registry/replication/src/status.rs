@@ -117,7 +117,6 @@ pub struct FailedImage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {
     pub repository: Name,
-    #[serde(with = "roadstead_content::as_text")]
     pub tag: Tag,
     /// The image that the tag has at this site.
     pub kept: Digest,

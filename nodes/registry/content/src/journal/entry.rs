@@ -10,7 +10,6 @@ use crate::changes::{Cause, LinkChange, Origin};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalEntry {
-    #[serde(with = "as_text")]
     pub reference: Reference,
     /// The link changed between `began` and `at`, by the clock of the node.
     pub began: Timestamp,
@@ -99,24 +98,5 @@ impl JournalEntry {
         };
         // Removes control characters: the name comes from a login provider, and may be printed to a terminal.
         Some(actor.replace(char::is_control, " "))
-    }
-}
-
-/// A tag or reference in JSON, for `#[serde(with = "as_text")]`.
-pub mod as_text {
-    use std::fmt::Display;
-    use std::str::FromStr;
-
-    use serde::{Deserialize as _, Deserializer, Serializer, de};
-
-    pub fn serialize<S: Serializer>(value: &impl Display, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(value)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(
-        from: D,
-    ) -> Result<T, D::Error> {
-        let text = String::deserialize(from)?;
-        text.parse().map_err(de::Error::custom)
     }
 }

@@ -4,10 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use roadstead_oci::Digest;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedPlatform(
     /// `None`: all.
     Option<ImagePlatform>,
@@ -126,19 +125,7 @@ impl fmt::Display for WantedPlatform {
     }
 }
 
-impl TryFrom<String> for WantedPlatform {
-    type Error = PlatformError;
-
-    fn try_from(text: String) -> Result<Self, PlatformError> {
-        text.parse()
-    }
-}
-
-impl From<WantedPlatform> for String {
-    fn from(platform: WantedPlatform) -> Self {
-        platform.to_string()
-    }
-}
+roadstead_oci::serialized_as_text!(WantedPlatform);
 
 #[cfg(test)]
 mod tests {
