@@ -28,3 +28,4 @@ follow verify
 : >/var/lib/registry/docker/registry/v2/repositories/team/app/_layers/sha256/"${layer:7}"/link
 follow repairs
 crane validate --remote "$registry/team/app:v1"
+cannot a-bucket "this machine has no object store"
