@@ -136,7 +136,13 @@ fn nodes_serve_pulls_without_a_quorum_and_join_when_it_is_back() {
     assert_eq!(status(&cluster.node(3).url(), &later, "GET", "/v2/"), 200);
     assert_eq!(cluster.nodes().len(), 4);
     cluster.stop(3);
-    assert_eq!(cluster.nodes().len(), 3, "the lease is released");
+    // Its last announcement may be from before the join. That lists it for ten seconds, without a lease.
+    let nodes = cluster.nodes();
+    let leases = nodes.iter().filter(|it| !it["lease"].is_null());
+    assert_eq!(leases.count(), 3, "the lease is released: {nodes:?}");
+    wait_until("the node is forgotten", DEADLINE, || {
+        cluster.nodes().len() == 3
+    });
 }
 
 /// Without `cluster.secret`, no setting of a node is common to all.
