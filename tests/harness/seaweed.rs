@@ -134,7 +134,6 @@ impl Seaweed {
         let file = self.home.path().join("first");
         std::fs::write(&file, "x").expect("a file");
         let put = self.curl_status().arg("--upload-file").arg(&file);
-        let put = put.deadline(Duration::from_mins(3));
         let output = put.arg(self.url("elsewhere/first")).ends();
         output.status.success() && output.text() == "200"
     }
@@ -182,6 +181,7 @@ impl Seaweed {
         let file = self.home.path().join("object");
         std::fs::write(&file, content).expect("a file");
         let put = self.curl_status().arg("--upload-file").arg(&file);
+        let put = put.deadline(Duration::from_mins(3));
         assert_eq!(put.arg(url).ok().text(), "200".repeat(count), "{key}");
     }
 
