@@ -134,19 +134,9 @@ fn nodes_serve_pulls_without_a_quorum_and_join_when_it_is_back() {
     }
     let later = create_token(&config, "later");
     assert_eq!(status(&cluster.node(3).url(), &later, "GET", "/v2/"), 200);
-    the_fourth_node_leaves(&mut cluster);
-}
-
-fn the_fourth_node_leaves(cluster: &mut Cluster) {
     assert_eq!(cluster.nodes().len(), 4);
     cluster.stop(3);
-    // Its last announcement may be from before the join. That lists it for ten seconds, without a lease.
-    let nodes = cluster.nodes();
-    let leases = nodes.iter().filter(|it| !it["lease"].is_null());
-    assert_eq!(leases.count(), 3, "the lease is released: {nodes:?}");
-    wait_until("the node is forgotten", DEADLINE, || {
-        cluster.nodes().len() == 3
-    });
+    assert_eq!(cluster.nodes().len(), 3, "the lease is released");
 }
 
 /// Without `cluster.secret`, no setting of a node is common to all.
