@@ -75,7 +75,14 @@ impl Announcer {
                 let revoked = self.remote.revoked_tokens().await;
                 api.registry.logins.access_tokens.refuse(revoked);
             }
-            sleep(INTERVAL).await;
+            // A new lease is announced at once, or a node that stops soon would stay listed without one.
+            let steps = if state.lock().lacks_lease { 50 } else { 1 };
+            for _ in 0..steps {
+                sleep(INTERVAL / steps).await;
+                if backend.lease.is_held() {
+                    break;
+                }
+            }
         }
     }
 
