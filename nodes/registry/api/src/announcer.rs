@@ -9,6 +9,7 @@ use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{DiskSpace, Driver, StoreError, StorePath};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster_state::{Announcement, CUT_OFF};
 use crate::node_reports::NodeReport;
@@ -38,8 +39,8 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Runs for ever. Neither the storage nor the members can keep it from using the other.
-    pub async fn run(self) {
+    /// Neither the storage nor the members can keep it from using the other.
+    pub async fn run(self, stop: CancellationToken) {
         let config = self.service.0.registry.config();
         let state = Mutex::new(Announcement {
             address: self.address.clone(),
@@ -48,42 +49,50 @@ impl Announcer {
             ..Announcement::default()
         });
         tokio::join!(
-            self.tell_members(&state),
-            self.watch_storage(&state),
-            self.tell_storage(&state)
+            self.tell_members(&state, &stop),
+            stop.run_until_cancelled(self.watch_storage(&state)),
+            stop.run_until_cancelled(self.tell_storage(&state))
         );
     }
 
-    async fn tell_members(&self, state: &Mutex<Announcement>) {
-        let (api, backend) = (&self.service.0, self.service.0.backend());
-        loop {
-            let request = {
-                let mut state = state.lock();
-                state.at = backend.metadata.clock()().into();
-                state.lacks_lease = !backend.lease.is_held();
-                (state.report, state.gateways) = (NodeReport::of(api), api.gateways.states());
-                AnnounceRequest {
-                    address: self.address.clone(),
-                    cluster: state.cluster.clone(),
-                    is_degraded: backend.store.health().is_degraded(),
-                    report: serde_json::to_vec(&*state).unwrap_or_default(),
+    async fn tell_members(&self, state: &Mutex<Announcement>, stop: &CancellationToken) {
+        let (api, lease) = (&self.service.0, &self.service.0.backend().lease);
+        let mut is_listed_unleased = false;
+        let repeating = async {
+            loop {
+                is_listed_unleased |= !lease.is_held();
+                self.announce(state).await;
+                is_listed_unleased = state.lock().lacks_lease;
+                if !lease.is_held() {
+                    let revoked = self.remote.revoked_tokens().await;
+                    api.registry.logins.access_tokens.refuse(revoked);
                 }
-            };
-            let is_heard = self.remote.announce(request).await;
-            state.lock().is_cut_off = !is_heard;
-            if !backend.lease.is_held() {
-                let revoked = self.remote.revoked_tokens().await;
-                api.registry.logins.access_tokens.refuse(revoked);
+                sleep(INTERVAL).await;
             }
-            // A new lease is announced at once, or a node that stops soon would stay listed without one.
-            let steps = if state.lock().lacks_lease { 50 } else { 1 };
-            for _ in 0..steps {
-                sleep(INTERVAL / steps).await;
-                if backend.lease.is_held() {
-                    break;
-                }
-            }
+        };
+        stop.run_until_cancelled(repeating).await;
+        // Once its new lease is released, the node would be listed by the announcement from before it.
+        if is_listed_unleased && lease.is_held() {
+            self.announce(state).await;
         }
+    }
+
+    async fn announce(&self, state: &Mutex<Announcement>) {
+        let (api, backend) = (&self.service.0, self.service.0.backend());
+        let request = {
+            let mut state = state.lock();
+            state.at = backend.metadata.clock()().into();
+            state.lacks_lease = !backend.lease.is_held();
+            (state.report, state.gateways) = (NodeReport::of(api), api.gateways.states());
+            AnnounceRequest {
+                address: self.address.clone(),
+                cluster: state.cluster.clone(),
+                is_degraded: backend.store.health().is_degraded(),
+                report: serde_json::to_vec(&*state).unwrap_or_default(),
+            }
+        };
+        let is_heard = self.remote.announce(request).await;
+        state.lock().is_cut_off = !is_heard;
     }
 
     /// Looks as `/readyz` does, but with one call at a time: each call that hangs takes a thread.

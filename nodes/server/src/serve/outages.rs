@@ -49,7 +49,7 @@ pub(super) fn announce(
             store: Arc::clone(&node.store),
             address: node.identity.address().to_owned(),
         };
-        workers.spawn("announcement", announcer.run());
+        workers.spawn_graceful("announcement", announcer.run(workers.stop.clone()));
     }
     Ok(())
 }
