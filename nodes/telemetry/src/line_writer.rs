@@ -26,6 +26,8 @@ struct Lines {
     /// The writer is busy and checks the queue again afterwards. It needs no wake-up, which would cost a system call
     /// per line.
     is_writing: bool,
+    /// Its report of dropped lines, one per batch, enters even a full queue.
+    writer: Option<std::thread::ThreadId>,
 }
 
 impl Lines {
@@ -105,7 +107,7 @@ impl LineWriter {
         let (is_open, lines) = (queued.is_open(), &mut queued.work);
         let fits =
             lines.count < self.limits.lines && lines.text.len() + line.len() <= self.limits.bytes;
-        if !is_open || !fits {
+        if !is_open || (!fits && lines.writer != Some(std::thread::current().id())) {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -163,12 +165,14 @@ impl LineWriter {
     }
 
     fn write(&self, mut out: impl Write, report: fn(&WriteProblem)) {
+        self.queue.lock().work.writer = Some(std::thread::current().id());
         let (mut reported, mut is_refused, mut batch) = (0, false, String::new());
         while let Some(lines) = self.next_batch(&mut batch) {
             let masked = roadstead_util::mask_tokens(&batch);
             let written = out.write_all(masked.as_bytes()).and_then(|()| out.flush());
             if batch.len() < BATCH {
-                pause();
+                #[expect(clippy::disallowed_methods, reason = "a dedicated thread")]
+                std::thread::sleep(PAUSE);
             }
             if let Err(error) = written {
                 self.dropped.fetch_add(lines as u64, Ordering::Relaxed);
@@ -186,12 +190,4 @@ impl LineWriter {
             }
         }
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a dedicated thread, which blocks nothing else"
-)]
-fn pause() {
-    std::thread::sleep(PAUSE);
 }

@@ -160,8 +160,8 @@ impl Write for Gate {
     }
 }
 
-/// A log on a gate, with the attempts, the permission to write, and the written text.
-fn gated(limits: QueueLimits) -> (AccessLog, Receiver<()>, Sender<()>, Arc<Mutex<String>>) {
+/// A gate, with the attempts, the permission to write, and the written text.
+fn gate() -> (Gate, Receiver<()>, Sender<()>, Arc<Mutex<String>>) {
     let (asked, asks) = channel();
     let (opens, open) = channel();
     let taken = Arc::<Mutex<String>>::default();
@@ -170,6 +170,11 @@ fn gated(limits: QueueLimits) -> (AccessLog, Receiver<()>, Sender<()>, Arc<Mutex
         open,
         taken: Arc::clone(&taken),
     };
+    (gate, asks, opens, taken)
+}
+
+fn gated(limits: QueueLimits) -> (AccessLog, Receiver<()>, Sender<()>, Arc<Mutex<String>>) {
+    let (gate, asks, opens, taken) = gate();
     (AccessLog::start(gate, limits).unwrap(), asks, opens, taken)
 }
 
@@ -199,6 +204,25 @@ fn a_slow_output_drops_lines_and_does_not_block() {
         assert!(log.finish(TIMEOUT));
         assert_eq!(*taken.lock(), access().to_line().repeat(4));
     }
+}
+
+#[test]
+fn a_full_queue_takes_the_report_of_its_dropped_lines() {
+    static LOG: std::sync::OnceLock<LineWriter> = std::sync::OnceLock::new();
+    let (gate, asks, opens, taken) = gate();
+    let report = |problem: &WriteProblem| LOG.wait().push(&format!("{problem:?}"));
+    let limits = QueueLimits { lines: 1, ..LIMITS };
+    let log = LOG.get_or_init(|| LineWriter::start("log", limits, gate, report).unwrap());
+    log.push("written ");
+    asks.recv_timeout(TIMEOUT).expect("the writer has the line");
+    for line in ["queued ", "dropped ", "dropped "] {
+        log.push(line);
+    }
+    for _ in 0..3 {
+        opens.send(()).unwrap();
+    }
+    assert!(log.flush(TIMEOUT));
+    assert_eq!(*taken.lock(), "written queued Dropped(2)");
 }
 
 #[test]

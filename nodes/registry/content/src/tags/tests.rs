@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::*;
-use crate::changes::{Cause, Origin};
+use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
@@ -126,4 +126,29 @@ async fn many_tags_need_few_calls_to_the_store() {
         registry.tags.list(&name, None, 10).await.unwrap(),
         Page::default()
     );
+}
+
+/// The clock is simulated, so only pauses advance it.
+#[tokio::test(start_paused = true)]
+async fn the_log_gets_time_for_the_audit_lines_of_many_tags() {
+    let (root, name): (_, Name) = (root(), "app".parse().unwrap());
+    let store = Arc::new(FilesystemDriver::open(root.path()).unwrap());
+    let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
+    let registry = Content::open(store, metadata, deleting()).await.unwrap();
+    let origin = Origin::of(Cause::Deletion);
+    for (count, tenths) in [(500, 0), (2001, 2)] {
+        let edit = TagEdit::new(move |editor| {
+            for number in 0..count {
+                let tag = Reference::Tag(format!("v{number}").parse().unwrap());
+                editor.report(LinkChange::new(tag, None, None));
+            }
+            Box::pin(async { Ok(()) })
+        });
+        let (began, update) = (Instant::now(), TagUpdate::new(&name, &origin));
+        let changes = registry.tags.apply(update, vec![edit]).await.unwrap();
+        assert_eq!(
+            (changes.len(), began.elapsed().as_millis() / 100),
+            (count, tenths)
+        );
+    }
 }

@@ -82,8 +82,14 @@ impl Tags {
             // 6. The webhooks. A receiver that pulls at once sees the change at each node.
             changes.retain(|it| it.is_confirmed);
             Box::pin(update.send_webhooks(backend.notifier.as_ref(), &changes)).await;
-            // 7. The audit log.
-            confirmed.extend(changes.into_iter().inspect(|it| update.audit(it)));
+            // 7. The audit log, at up to 10,000 lines a second: its queue drops what the output does not take in time.
+            for (index, change) in changes.into_iter().enumerate() {
+                if index > 0 && index % 500 == 0 {
+                    Box::pin(tokio::time::sleep(std::time::Duration::from_millis(50))).await;
+                }
+                update.audit(&change);
+                confirmed.push(change);
+            }
             if let Err(error) = &result {
                 backend.write_failed(error);
                 break;
