@@ -13,6 +13,8 @@ pub enum KeepReason {
     Always { rule: usize },
     #[display("rule {rule}: among the newest {limit}")]
     Newest { rule: usize, limit: usize },
+    #[display("rule {rule}: restored, and kept beside the newest {limit}")]
+    BesideNewest { rule: usize, limit: usize },
     /// The image may be among the newest: the time of its tag is not that of its push.
     #[display("rule {rule}: may be among the newest {limit}; the order of pushes is unknown")]
     UnknownOrder { rule: usize, limit: usize },

@@ -224,13 +224,12 @@ impl<'a> RankedRule<'a> {
         }
         let rank = self.ranks.get(&image.digest).copied();
         let newest = keep.newest.zip(rank);
-        if let Some((limit, rank)) = newest
-            && rank <= limit
-        {
-            if matches!(image.time, PushTime::Before(_)) && self.ranks.len() > limit {
-                return Ok(KeepReason::UnknownOrder { rule, limit });
-            }
-            return Ok(KeepReason::Newest { rule, limit });
+        if let Some((limit, _)) = newest.filter(|(limit, rank)| rank <= limit) {
+            return Ok(match (image.time, self.ranks.len() > limit) {
+                (PushTime::Before(_), true) => KeepReason::UnknownOrder { rule, limit },
+                (PushTime::Restored(_), true) => KeepReason::BesideNewest { rule, limit },
+                _ => KeepReason::Newest { rule, limit },
+            });
         }
         // A push counts as a use: a new image has had no time to be pulled.
         if let Some(limit) = keep.pushed_within.max(keep.pulled_within)

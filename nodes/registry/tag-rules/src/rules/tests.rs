@@ -162,6 +162,8 @@ fn a_restored_tag_has_its_old_time_and_takes_no_place() {
         kept(&[rule(&["*"], newest(2))], &images),
         ["v1", "v2", "v0"]
     );
+    let reason = decisions(&[rule(&["*"], newest(2))], &images)[0].reason();
+    assert_eq!(reason, "rule 1: restored, and kept beside the newest 2");
     images[0].restored_until = Some(now() + HOUR);
     assert_eq!(kept(&rules, &images), ["v1", "v2"]);
 }
