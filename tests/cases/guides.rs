@@ -10,9 +10,16 @@ mod settings;
 use std::fs;
 use std::path::Path;
 
-use roadstead_tests::{Machine, registry, tools};
+use roadstead_tests::{Machine, registry, seaweed, tools};
 
 use blocks::blocks_of;
+
+/// The commands of one block, for a case that needs another kind of machine.
+#[track_caller]
+pub(crate) fn commands(page: &str, name: &str) -> String {
+    let block = blocks_of(page).into_iter().find(|it| it.name == name);
+    block.expect(name).text
+}
 
 /// Runs the script of a page, with these programs from conda-forge.
 #[track_caller]
@@ -117,7 +124,11 @@ fn a_mirror_is_set_up_and_managed() {
 
 #[test]
 fn a_backup_is_restored_and_verified() {
-    follow("backup", &["crane"], Machine::start);
+    follow("backup", &["crane"], || {
+        let machine = Machine::start();
+        fs::copy(seaweed::program(), machine.path("/usr/local/bin/weed")).expect("SeaweedFS");
+        machine
+    });
 }
 
 #[test]
@@ -128,4 +139,51 @@ fn a_webhook_gets_the_event_of_a_push() {
 #[test]
 fn a_registry_is_checked_and_an_image_blocked() {
     follow("security", &["crane"], Machine::start);
+}
+
+#[test]
+fn images_pass_caddy_traefik_and_apache() {
+    follow("balancers", &["crane", "caddy", "traefik"], Machine::start);
+}
+
+#[test]
+fn certificates_come_from_files() {
+    follow("tls", &["crane"], Machine::start);
+}
+
+#[test]
+fn a_registry_is_configured_and_run() {
+    follow("running", &["crane"], Machine::start);
+}
+
+#[test]
+fn a_registry_is_monitored() {
+    follow("monitoring", &["crane"], || {
+        let machine = Machine::start();
+        let alerts = include_str!("../../deploy/helm/monitoring/alerts.yml");
+        machine.write("/guide/alerts.yml", alerts);
+        machine
+    });
+}
+
+#[test]
+fn the_api_answers_curl() {
+    follow("api", &["crane"], Machine::start);
+}
+
+#[test]
+fn a_second_site_copies_and_decides() {
+    follow("replication", &["crane"], Machine::start);
+}
+
+#[test]
+fn a_cluster_is_changed_and_recovered() {
+    follow("cluster-operation", &["crane"], Machine::start);
+}
+
+#[test]
+fn a_registry_switches_over_and_back() {
+    follow("migrating", &["crane", "oras"], || {
+        Machine::with_registry(&["roadstead:latest"])
+    });
 }

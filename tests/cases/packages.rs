@@ -31,6 +31,14 @@ impl Host {
         self.machine.run(script)
     }
 
+    /// Runs a block of the manual in a terminal, and returns what it shows.
+    #[track_caller]
+    fn follow(&self, page: &str, block: &str) -> String {
+        let commands = crate::guides::commands(page, block);
+        self.machine.write("/root/block", commands);
+        self.run("SYSTEMD_PAGER=cat script --quiet --return --command 'bash -euxo pipefail block' /dev/null")
+    }
+
     fn copy(&self, package: &Path, to: &str) {
         std::fs::copy(package, self.machine.path(to)).expect("a copy of the package");
     }
@@ -113,7 +121,7 @@ fn the_debian_package_keeps_data_and_configuration() {
     host.run("! curl -s http://localhost:5000/v2/");
 
     host.run("dpkg --remove roadstead");
-    host.run("! curl -s http://localhost:5005/v2/; test -e /etc/roadstead/config.yml; test ! -e /usr/bin/roadstead");
+    host.run("test -e /etc/roadstead/config.yml; test ! -e /usr/bin/roadstead; ! curl -s http://localhost:5005/v2/");
     let purged = host.run("dpkg --purge roadstead");
     assert!(
         purged.contains("The images in /var/lib/roadstead are kept"),
@@ -122,6 +130,43 @@ fn the_debian_package_keeps_data_and_configuration() {
     host.run(
         "test ! -e /etc/roadstead; test -d /var/lib/roadstead/docker/registry/v2/repositories/app",
     );
+    the_manual_installs_and_upgrades(&host, &new);
+    the_manual_replaces_debians_registry(&host);
+}
+
+fn the_manual_installs_and_upgrades(host: &Host, package: &Path) {
+    host.copy(package, &format!("/root/roadstead_{VERSION}_amd64.deb"));
+    host.run("mkdir --parents /var/lib/apt/lists/partial; systemctl start systemd-journald");
+    assert!(host.follow("installing", "top").ends_with("{}"));
+    assert!(host.follow("installing", "debian-package").contains("app"));
+    assert!(host.follow("running", "systemd").contains("listening on"));
+    host.run("chmod 700 /root");
+    host.follow("upgrading", "top");
+    host.pull();
+    host.run("dpkg --purge roadstead; rm --recursive /var/lib/roadstead");
+}
+
+fn the_manual_replaces_debians_registry(host: &Host) {
+    let editor =
+        "#!/bin/sh\nprintf '[Service]\\nReadWritePaths=/var/lib/docker-registry\\n' >\"$1\"\n";
+    host.machine.write("/usr/local/bin/editor", editor);
+    host.run(
+        "chmod +x /usr/local/bin/editor
+         install --directory --owner docker-registry /var/lib/docker-registry
+         htpasswd -Bbn ann secret | install --mode 640 --group docker-registry /dev/stdin /etc/docker/registry/htpasswd
+         sed -i 's|path: /etc/docker/registry$|&/htpasswd|' /etc/docker/registry/config.yml
+         systemctl enable --now docker-registry",
+    );
+    let log_in = "skopeo login --tls-verify=false --username ann --password secret localhost:5000";
+    host.machine.until("Debian's registry serves", log_in);
+    host.push();
+    for (block, unit) in [("", "roadstead"), (".2", "docker-registry")] {
+        host.follow("migrating", &format!("from-debians-docker-registry{block}"));
+        host.machine.until("the registry serves", log_in);
+        host.run(&format!("systemctl is-active {unit}"));
+        host.pull();
+        host.push();
+    }
 }
 
 fn an_upgrade_neither_cuts_off_nor_refuses_clients(host: &Host) {
@@ -156,18 +201,12 @@ fn the_archive_installs_in_usr_local() {
     let host = Host::start();
     let archive = released(&format!("-{VERSION}-linux-{ARCH}.tar.gz"));
     let archive = archive.unwrap_or_else(|| build("tar", VERSION, target.path()));
-    host.copy(&archive, "/root/roadstead.tar.gz");
+    let file = format!("/root/roadstead-{VERSION}-linux-x86_64.tar.gz");
+    host.copy(&archive, &file);
     let install =
-        "tar --extract --file roadstead.tar.gz --directory /usr/local --strip-components 1";
+        format!("tar --extract --file {file} --directory /usr/local --strip-components 1");
 
-    host.run(install);
-    host.run(
-        "install -D -m 644 /usr/local/share/doc/roadstead/examples/config.yml /etc/roadstead/config.yml
-         useradd --system roadstead
-         mkdir -p /etc/systemd/system/roadstead.service.d
-         printf '[Service]\\nDynamicUser=no\\n' >/etc/systemd/system/roadstead.service.d/user.conf
-         systemctl daemon-reload; systemctl enable --now roadstead",
-    );
+    host.follow("installing", "archive");
     host.serves(5000);
     host.run("grep -qx '  addr: localhost:5000' /etc/roadstead/config.yml");
     host.push();
@@ -193,10 +232,7 @@ fn the_archive_installs_in_usr_local() {
     host.machine.until("logins are on", asks_for_login);
     host.run("runuser -u roadstead -- /usr/local/bin/roadstead token reviewed --config /etc/roadstead/config.yml");
 
-    host.run(
-        "systemctl disable --now roadstead
-         tar --list --file roadstead.tar.gz | grep -v '/$' | cut -d / -f 2- | (cd /usr/local; xargs rm)",
-    );
+    host.follow("installing", "archive.2");
     host.run("test ! -e /usr/local/bin/roadstead; test ! -e /usr/local/lib/systemd/system/roadstead.service");
 }
 

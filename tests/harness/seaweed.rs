@@ -378,7 +378,7 @@ fn identities() -> String {
 }
 
 /// The program that `tests/setup` installs in the target directory.
-fn program() -> PathBuf {
+pub fn program() -> PathBuf {
     let profile = target_profile();
     let target = profile.parent().expect("the target directory");
     let program = target.join("test-tools/venv/bin/weed");

@@ -28,4 +28,28 @@ follow verify
 : >/var/lib/registry/docker/registry/v2/repositories/team/app/_layers/sha256/"${layer:7}"/link
 follow repairs
 crane validate --remote "$registry/team/app:v1"
-cannot a-bucket "this machine has no object store"
+
+# The same registry moves into a bucket as the page restores one. Its backup is then served from a directory.
+stop
+mkdir /srv/store
+export AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret
+weed server -dir=/srv/store -ip=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=16 -volume.max=20 -s3 \
+    >/guide/store.log 2>&1 3>&- &
+rclone config create store s3 provider=SeaweedFS env_auth=true endpoint=http://127.0.0.1:8333 >/guide/out 2>&1
+eventually rclone copy /guide/content store:my-bucket/elsewhere
+rclone copy /backup store:my-bucket/root
+rm --recursive /backup /var/lib/registry/*
+bucket="s3: {bucket: my-bucket, rootdirectory: /root, region: us-east-1, regionendpoint: 'http://127.0.0.1:8333'}"
+settings="${settings/filesystem: \{rootdirectory: \/var\/lib\/registry\}/$bucket}" configure
+same "$(digest team/app:v1)" "$image"
+log_in ann ann-secret
+later=$(push team/app:v2)
+follow a-bucket
+
+stop
+echo "$settings" >config.yml
+follow restore
+restart
+log_in ci "$token"
+same "$(digest team/app:v2)" "$later"
+for tag in v1 v2; do crane validate --remote "$registry/team/app:$tag"; done

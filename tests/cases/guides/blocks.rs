@@ -1,4 +1,4 @@
-//! The blocks of commands and of YAML in the manual's pages.
+//! The blocks of commands and of settings in the manual's pages.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use pulldown_cmark::{CodeBlockKind, Event, HeadingLevel, Parser, Tag, TagEnd};
 pub(super) struct Block {
     /// The heading in small letters with dashes, or `top`. Further blocks under it are `heading.2`, `heading.3`.
     pub(super) name: String,
-    /// `sh` or `yaml`.
+    /// `sh`, `yaml`, or `conf` for the configuration of a proxy.
     pub(super) language: &'static str,
     pub(super) text: String,
 }
@@ -44,6 +44,7 @@ fn blocks(markdown: &str) -> Vec<Block> {
                     "sh" | "bash" | "shell" => ("sh", text.clone()),
                     "console" => ("sh", typed(&text)),
                     "yaml" | "yml" => ("yaml", text.clone()),
+                    "apache" | "caddyfile" => ("conf", text.clone()),
                     _ => continue,
                 };
                 let count = counts.entry(heading.clone()).or_default();

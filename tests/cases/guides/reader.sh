@@ -23,6 +23,16 @@ follow() {
     source "/guide/blocks/$1.sh" </dev/null >/guide/out 2>&1
 }
 
+# follow_serving BLOCK: for a block whose last command starts the registry, which goes on running.
+follow_serving() {
+    stop
+    echo "$1" >>/guide/seen
+    : >/guide/log
+    "${as_registry[@]}" bash -euc "$(sed '$s/^/exec env /' "/guide/blocks/$1.sh")" >>/guide/log 2>&1 3>&- &
+    server=$!
+    eventually is_listening
+}
+
 # follow_typing BLOCK: runs them in a terminal, where ann answers the questions for her name and password.
 follow_typing() {
     echo "$1" >>/guide/seen
@@ -33,6 +43,12 @@ follow_typing() {
 yaml() {
     echo "$1" >>/guide/seen
     cat "/guide/blocks/$1.yaml"
+}
+
+# conf BLOCK: prints it.
+conf() {
+    echo "$1" >>/guide/seen
+    cat "/guide/blocks/$1.conf"
 }
 
 # cannot BLOCK REASON: lists a block that cannot run here.
@@ -183,7 +199,7 @@ start_service() {
 set_up() {
     local -A hosts=(
         [192.168.1.177]="$registry"
-        [$upstream]="registry-1.docker.io ghcr.io registry.k8s.io registry.partner.example"
+        [$upstream]="registry-1.docker.io ghcr.io registry.k8s.io registry.partner.example us.$registry"
         [$service]="builds.example.com token.actions.githubusercontent.com kubernetes.default.svc"
     )
     local address names key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90)

@@ -66,3 +66,7 @@ yaml identity-tokens-of-ci-systems.4 | sed 's/^/      /' >>config.yml
 restart
 eventually push cache/app:v2
 grep --quiet '"/openid/v1/jwks", "authorization": "Bearer account"' /guide/requests
+
+roadstead token create soon --repositories app --actions pull --expires 13d >/guide/out 2>&1
+follow renewal.2
+same "$(cut --delimiter ' ' --fields 1 /guide/out)" soon
