@@ -10,7 +10,7 @@ mod settings;
 use std::fs;
 use std::path::Path;
 
-use roadstead_tests::{Machine, registry, seaweed, tools};
+use roadstead_tests::{Machine, Run, registry, seaweed, tools};
 
 use blocks::blocks_of;
 
@@ -185,5 +185,19 @@ fn a_cluster_is_changed_and_recovered() {
 fn a_registry_switches_over_and_back() {
     follow("migrating", &["crane", "oras"], || {
         Machine::with_registry(&["roadstead:latest"])
+    });
+}
+
+#[test]
+fn the_chart_is_installed_and_changed() {
+    let programs = ["helm", "kubectl", "etcd", "kube-apiserver"];
+    follow("kubernetes", &programs, || {
+        let machine = Machine::start();
+        let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
+        Run::new("cp")
+            .args(["--recursive", deploy])
+            .arg(machine.path("/srv"))
+            .ok();
+        machine
     });
 }

@@ -196,6 +196,22 @@ start_service() {
     eventually curl --silent https://builds.example.com/
 }
 
+# Starts an API server, whose process id is then $!. It stores the objects; no pod runs.
+start_kubernetes() {
+    openssl ecparam -name prime256v1 -genkey -noout -out /guide/kubernetes.key
+    echo "administrator,admin,1,system:masters" >/guide/kubernetes-tokens
+    etcd --data-dir /tmp/etcd --unsafe-no-fsync >/guide/etcd.log 2>&1 3>&- &
+    kube-apiserver --etcd-servers http://localhost:2379 --advertise-address 192.168.1.177 \
+        --tls-cert-file /guide/domain.crt --tls-private-key-file /guide/domain.key --token-auth-file /guide/kubernetes-tokens \
+        --service-account-{key,signing-key}-file=/guide/kubernetes.key --service-account-issuer https://kubernetes \
+        >/guide/kubernetes.log 2>&1 3>&- &
+    kubectl config set-cluster guide --server "https://$registry:6443"
+    kubectl config set-credentials guide --token administrator
+    kubectl config set-context guide --cluster guide --user guide
+    kubectl config use-context guide
+    eventually curl --silent --fail --oauth2-bearer administrator "https://$registry:6443/readyz"
+}
+
 set_up() {
     local -A hosts=(
         [192.168.1.177]="$registry"
