@@ -139,6 +139,8 @@ fn the_manual_installs_and_upgrades(host: &Host, package: &Path) {
     host.run("mkdir --parents /var/lib/apt/lists/partial; systemctl start systemd-journald");
     assert!(host.follow("installing", "top").ends_with("{}"));
     assert!(host.follow("installing", "debian-package").contains("app"));
+    let has_logged = "journalctl --unit roadstead | grep 'listening on'";
+    host.machine.until("the journal has the start", has_logged);
     assert!(host.follow("running", "systemd").contains("listening on"));
     host.run("chmod 700 /root");
     host.follow("upgrading", "top");
@@ -181,12 +183,13 @@ fn an_upgrade_neither_cuts_off_nor_refuses_clients(host: &Host) {
         "stopping() {{ [ \"$(systemctl is-active roadstead)\" = deactivating ]; }}
          curl -sf http://localhost:5000/v2/app/blobs/{layer} | {{
              head --bytes 1000; touch begun
-             until stopping; do sleep 0.1; done
+             until [ -e stopping ]; do sleep 0.1; done
              cat
          }} >layer & pull=$!
          until [ -e begun ]; do sleep 0.1; done
          dpkg --install new.deb >&2 & upgrade=$!
-         until stopping; do kill -0 $upgrade; sleep 0.1; done
+         until stopping; do kill -0 $upgrade || {{ touch stopping; exit 1; }}; sleep 0.1; done
+         touch stopping
          curl -sf http://localhost:5000/v2/ >&2
          wait $upgrade
          wait $pull
