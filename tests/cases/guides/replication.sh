@@ -16,7 +16,7 @@ log_in eu SECRET $us
 copied=$(push team/app:1.2 $us)
 push team/app:old $us
 
-status_has() { grep "$1" <<<"$(roadstead replication status 2>&1 || true)"; }
+status_has() { grep "$1" <<<"$(roadstead replication status --config config.yml 2>&1 || true)"; }
 has_tags() { [ "$(tags team/app)" = "$1" ]; }
 is_at() { [ "$(digest "team/app:$1")" = "$2" ]; }
 
@@ -25,6 +25,7 @@ immutable: [{repositories: ['**'], tags: [v1]}]"
 export REGISTRY_STORAGE_DELETE_ENABLED=true
 configure top
 eventually has_tags "1.2 old"
+eventually status_has current
 follow top.2
 printed '\bus\b'
 follow copies.2
@@ -40,7 +41,7 @@ push team/app:v1
 release=$(push team/app:v1 $us)
 theirs=$(push team/app:latest $us)
 eventually is_at latest "$theirs"
-eventually status_has "needs a decision"
+eventually status_has "replication accept"
 follow conflicts
 eventually is_at latest "$ours"
 eventually is_at v1 "$release"
@@ -50,7 +51,7 @@ push team/app:new $us
 eventually has_tags "1.2 latest new old v1"
 sed --in-place '/team\/\*\*/s/}$/, deletions: follow}/' config.yml
 restart
-eventually status_has "needs a decision"
+eventually status_has "replication confirm"
 same "$(tags team/app)" "1.2 latest new old v1"
 follow deletions
 eventually has_tags "1.2 latest new v1"
