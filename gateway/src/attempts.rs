@@ -11,7 +11,6 @@ use roadstead_http_server::{ReceiptRequest, STORAGE_FAILURE, StorageFailure};
 use roadstead_util::Backoff;
 use tokio::time::Instant;
 
-use crate::Gateway;
 use crate::call::GatewayCall;
 use crate::deadline::CallDeadline;
 use crate::exchange::{
@@ -19,8 +18,8 @@ use crate::exchange::{
 };
 use crate::headers::DEGRADED;
 use crate::pool::NodeCriteria;
-use crate::responses;
 use crate::upstream_node::{SelectedNode, UpstreamNode};
+use crate::{Gateway, responses};
 
 /// Attempts without a pause, while other nodes are left. Then the first pause, which doubles up to the maximum: a lost
 /// node may come back.

@@ -17,11 +17,10 @@ use roadstead_http_server::{ClientOrigin, ConnectionInfo, RequestHandle, is_trus
 use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
-use crate::Gateway;
 use crate::deadline::CallDeadline;
-use crate::headers;
 use crate::route::ProxyRoute;
 use crate::upstream_node::UpstreamNode;
+use crate::{Gateway, headers};
 
 /// The maximum length of a request id from a proxy.
 const LONGEST_ID: usize = 128;

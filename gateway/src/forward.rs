@@ -14,16 +14,13 @@ use roadstead_http_server::responses::CLIENT_CLOSED;
 use roadstead_http_server::{Answer, RequestHandle};
 use roadstead_util::{SMALL_BUFFER, pin_in_place};
 
-use crate::Gateway;
-use crate::admission;
 use crate::call::GatewayCall;
-use crate::download;
 use crate::headers::REQUEST_ID;
 use crate::health::OWN_VIA;
 use crate::replay::{pass_on, replay, request};
 use crate::responses::{self, API_VERSION};
 use crate::route::RouteKind;
-use crate::upload;
+use crate::{Gateway, admission, download, upload};
 
 /// The maximum size of a body that is buffered to find its length.
 const MAX_BUFFERED_LIST: usize = 4 << 20;

@@ -7,8 +7,7 @@ use axum::extract::Request;
 use http::uri::{Authority, PathAndQuery};
 use http::{Response, StatusCode, header};
 
-use crate::Gateway;
-use crate::responses;
+use crate::{Gateway, responses};
 
 /// Handles health checks, and redirects all other requests to the same URL over HTTPS on `port`.
 pub fn redirect_router(gateway: Arc<Gateway>, port: u16) -> axum::Router {

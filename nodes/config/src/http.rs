@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use crate::address::{HostPort, ListenAddr};
-use crate::headers;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
 use crate::tls::TlsSettings;
-use crate::url;
+use crate::{headers, url};
 
 /// Long enough for most layers, short enough for a rollout. The CNCF registry's default, 0, cuts off every transfer
 /// when the registry stops.

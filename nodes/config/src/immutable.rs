@@ -1,8 +1,7 @@
 //! `immutable`: tags that are written once. Roadstead's own.
 
-use crate::patterns;
 use crate::reader::SettingReader;
-use crate::scalar;
+use crate::{patterns, scalar};
 
 /// An item of `immutable`.
 #[derive(Clone, Debug, PartialEq, Eq)]

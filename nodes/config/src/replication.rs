@@ -7,10 +7,9 @@ use roadstead_oci::Name;
 use crate::findings::Findings;
 use crate::mirror::{MirrorCredentials, MirrorSettings};
 use crate::mistake::{Mistake, Warning};
-use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
-use crate::url;
+use crate::{patterns, url};
 
 /// Another Roadstead reports its changes, so a full comparison only finds changes that bypassed it.
 const COMPARISON_INTERVAL: Duration = Duration::from_hours(24);

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::patterns;
 use crate::reader::{SettingReader, long_period, texts};
-use crate::scalar;
+use crate::{patterns, scalar};
 
 const INTERVAL: Duration = Duration::from_hours(24);
 

@@ -21,9 +21,8 @@ use roadstead_util::{BUFFERS, Supervisor};
 use tokio_util::sync::CancellationToken;
 
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
-use crate::wiring::acme;
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
-use crate::wiring::{self, listeners, metadata, side_server};
+use crate::wiring::{self, acme, listeners, metadata, side_server};
 use crate::{access_log, host_name, memory, open_files, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";

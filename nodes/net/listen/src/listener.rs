@@ -1,10 +1,9 @@
 //! Listening sockets.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
+use std::{fmt, io};
 
 use rustix::io::retry_on_intr;
 use rustix::net::{SocketFlags, acceptfrom_with};

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use roadstead_config::{HttpSettings, PreviousHttpSecret, Secret};
-use roadstead_metadata_client::{BootClock, SessionOrigin, SigningSecrets, Timestamp, boot_clock};
-use roadstead_metadata_client::{Command, Metadata, Outcome, Unavailable};
+use roadstead_metadata_client::{
+    BootClock, Command, Metadata, Outcome, SessionOrigin, SigningSecrets, Timestamp, Unavailable,
+    boot_clock,
+};
 use roadstead_oci::Name;
 
 use crate::upload_token::{SessionTokens, UploadState};

@@ -145,14 +145,9 @@ pub struct DamagedEntry {
 
 impl fmt::Display for DamagedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            path,
-            refusal,
-            repair,
-            ..
-        } = self;
+        let (path, refusal) = (&self.path, &self.refusal);
         write!(f, "{path}: {refusal}")?;
-        if repair.is_none() {
+        if self.repair.is_none() {
             write!(f, "; {}. {}", refusal.consequence(), refusal.remedy())?;
         }
         Ok(())

@@ -6,10 +6,9 @@ use roadstead_metadata_client::{AdminError, Certificate, StatusResponse, wrong_c
 use roadstead_server::cluster_state::{LOST_GROUP, NodeStatus, member_remarks};
 use serde_json::{Value, json};
 
-use super::changes;
-use super::secret_change;
 use super::tables::{self, number};
 use super::view::{ClusterReport, GroupState};
+use super::{changes, secret_change};
 use crate::mirror::output::mirror_tables;
 use crate::table::{columns, period};
 

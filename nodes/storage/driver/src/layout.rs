@@ -74,26 +74,22 @@ pub fn layers(name: &Name) -> StorePath {
     StorePath::of(format_args!("{}/_layers", repository(name)))
 }
 
+fn by_digest(parent: &StorePath, digest: &Digest) -> StorePath {
+    StorePath::of_parts(&[parent.as_str(), digest.algorithm().as_str(), digest.hex()])
+}
+
+fn digest_link(name: &str, parent: &str, digest: &Digest) -> StorePath {
+    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
+    StorePath::of_parts(&[REPOSITORIES, name, parent, algorithm, hex, "link"])
+}
+
 /// The directory of a layer link, which has only the link.
 pub fn layer(name: &Name, digest: &Digest) -> StorePath {
-    StorePath::of(format_args!(
-        "{}/{}/{}",
-        layers(name),
-        digest.algorithm(),
-        digest.hex()
-    ))
+    by_digest(&layers(name), digest)
 }
 
 pub fn layer_link(name: &Name, digest: &Digest) -> StorePath {
-    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
-    StorePath::of_parts(&[
-        REPOSITORIES,
-        name.as_str(),
-        "_layers",
-        algorithm,
-        hex,
-        "link",
-    ])
+    digest_link(name.as_str(), "_layers", digest)
 }
 
 /// The parent of the repository's revisions, one directory per algorithm.
@@ -108,25 +104,11 @@ pub fn link_in(directory: &StorePath) -> StorePath {
 
 /// The directory of a revision link, which holds it and, from old registries, signatures.
 pub fn revision(name: &Name, digest: &Digest) -> StorePath {
-    StorePath::of(format_args!(
-        "{}/{}/{}",
-        revisions(name),
-        digest.algorithm(),
-        digest.hex()
-    ))
+    by_digest(&revisions(name), digest)
 }
 
 pub fn revision_link(name: &Name, digest: &Digest) -> StorePath {
-    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
-    let revisions = "_manifests/revisions";
-    StorePath::of_parts(&[
-        REPOSITORIES,
-        name.as_str(),
-        revisions,
-        algorithm,
-        hex,
-        "link",
-    ])
+    digest_link(name.as_str(), "_manifests/revisions", digest)
 }
 
 pub fn tags(name: &Name) -> StorePath {
@@ -154,12 +136,7 @@ pub fn tag_current(name: &Name, tag: &Tag) -> StorePath {
 }
 
 pub fn tag_index(name: &Name, tag: &Tag, digest: &Digest) -> StorePath {
-    StorePath::of(format_args!(
-        "{}/{tag}/index/{}/{}/link",
-        tags(name),
-        digest.algorithm(),
-        digest.hex()
-    ))
+    link_in(&by_digest(&tag_indexes(name, tag), digest))
 }
 
 #[cfg(test)]

@@ -54,10 +54,8 @@ impl Importer {
         };
         let stored = Box::pin(import.store_all(reply)).await;
         let store = &self.content.backend.store;
-        if let Err(error) = store
-            .discard(std::slice::from_ref(&batch.staging_key))
-            .await
-        {
+        let staged = std::slice::from_ref(&batch.staging_key);
+        if let Err(error) = store.discard(staged).await {
             tracing::warn!(%error, "could not remove the staged file of an import; the periodic purge of uploads removes it");
         }
         stored

@@ -240,11 +240,8 @@ impl Manifests {
                 continue;
             }
             if moves.is_retagging && self.backend.linked_manifest(name, digest).await?.is_none() {
-                return Err(RegistryError::manifest_unknown(
-                    name,
-                    digest,
-                    Missing::NotInRepository,
-                ));
+                let missing = Missing::NotInRepository;
+                return Err(RegistryError::manifest_unknown(name, digest, missing));
             }
             let _space = if needs_references && pushed.origin.cause != Cause::TagReferrers {
                 let (store, length) = (&*self.backend.store, pushed.bytes.len());
@@ -267,18 +264,12 @@ impl Manifests {
         let children = manifest.children();
         let children = children.iter().map(|child| &child.descriptor().digest);
         let gone: BTreeSet<&Digest> = gone.iter().map(object_digest).collect();
-        let mut missing: Vec<Digest> = children
-            .filter(|digest| gone.contains(digest))
-            .cloned()
-            .collect();
-        missing.sort_unstable();
-        missing.dedup();
-        missing.truncate(MISSING_REPORTED);
+        let missing: BTreeSet<&Digest> = children.filter(|it| gone.contains(it)).collect();
         if missing.is_empty() {
-            Ok(())
-        } else {
-            Err(RegistryError::ReferencesUnknown(missing))
+            return Ok(());
         }
+        let named = missing.into_iter().take(MISSING_REPORTED).cloned();
+        Err(RegistryError::ReferencesUnknown(named.collect()))
     }
 
     /// Stores the manifest and then its tags, with no deletion between the two. Returns whether all of it is valid. A
@@ -291,9 +282,7 @@ impl Manifests {
         moves: &mut TagMoves,
         guard: &GcGuard,
     ) -> Result<bool, RegistryError> {
-        let ParsedPush {
-            name, digest, tags, ..
-        } = pushed;
+        let (name, digest, tags) = (pushed.name, pushed.digest, pushed.tags);
         let _no_deletion = self.deletions.locks.of(name).read().await;
         let storing = self.store_manifest(pushed, guard);
         let (stored, read) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
@@ -322,12 +311,7 @@ impl Manifests {
         pushed: ParsedPush<'_>,
         guard: &GcGuard,
     ) -> Result<(), RegistryError> {
-        let ParsedPush {
-            name,
-            digest,
-            bytes,
-            ..
-        } = pushed;
+        let (name, digest, bytes) = (pushed.name, pushed.digest, pushed.bytes);
         // Another registry may have left torn bytes: then they are written again.
         let data = self.backend.store.ensure(vec![Put {
             path: layout::blob_data(digest),
@@ -338,12 +322,8 @@ impl Manifests {
             if pushed.origin.cause != Cause::Mirror {
                 return self.backend.link_manifest(name, digest, guard).await;
             }
-            Box::pin(fetched::link_manifest(
-                &self.backend,
-                guard,
-                (name, digest, pushed.tags),
-            ))
-            .await
+            let image = (name, digest, pushed.tags);
+            Box::pin(fetched::link_manifest(&self.backend, guard, image)).await
         };
         tokio::try_join!(data, link)?;
         if !pushed.origin.cause.is_restoration() {

@@ -32,10 +32,8 @@ impl Tags {
         backend.admit_upload(&mut guard).await?;
         let (digest, mut origin) = (&intended, Origin::of(Cause::Repair));
         let history = Box::pin(backend.journal.push_times(name, Some(tag))).await;
-        let file = backend
-            .store
-            .modified(&layout::tag_current(name, tag))
-            .await?;
+        let link = layout::tag_current(name, tag);
+        let file = backend.store.modified(&link).await?;
         origin.pushed = file.map(|file| match history.entry_of(tag, digest, file) {
             Some(entry) => entry.pushed.unwrap_or(entry.at),
             None => file.into(),

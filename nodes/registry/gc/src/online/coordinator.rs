@@ -332,13 +332,10 @@ impl Coordinator {
         any_age: bool,
     ) -> Result<MarkResult, StopReason> {
         let evictor = self.collector.evictor.clone();
+        let grace = self.settings.grace;
         let policy = MarkPolicy {
             untagged: self.settings.untagged,
-            grace: if any_age {
-                Duration::ZERO
-            } else {
-                self.settings.grace
-            },
+            grace: if any_age { Duration::ZERO } else { grace },
             now: SystemTime::from(self.collector.metadata.now_for_ages().await?),
             only,
             limit: CONDEMNED,

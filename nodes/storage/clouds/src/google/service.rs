@@ -7,11 +7,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, LOCATION, RANGE};
 use http::{HeaderName, Method};
-use roadstead_objects::signing;
 use roadstead_objects::{
     Bucket, Failure, FailureCause, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectListing,
     ObjectService, ObjectWrite, Part, PutCondition, SentPart, SignatureValidity, SignedRequest,
-    StoreConnection, escaped, range_header,
+    StoreConnection, escaped, range_header, signing,
 };
 use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
