@@ -1,6 +1,6 @@
 //! Counts the space by the reason for which it is kept. Unlike the count for quotas, this reads all tags each time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
@@ -121,15 +121,20 @@ impl UsageCounter {
         mut unlinked: Vec<(Digest, Hold)>,
         total: &mut KeptContent,
     ) -> Result<u64, RegistryError> {
-        for removed in reader.records().await?.undoable.values() {
-            for image in removed.iter().filter(|it| !it.is_push()) {
-                for digest in self.reader.tree(&image.digest).await? {
-                    unlinked.push((digest, Hold::Restorable(Duration::ZERO)));
-                }
-            }
-        }
-        for (digest, kept) in unlinked {
-            total.add(&self.content_of(&digest, &HashMap::new()).await?, kept);
+        // Each image once, however many tags it has lost.
+        let removed = reader.records().await?.undoable.values().flatten();
+        let losses = removed.filter(|it| !it.is_push());
+        let images: HashSet<Digest> = losses.map(|it| it.digest.clone()).collect();
+        let trees: Vec<_> = images.iter().map(|it| self.reader.tree(it)).collect();
+        let parts: Vec<Digest> = walk::side_by_side(trees.into_iter()).try_concat().await?;
+        let restorable = Hold::Restorable(Duration::ZERO);
+        unlinked.extend(parts.into_iter().map(|it| (it, restorable)));
+        let contents = unlinked.into_iter().map(|(digest, kept)| async move {
+            Ok::<_, RegistryError>((self.content_of(&digest, &HashMap::new()).await?, kept))
+        });
+        let mut contents = walk::side_by_side(contents);
+        while let Some((content, kept)) = contents.try_next().await? {
+            total.add(&content, kept);
         }
         let store = &*self.store;
         let directories = BlobDirectory::all(store).await?.into_iter();
