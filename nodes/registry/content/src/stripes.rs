@@ -1,8 +1,7 @@
-//! A lock for each repository, in bounded memory.
+//! A lock for each repository or tag, in bounded memory.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
-use roadstead_oci::Name;
 use tokio::sync::RwLock;
 
 /// Number of locks. Repositories with the same lock wait for each other.
@@ -18,7 +17,7 @@ impl Default for StripedLocks {
 }
 
 impl StripedLocks {
-    pub(crate) fn of(&self, name: &Name) -> &RwLock<()> {
+    pub(crate) fn of(&self, name: &impl Hash) -> &RwLock<()> {
         let stripe = BuildHasherDefault::<DefaultHasher>::new().hash_one(name) % STRIPES;
         &self.0[usize::try_from(stripe).unwrap_or(0)]
     }

@@ -21,7 +21,8 @@ use crate::stripes::StripedLocks;
 /// Makes the pushes of this process take turns in creating immutable tags.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TagCreations {
-    locks: Arc<StripedLocks>,
+    repositories: Arc<StripedLocks>,
+    tags: Arc<StripedLocks>,
     /// Whether the store can create a file only if it is absent. Tested before the first tag is created.
     creates_once: Arc<OnceCell<bool>>,
 }
@@ -57,9 +58,15 @@ impl Tags {
         if tags.is_empty() {
             return Ok(());
         }
-        let _turn = self.creations.locks.of(name).write().await;
         // Nodes need no lock if the store has conditional writes, or if this process is alone on its store.
-        let lock = if self.backend.lease.is_unlimited() || self.creates_once().await? {
+        let is_decided = self.backend.lease.is_unlimited() || self.creates_once().await?;
+        // A single tag waits only for pushes that may create the same one, so a restoration creates many at a time.
+        let (all, own) = (self.creations.repositories.of(name), &self.creations.tags);
+        let _turn = match tags {
+            [tag] if is_decided => (Some(all.read().await), own.of(&(name, tag)).write().await),
+            _ => (None, all.write().await),
+        };
+        let lock = if is_decided {
             None
         } else {
             let epoch = guard.epoch()?;
