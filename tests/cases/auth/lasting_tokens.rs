@@ -276,7 +276,17 @@ fn a_restored_storage_names_the_tokens_to_review() {
         warning.contains("leaked") && !warning.contains("later"),
         "{warning}"
     );
+    let status_warns = || {
+        let status = roadstead_tests::registry::command().args(["status", "--config"]);
+        status
+            .arg(&config)
+            .output()
+            .text()
+            .contains("restored copy")
+    };
+    assert!(status_warns());
     token(&config, &["reviewed"]).ok();
+    assert!(!status_warns());
     assert_eq!(token(&config, &["list"]).ok().stderr, "");
     registry.restart();
     assert!(

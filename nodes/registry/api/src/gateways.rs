@@ -51,7 +51,7 @@ impl GatewayStatus {
         let is_explained = self.is_announced && self.down.iter().all(|it| is_listed(it));
         let problem = match (self.silent, self.healthy_nodes) {
             _ if self.is_draining || is_starting => return None,
-            (Some(_), _) => "has stopped checking a node",
+            (Some(_), _) => "has stopped checking a node: it may be down itself",
             (None, 0) => "has no node",
             (None, up) if up < self.nodes && !is_explained => "finds some of its nodes down",
             (None, _) => return None,

@@ -238,6 +238,13 @@ impl AccessTokenCache {
         Ok(known.logged.clone().unwrap_or_default())
     }
 
+    /// Whether tokens of a restored storage wait for their review. Reads the storage only to confirm that.
+    pub async fn need_review(&self) -> bool {
+        let wait = |list: &TokenList| !list.to_review(self.0.files.now()).is_empty();
+        let waited = wait(&self.known().list);
+        waited && self.admin().list().await.ok().is_none_or(|it| wait(&it))
+    }
+
     async fn load(&self) -> Result<(), StoreError> {
         let stored = self.0.files.load().await?;
         if !Arc::ptr_eq(&stored, &self.known().list.stored) {

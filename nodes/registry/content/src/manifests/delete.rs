@@ -187,7 +187,10 @@ impl Manifests {
         tags.retain(|entry| entry.target.as_ref() == Some(digest));
         let mut tags: Vec<Tag> = tags.into_iter().filter_map(|it| it.tag()).collect();
         tags.sort_unstable();
-        for batch in tags.chunks(STEP) {
+        for (batch, done) in tags.chunks(STEP).zip((0_usize..).step_by(STEP)) {
+            if tags.len() > STEP {
+                tracing::info!(repository = %name, %digest, tags = tags.len(), done, "deleting an image with many tags");
+            }
             let _locked = self.deletions.locks.of(name).write().await;
             for tag in batch {
                 // Checks again: an undeletable tag may have been pushed since the deletion was admitted.

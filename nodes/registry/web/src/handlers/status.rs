@@ -126,6 +126,9 @@ async fn stored_state(api: &Api) -> Result<(StoredReports, Vec<String>), StoreEr
     let damage = "The storage has damaged or missing content, which `roadstead verify` names";
     let mut problems = api.registry.retention.problems().await?;
     problems.extend(is_damaged.then(|| damage.to_owned()));
+    let review = "The storage is a restored copy, so revoked access tokens may work again: see `roadstead token list`";
+    let is_due = api.registry.logins.access_tokens.need_review().await;
+    problems.extend(is_due.then(|| review.to_owned()));
     Ok((reports, problems))
 }
 
