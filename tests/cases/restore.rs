@@ -1,5 +1,7 @@
 //! `roadstead restore`, `history.undo` and `history forget`.
 
+mod operator;
+
 use std::path::Path;
 
 use roadstead_tests::registry::command;

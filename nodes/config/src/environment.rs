@@ -159,6 +159,11 @@ fn text(name: &str) -> Option<String> {
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
+/// The account that started this process; under sudo, the one that called sudo.
+pub fn account_name() -> Option<String> {
+    ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(text)
+}
+
 /// The variables by which Azure gives an identity to this process.
 pub fn azure_variables() -> AzureVariables {
     AzureVariables {

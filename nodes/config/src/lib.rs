@@ -68,9 +68,9 @@ pub use config_path::{
 pub use disk_cache::DiskCacheSettings;
 pub use environment::{
     AzureVariables, GoogleVariables, ProxyVariables, RemoteVariables, SHORT_TIMES_VARIABLE,
-    SystemdVariables, TraceCollector, aws_ca_bundle, azure_variables, data_directories,
-    google_variables, proxy_variables, registry_variables, remote_variables, systemd_variables,
-    trace_collector, wants_short_times,
+    SystemdVariables, TraceCollector, account_name, aws_ca_bundle, azure_variables,
+    data_directories, google_variables, proxy_variables, registry_variables, remote_variables,
+    systemd_variables, trace_collector, wants_short_times,
 };
 pub use gateway::{
     ExpectedStatus, GatewayHealth, GatewayLimits, GatewayRetries, GatewaySettings, GatewayTimeouts,

@@ -7,7 +7,8 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
-use roadstead_server::{Caller, Right};
+use roadstead_admin::{AdminCommand, Envelope, Requester};
+use roadstead_server::{Caller, Right, host_name};
 
 thread_local! {
     static CALLER: RefCell<Option<Arc<Caller>>> = const { RefCell::new(None) };
@@ -23,6 +24,22 @@ pub(crate) fn with<T>(caller: Arc<Caller>, command: impl FnOnce() -> T) -> T {
 /// `None` for a local command.
 pub(crate) fn get() -> Option<Arc<Caller>> {
     CALLER.with_borrow(Clone::clone)
+}
+
+/// The remote user, or else the account that started this process, as `local:ann@host`.
+pub(crate) fn operator() -> Requester {
+    let account = roadstead_config::account_name();
+    let account = account.unwrap_or_else(|| format!("uid{}", rustix::process::getuid().as_raw()));
+    let local = format!("local:{account}@{}", host_name());
+    Requester {
+        user: Some(get().map_or(local, |it| it.user().to_owned())),
+        ..Requester::default()
+    }
+}
+
+/// A command in the operator's name.
+pub(crate) fn envelope(command: AdminCommand) -> Envelope {
+    Envelope::new(command, Some(operator()))
 }
 
 /// A local command has all rights: it has the keys of the storage.

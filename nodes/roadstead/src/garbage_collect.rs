@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::admin::{self, Executor};
+use crate::caller::envelope;
 use crate::output::{self, Output};
 use crate::{configuration, log, process, progress, untagged};
 
@@ -102,7 +103,7 @@ async fn cancel(config: &Config) -> Result<()> {
     let server = server.context("no registry serves the storage: there is nothing to cancel")?;
     progress::step("waiting for the registry");
     let command = AdminCommand::CancelCollection;
-    Ok(server.send(command, &mut |_reply| Ok(())).await?)
+    Ok(server.send(envelope(command), &mut |_reply| Ok(())).await?)
 }
 
 async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<Executor> {
@@ -219,7 +220,7 @@ impl Collection<'_> {
             }
             self.flush()
         };
-        let result = server.send(command, &mut on_reply).await;
+        let result = server.send(envelope(command), &mut on_reply).await;
         result.map_err(|error| match error {
             AdminError::Failed(reason) => {
                 anyhow!("the registry that serves the storage failed to collect: {reason}")

@@ -11,6 +11,7 @@ mod configuration;
 mod garbage_collect;
 mod history;
 mod htpasswd;
+mod interruption;
 mod log;
 mod mirror;
 mod output;

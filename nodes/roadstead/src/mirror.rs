@@ -113,7 +113,7 @@ pub(crate) fn run(
     let ended = process::block_on(async {
         let server = admin::server(&config).await?;
         let server = server.context("no registry serves the storage; start it first")?;
-        let command = AdminCommand::Mirror(command.into());
+        let command = crate::caller::envelope(AdminCommand::Mirror(command.into()));
         Ok(server.send(command, &mut on_reply).await?)
     });
     output.finish(form, ended)

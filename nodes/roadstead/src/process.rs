@@ -34,7 +34,7 @@ pub(crate) fn run_command<T>(
     }
     // No mails: the operator sees the output, and the CNCF registry sends none either.
     let logging = log::start(&config.log, &[], &instance)?;
-    let ended = block_on(command(&instance));
+    let ended = block_on(caller::operator().acting(command(&instance)));
     logging.finish(None);
     ended
 }

@@ -204,6 +204,7 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
             tag: image.tag,
         },
         Action::Restore { image } => Request::Restore {
+            user: crate::caller::operator().user,
             repository: image.repository,
             tag: image.tag,
             digest: image.digest,

@@ -122,18 +122,15 @@ pub(crate) fn forget(image: Image, path: Option<PathBuf>, output: &Output) -> Re
     };
     let config = &configuration::load_for_command(path)?;
     let digest = digest.resolve(config, &repository)?;
-    send(
-        &RetentionCommand::Forget(repository, digest),
-        config,
-        output,
-    )
+    let command = RetentionCommand::Forget(repository, digest);
+    send(&command, config, output)
 }
 
 fn send(command: &RetentionCommand, config: &Config, output: &Output) -> Result<ExitCode> {
     let _progress = progress::start("opening the storage");
-    process::run_command(config, async |instance| {
+    crate::interruption::pass_on(process::run_command(config, async |instance| {
         admin::check_storage(config)?;
         retention::answer::run(config, instance, command, output).await
-    })?;
+    }))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -64,7 +64,7 @@ pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Res
         bail!(refusal);
     }
     let _progress = progress::start("opening the storage");
-    process::run_command(config, async |instance| {
+    crate::interruption::pass_on(process::run_command(config, async |instance| {
         admin::check_storage(config)?;
         let command = match action {
             Action::Preview => return preview(config, output.is_json).await,
@@ -78,7 +78,7 @@ pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Res
             Action::Mark { images } => RetentionCommand::Mark(images),
         };
         answer::run(config, instance, &command, output).await
-    })?;
+    }))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -34,7 +34,8 @@ async fn ask(config: &Config) -> Result<Value> {
         }
         Ok(())
     };
-    server.send(AdminCommand::Status, &mut on_reply).await?;
+    let command = AdminCommand::Status.into();
+    server.send(command, &mut on_reply).await?;
     Ok(serde_json::from_str(&status)?)
 }
 

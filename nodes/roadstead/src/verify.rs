@@ -24,8 +24,6 @@ use roadstead_util::system_clock;
 use roadstead_verify::{
     ContentCheck, Finding, KNOWN_WITHIN, Repair, StoreVerifier, VerifyError, VerifyReport,
 };
-use tokio::signal::unix::{SignalKind, signal};
-use tokio_util::sync::CancellationToken;
 
 use crate::admin::{self, Executor};
 use crate::output::{Output, note};
@@ -83,7 +81,7 @@ async fn verify_and_repair(
     if options.repair && !may_write {
         bail!("the storage is read-only, so --repair cannot change it");
     }
-    let interrupted = interruption()?;
+    let interrupted = crate::interruption::listen()?;
     let check = async |content| {
         progress::step("checking");
         let verifier = StoreVerifier::new(
@@ -165,22 +163,6 @@ async fn open(config: &Config) -> Result<(Arc<dyn Driver>, bool)> {
     Ok((store.context(storage::NO_DRIVER)?, false))
 }
 
-/// Cancelled by SIGINT or SIGTERM, so that the position is saved.
-pub(crate) fn interruption() -> Result<CancellationToken> {
-    if crate::caller::get().is_some() {
-        return Ok(CancellationToken::new());
-    }
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
-    let interrupted = CancellationToken::new();
-    let signalled = interrupted.clone();
-    tokio::spawn(async move {
-        tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-        signalled.cancel();
-    });
-    Ok(interrupted)
-}
-
 /// `roadstead verify --repair`: the registry or cluster that serves the storage carries out the repairs; without one, this
 /// process does.
 async fn repair(config: &Config, instance: &str, repairs: Vec<Repair>) -> Result<()> {
@@ -193,7 +175,7 @@ async fn repair(config: &Config, instance: &str, repairs: Vec<Repair>) -> Result
                 }
                 Ok(())
             };
-            let command = AdminCommand::Repair(repairs);
+            let command = crate::caller::envelope(AdminCommand::Repair(repairs));
             Ok(server.send(command, &mut on_reply).await?)
         }
         Executor::ThisProcess(storage) => {

@@ -63,11 +63,12 @@ impl RequestFields<'_> {
     }
 }
 
-/// The context of a command, with the request that led to it at this or another node.
+/// The context of a command, with the request that led to it at this or another node. A local one has only a user.
 pub fn of_command(id: &str, address: &str, user: Option<&str>) -> LogContext {
+    let has_request = !id.is_empty() || user.is_none();
     let fields = [
-        ("http.request.id", Some(id)),
-        ("http.request.remoteaddr", Some(address)),
+        ("http.request.id", has_request.then_some(id)),
+        ("http.request.remoteaddr", has_request.then_some(address)),
         ("auth.user.name", user),
     ];
     let span = tracing::error_span!(target: TRACES, "request");

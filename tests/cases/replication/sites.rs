@@ -206,7 +206,10 @@ fn the_later_push_wins_a_conflict_and_the_loser_outlasts_a_collection() {
     collect.arg(eu.config()).ok();
     eu.restart();
     eu.command(&["replication", "restore", "team/app:prod"])
+        .env("USER", "ann")
         .ok();
+    let history = eu.command(&["history", "team/app:prod"]).ok().text();
+    assert!(history.contains("local:ann@"), "{history}");
     eu.wait_for_tag(APP, "prod", &image(1));
     us.wait_for_tag(APP, "prod", &image(1));
 }

@@ -10,9 +10,9 @@ use tokio::net::UnixStream;
 
 use crate::codec::{Codec, legacy};
 use crate::mailbox::send_by_mailbox;
-use crate::replies::{AdminError, OnReply, read_replies};
+use crate::replies::{AdminError, OnReply, beside, read_replies};
 use crate::retention::RetentionCommand::{Mark, Restore};
-use crate::socket::SOCKET;
+use crate::socket::{INTERRUPT, SOCKET};
 use crate::{AdminCommand, AdminReply, Envelope, Replies, StopReason};
 
 /// Images and repairs that fit into one command.
@@ -26,7 +26,7 @@ pub enum AdminClient {
     /// The mailbox in this store.
     Store(Arc<dyn Driver>),
     /// The node in which a remote command runs.
-    Node(#[debug(skip)] Box<dyn Fn(AdminCommand) -> Replies + Send + Sync>),
+    Node(#[debug(skip)] Box<dyn Fn(Envelope) -> Replies + Send + Sync>),
 }
 
 impl AdminClient {
@@ -49,15 +49,14 @@ impl AdminClient {
     }
 
     /// Waits for the end of the command. A long one is sent in parts: if the server refuses one, the others follow.
-    pub async fn send(
-        &self,
-        command: AdminCommand,
-        on_reply: OnReply<'_>,
-    ) -> Result<(), AdminError> {
+    pub async fn send(&self, mut sent: Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
         let mut result = Ok(());
-        for part in split(command) {
-            match self.exchange(&part.into(), on_reply).await {
-                failed @ Err(AdminError::Failed(_)) => result = result.and(failed),
+        for part in split(std::mem::take(&mut sent.command)) {
+            sent.command = part;
+            match self.exchange(&sent, on_reply).await {
+                failed @ Err(AdminError::Failed(_)) if !sent.interrupted.is_cancelled() => {
+                    result = result.and(failed);
+                }
                 ended => ended?,
             }
         }
@@ -66,12 +65,19 @@ impl AdminClient {
 
     async fn exchange(&self, sent: &Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
         let (mut stream, codec) = match self {
-            Self::Socket(path, codec) => (BufReader::new(UnixStream::connect(path).await?), *codec),
+            Self::Socket(path, codec) => (UnixStream::connect(path).await?, *codec),
             Self::Store(store) => return send_by_mailbox(&**store, sent, on_reply).await,
-            Self::Node(start) => return receive(start(sent.command.clone()), on_reply).await,
+            Self::Node(start) => return receive(start(sent.clone()), on_reply).await,
         };
         stream.write_all(&codec.write_command(sent)?).await?;
-        read_replies(codec, &sent.command, &mut stream, on_reply).await
+        let (reader, mut writer) = stream.split();
+        let mut reader = BufReader::new(reader);
+        let reading = read_replies(codec, &sent.command, &mut reader, on_reply);
+        let interrupting = async {
+            sent.interrupted.cancelled().await;
+            writer.write_u8(INTERRUPT).await
+        };
+        beside(reading, interrupting).await
     }
 }
 

@@ -32,11 +32,8 @@ impl Codec {
         if let Some(frame) = legacy::read_frame(self, reader, COMMAND_LIMIT).await? {
             return Ok(legacy::read_token_command(&frame).into());
         }
-        let line = reader
-            .take(COMMAND_LIMIT as u64)
-            .lines()
-            .next_line()
-            .await?;
+        let mut lines = reader.take(COMMAND_LIMIT as u64).lines();
+        let line = lines.next_line().await?;
         let line = line.ok_or(io::ErrorKind::UnexpectedEof)?;
         Ok(match self {
             Self::Json => serde_json::from_str(&line).unwrap_or_default(),

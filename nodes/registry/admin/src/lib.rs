@@ -18,13 +18,14 @@ mod scheduler;
 mod socket;
 
 use roadstead_archive::{ImageReply, ImportBatch};
-use roadstead_content::Backend;
+use roadstead_content::{Actor, Backend, OPERATOR};
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, Timestamp};
 use roadstead_mirror::{MirrorCommand, MirrorReply};
 use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_verify::Repair;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub use client::AdminClient;
@@ -75,22 +76,34 @@ impl AdminCommand {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Envelope {
     pub command: AdminCommand,
     pub requester: Option<Requester>,
+    /// Stops a restoration or a run of retention. Each transport passes the client's signal on to the server's token.
+    #[serde(skip)]
+    pub interrupted: CancellationToken,
+}
+
+impl Envelope {
+    pub fn new(command: AdminCommand, requester: Option<Requester>) -> Self {
+        Self {
+            command,
+            requester,
+            interrupted: CancellationToken::new(),
+        }
+    }
 }
 
 impl From<AdminCommand> for Envelope {
     fn from(command: AdminCommand) -> Self {
-        let requester = None;
-        Self { command, requester }
+        Self::new(command, None)
     }
 }
 
-/// The HTTP request that led to a command. The leader's log names it like a request of its own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The user and the HTTP request behind a command, for the leader's log. A local command has only a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
     pub user: Option<String>,
     /// The name of the access token.
@@ -98,6 +111,17 @@ pub struct Requester {
     pub token: Option<String>,
     pub address: String,
     pub request: String,
+}
+
+impl Requester {
+    /// History and webhooks name this requester for all changes of tags that `work` makes.
+    pub fn acting<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        let mut actor = Box::<Actor>::default();
+        actor.user.name = self.user.unwrap_or_default();
+        actor.user.token = self.token.unwrap_or_default();
+        (actor.request.id, actor.request.addr) = (self.request, self.address);
+        OPERATOR.scope(actor, Box::pin(work))
+    }
 }
 
 /// One reply in the response to a command. If the server stops, the final reply is missing.

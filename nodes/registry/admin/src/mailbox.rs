@@ -3,6 +3,7 @@
 //! ```text
 //! /roadstead/collect/command-ID      a command
 //! /roadstead/collect/said/ID/0-N     the pages of its replies
+//! /roadstead/collect/said/ID/0-stop  the client has interrupted it
 //! ```
 //! A client that can write here can also remove all content, so a command needs no further right. No removal depends on
 //! these files: a late, torn or repeated one costs a line of output.
@@ -176,6 +177,10 @@ impl CommandFile {
         })?)
     }
 
+    fn stop_file(&self) -> Result<StorePath, StoreError> {
+        Ok(self.pages(Codec::Json)?.join("0-stop")?)
+    }
+
     /// Moves the command to where a leader of an earlier release finds it, and continues with page `number`.
     async fn fall_back(&mut self, store: &dyn Driver, number: u64) -> Result<(), AdminError> {
         if let Some(last) = number.checked_sub(1) {
@@ -193,8 +198,12 @@ impl CommandFile {
         on_reply: OnReply<'_>,
     ) -> Result<(), AdminError> {
         let (mut number, mut last_page, mut woken_at) = (0, Instant::now(), Instant::now());
-        let mut obstacle = None;
+        let (mut obstacle, mut is_stopped) = (None, false);
         'pages: loop {
+            if !is_stopped && self.envelope.interrupted.is_cancelled() {
+                let path = self.stop_file()?;
+                is_stopped = store.put_one(&path, Bytes::new()).await.is_ok();
+            }
             for &codec in self.codecs() {
                 // Its last line may end beyond the limit.
                 let path = self.page(codec, number)?;

@@ -73,3 +73,9 @@ pub(crate) async fn read_replies(
     }
     Err(AdminError::Disconnected)
 }
+
+/// Waits for `main`, and runs `side` meanwhile.
+pub(crate) async fn beside<T>(main: impl Future<Output = T>, side: impl Future) -> T {
+    let mut main = std::pin::pin!(main);
+    tokio::select! { ended = &mut main => ended, _ = side => main.await }
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use roadstead_util::{Reserve, is_disk_full};
-use tokio::io::{AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -17,6 +17,9 @@ use crate::codec::{Codec, legacy};
 use crate::{AdminCommand, AdminReply, Handler};
 
 pub(crate) const SOCKET: &str = "admin.sock";
+
+/// The client sends this byte (Ctrl-C) to interrupt its command. A closed connection interrupts nothing.
+pub(crate) const INTERRUPT: u8 = 3;
 
 /// Concurrent clients, with those that have left a waiting collection. Further connections are closed.
 const CLIENTS: usize = 256;
@@ -122,9 +125,14 @@ async fn answer(
         return stream.write_all(&refusal).await;
     }
     let mut replies = handler.start(envelope.clone(), None);
-    while let Some(reply) = replies.recv().await {
-        let bytes = codec.write_reply(&envelope.command, &reply)?;
-        timeout(TIMEOUT, stream.write_all(&bytes)).await??;
+    loop {
+        tokio::select! {
+            Ok(INTERRUPT) = stream.read_u8() => envelope.interrupted.cancel(),
+            reply = replies.recv() => {
+                let Some(reply) = reply else { return Ok(()) };
+                let bytes = codec.write_reply(&envelope.command, &reply)?;
+                timeout(TIMEOUT, stream.write_all(&bytes)).await??;
+            }
+        }
     }
-    Ok(())
 }

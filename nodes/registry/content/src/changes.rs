@@ -76,12 +76,17 @@ pub struct Origin {
     pub pushed: Option<Timestamp>,
 }
 
+tokio::task_local! {
+    /// The operator whose command this task carries out.
+    pub static OPERATOR: Box<Actor>;
+}
+
 impl Origin {
-    /// A change that the registry makes itself, without a user.
+    /// A change that the registry makes itself: for the [`OPERATOR`], or without a user.
     pub fn of(cause: Cause) -> Self {
         Self {
             cause,
-            actor: Box::default(),
+            actor: OPERATOR.try_get().unwrap_or_default(),
             client: None,
             is_quiet: false,
             has_own_audit: false,

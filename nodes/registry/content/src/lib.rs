@@ -46,7 +46,7 @@ pub use blobs::{Blobs, FoundBlob};
 pub use blocklist::Blocklist;
 pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
 pub use changes::{
-    Cause, ChangeListener, ChangeListeners, ContentChange, LinkChange, Origin, TagUpdate,
+    Cause, ChangeListener, ChangeListeners, ContentChange, LinkChange, OPERATOR, Origin, TagUpdate,
 };
 pub use collection_tracker::{CollectionTracker, CollectionView};
 pub use content::Content;
@@ -75,6 +75,7 @@ pub use receive::{ChunkObserver, hash, stage_up_to};
 pub use reference_uploads::unfinished_bytes;
 pub use referrers::{Referrers, ReferrersQuery, RepositorySubjects};
 pub use roadstead_repository::{ManifestKey, UnsavedPulls};
+pub use roadstead_webhooks::Actor;
 pub use tags::moves::TagMoves;
 pub use tags::writer::{TagEdit, TagEditor};
 pub use tags::{Page, Tags};

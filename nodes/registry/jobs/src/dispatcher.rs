@@ -53,7 +53,8 @@ impl Handler for Dispatcher {
         });
         let (this, (output, replies)) = (self.clone(), mpsc::unbounded_channel());
         let running = async move {
-            match Box::pin(this.execute(envelope, posted, &output)).await {
+            let user = envelope.requester.clone().unwrap_or_default();
+            match user.acting(this.execute(envelope, posted, &output)).await {
                 Err(StopReason::Stopping) => {}
                 // The next leader answers.
                 Err(StopReason::NotLeading) if posted.is_some() => {}
@@ -73,13 +74,13 @@ impl Handler for Dispatcher {
 impl Dispatcher {
     async fn execute(
         &self,
-        Envelope { command, requester }: Envelope,
+        sent: Envelope,
         posted: Option<PostedCommand>,
         output: &Output,
     ) -> Result<(), StopReason> {
         let (metadata, collector) = (&self.backend().metadata, &self.collector);
         let reply = |reply| drop(output.send(reply));
-        match command {
+        match sent.command {
             AdminCommand::Unknown => return Err(StopReason::Other(UNKNOWN.to_owned())),
             AdminCommand::Collect(options) => {
                 let timing = CollectTiming::default();
@@ -100,7 +101,8 @@ impl Dispatcher {
             AdminCommand::Retention(command) => {
                 reply(AdminReply::RetentionSettings(self.retention.fingerprint()));
                 let print = |it| reply(AdminReply::Retention(it));
-                let retention = self.retention.for_requester(requester);
+                let mut retention = self.retention.clone();
+                retention.interrupted = sent.interrupted;
                 Box::pin(retention.carry_out(&command, &print)).await?;
             }
             AdminCommand::Repair(repairs) => {
@@ -150,6 +152,7 @@ impl Dispatcher {
                 }
             }
             let (output, mut replies) = mpsc::unbounded_channel();
+            let user = envelope.requester.clone().unwrap_or_default();
             let running = async move { self.execute(envelope, None, &output).await };
             let reading = async {
                 while let Some(reply) = replies.recv().await {
@@ -157,7 +160,7 @@ impl Dispatcher {
                 }
                 Ok(())
             };
-            let (ended, read) = tokio::join!(Box::pin(running), reading);
+            let (ended, read) = tokio::join!(user.acting(running), reading);
             ended?;
             read
         });

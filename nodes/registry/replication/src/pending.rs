@@ -35,6 +35,8 @@ pub enum Request {
         repository: Name,
         tag: Tag,
         digest: Option<Digest>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        user: Option<String>,
     },
     /// Copies these tags and digests again, although they were removed or deleted at this site.
     Fetch {

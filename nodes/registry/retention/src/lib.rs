@@ -28,11 +28,12 @@ use std::sync::Arc;
 
 use roadstead_admin::RetentionFingerprint;
 use roadstead_config::{Config, RetentionSettings};
-use roadstead_content::Content;
+use roadstead_content::{Content, RegistryError};
 use roadstead_repository::ManifestKey;
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
 
 pub use count::{Removals, TagCount};
 pub use fingerprint::retention_fingerprint;
@@ -47,6 +48,9 @@ pub use undo_lists::UndoListJob;
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;
 
+const INTERRUPTED: RegistryError =
+    RegistryError::Unsupported("interrupted: only the listed tags have changed");
+
 /// Carries out retention. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Retention({planner:?})")]
@@ -59,8 +63,8 @@ pub struct Retention {
     marked: Arc<Mutex<HashSet<ManifestKey>>>,
     /// `None` without rules: tags can be restored all the same.
     pub planner: Option<RetentionPlanner>,
-    /// The actor in history and webhooks.
-    requester: Option<roadstead_admin::Requester>,
+    /// Stops a command between tags: the changes that have begun are completed, and reported.
+    pub interrupted: CancellationToken,
 }
 
 impl Retention {
@@ -72,7 +76,7 @@ impl Retention {
             metrics,
             running: Arc::default(),
             marked: Arc::default(),
-            requester: None,
+            interrupted: CancellationToken::new(),
         }
     }
 
@@ -83,24 +87,10 @@ impl Retention {
         }
     }
 
-    /// A handle that acts in the name of an HTTP request's user.
-    #[must_use]
-    pub fn for_requester(&self, requester: Option<roadstead_admin::Requester>) -> Self {
-        Self {
-            requester,
-            ..self.clone()
-        }
-    }
-
-    fn origin(&self, cause: roadstead_content::Cause) -> roadstead_content::Origin {
-        let mut origin = roadstead_content::Origin::of(cause);
-        if let Some(it) = self.requester.clone() {
-            let actor = &mut origin.actor;
-            actor.user.name = it.user.unwrap_or_default();
-            actor.user.token = it.token.unwrap_or_default();
-            (actor.request.id, actor.request.addr) = (it.request, it.address);
-        }
-        origin
+    /// An interruption drops `work`, which therefore must change no tag.
+    async fn unless_interrupted<F: Future>(&self, work: F) -> Result<F::Output, RegistryError> {
+        let ended = self.interrupted.run_until_cancelled(Box::pin(work)).await;
+        ended.ok_or(INTERRUPTED)
     }
 
     fn store(&self) -> &dyn Driver {

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_admin::{RetentionReply, TagSelection};
 use roadstead_content::{
-    Cause, LinkChange, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
+    Cause, LinkChange, Origin, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
@@ -18,7 +18,7 @@ use roadstead_tag_rules::Decision;
 use crate::leftovers::UntaggedDecision;
 use crate::planner::{RepositoryDecisions, TagToRemove};
 use crate::run::RetentionOutput;
-use crate::{AT_ONCE, Retention};
+use crate::{AT_ONCE, INTERRUPTED, Retention};
 
 /// Tags that are listed, announced, and then removed, together.
 const BATCH: usize = 1000;
@@ -54,6 +54,9 @@ impl Retention {
                 }
                 count => count?,
             };
+            if self.interrupted.is_cancelled() {
+                return Err(INTERRUPTED);
+            }
         }
         Ok(removed)
     }
@@ -65,7 +68,7 @@ impl Retention {
         entries: &[RemovedTag],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let (tags, origin) = (&self.content.tags, self.origin(Cause::Retention));
+        let (tags, origin) = (&self.content.tags, Origin::of(Cause::Retention));
         let mut update = TagUpdate::new(name, &origin);
         update.undo = entries;
         update.announced = tags.any_tags();
@@ -86,7 +89,10 @@ impl Retention {
         to_remove: &[TagToRemove<'_>],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let marked = self.marked.lock().await;
+        // A failure would leave the removal announced to other nodes.
+        let Ok(marked) = self.unless_interrupted(self.marked.lock()).await else {
+            return Ok(());
+        };
         let to_remove = self.unmarked(name, to_remove, &marked).await?;
         let unmoved = try_join_all(to_remove.iter().map(|it| self.unmoved(name, *it))).await?;
         let removed = editor.remove(unmoved.into_iter().flatten().collect()).await;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, stream};
 use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
-use roadstead_content::{Cause, FormerManifests, ImageRestorer, RegistryError};
+use roadstead_content::{Cause, FormerManifests, ImageRestorer, Origin, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_repository::{ListKind, RemovedTag, store_time};
@@ -16,7 +16,7 @@ use roadstead_storage_driver::{StorePath, layout};
 
 use crate::restored::{Restoration, TAGS_IN_RECORD};
 use crate::run::RetentionOutput;
-use crate::{AT_ONCE, Retention};
+use crate::{AT_ONCE, INTERRUPTED, Retention};
 use losses::Loss;
 
 impl Retention {
@@ -26,19 +26,23 @@ impl Retention {
         command: &RetentionCommand,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        match command {
+        let ended = match command {
             RetentionCommand::Run(settings) => Box::pin(self.run_on_request(settings, print)).await,
             RetentionCommand::List => self.list_restorable(print).await,
             RetentionCommand::Restore(selected) => self.restore(selected, print).await,
             RetentionCommand::Mark(images) => self.mark(images, print).await,
             RetentionCommand::Undo(name, selection, dry_run) => {
-                let origin = self.origin(Cause::Restore);
+                let origin = Origin::of(Cause::Restore);
                 Box::pin(self.undo((name, selection), origin, *dry_run, print)).await
             }
             RetentionCommand::Forget(name, digest) => {
                 Box::pin(self.forget(name, digest, print)).await
             }
+        };
+        if ended.is_err() && self.interrupted.is_cancelled() {
+            tracing::info!("a command was interrupted, and changes no further tags");
         }
+        ended
     }
 
     /// The tags that can be restored, each as it was removed last.
@@ -50,9 +54,7 @@ impl Retention {
         let mut last: BTreeMap<(Name, Tag), RemovedTag> = BTreeMap::new();
         for tag in lists.into_iter().flat_map(|list| list.tags) {
             let key = (tag.repository.clone(), tag.tag.clone());
-            let is_last = last
-                .get(&key)
-                .is_none_or(|other| other.removed < tag.removed);
+            let is_last = last.get(&key).is_none_or(|it| it.removed < tag.removed);
             if now < tag.until && is_last {
                 last.insert(key, tag);
             }
@@ -90,20 +92,17 @@ impl Retention {
         selected: &[TagSelection],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let mut removed = self.restorable().await?;
+        let mut removed = self.unless_interrupted(self.restorable()).await??;
         let mut deleted = BTreeMap::<Name, FormerManifests>::new();
         for it in removed.iter().filter(|it| it.is_deletion()) {
-            deleted
-                .entry(it.repository.clone())
-                .or_default()
-                .all
-                .insert(it.digest.clone());
+            let former = deleted.entry(it.repository.clone()).or_default();
+            former.all.insert(it.digest.clone());
         }
         removed.retain(|tag| selected.iter().any(|it| it.has(&tag.repository, &tag.tag)));
         let mut count = 0;
         for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
             let (manifests, name) = (&self.content.manifests, &repository[0].repository);
-            let mut restorer = ImageRestorer::new(manifests, name, self.origin(Cause::Restore));
+            let mut restorer = ImageRestorer::new(manifests, name, Origin::of(Cause::Restore));
             (restorer.origin.has_own_audit, restorer.former) = (true, deleted.get(name));
             let images: Vec<Loss> = repository.iter().map(Loss::listed).collect();
             let print = &|reply| print(self.report_tag(reply));
@@ -116,12 +115,8 @@ impl Retention {
             ));
         }
         print(RetentionReply::RestoreEnded(count, failed));
-        if failed > 0 {
-            return Err(RegistryError::Unsupported(
-                "some tags could not be restored",
-            ));
-        }
-        Ok(())
+        let failure = RegistryError::Unsupported("some tags could not be restored");
+        (failed == 0).then_some(()).ok_or(failure)
     }
 
     /// `retention restore` has its own audit line, metric and replies.
@@ -161,19 +156,23 @@ impl Retention {
             let each = images.iter().map(|it| self.restore_image(restorer, it));
             let each: Vec<_> = each.collect();
             let mut ended = stream::iter(each)
-                .buffered(AT_ONCE)
-                .zip(stream::iter(places));
-            while let Some(((image, written), place)) = ended.next().await {
+                .take_until(Box::pin(self.interrupted.cancelled()))
+                .buffered(AT_ONCE);
+            let mut places = places.into_iter();
+            while let Some((image, written)) = ended.next().await {
                 // Without this time, the tag has no rank either.
-                if let Some((at, written)) = place.zip(written) {
+                if let Some((at, written)) = places.next().flatten().zip(written) {
                     record.set_written(at, written);
                 }
                 count += usize::from(image.error.is_none());
                 print(RetentionReply::Image(image));
             }
+            let is_whole = places.len() == 0;
+            record.remove_last(places.flatten().count());
             if !restorer.dry_run {
                 file.save(store, &record).await?;
             }
+            is_whole.then_some(()).ok_or(INTERRUPTED)?;
         }
         Ok(count)
     }
@@ -193,12 +192,9 @@ impl Retention {
         // A new tag needs no second check of its image.
         restorer.overwrites &= replaced != Some(None);
         let result = Box::pin(restorer.restore(&image.digest, tag)).await;
-        let written = match tag.filter(|_| result.is_ok() && !restorer.dry_run) {
-            Some(tag) => self
-                .store()
-                .modified(&layout::tag_current(name, tag))
-                .await
-                .ok(),
+        let restored = tag.filter(|_| result.is_ok() && !restorer.dry_run);
+        let written = match restored.map(|tag| layout::tag_current(name, tag)) {
+            Some(link) => self.store().modified(&link).await.ok(),
             None => None,
         };
         let restored = RestoredImage {

@@ -67,6 +67,10 @@ impl Restoration {
         self.tags.len() - 1
     }
 
+    pub(crate) fn remove_last(&mut self, count: usize) {
+        self.tags.truncate(self.tags.len() - count);
+    }
+
     /// Names sort by their time.
     pub(crate) fn new_file(&self, repository: &Name) -> Result<JsonRecord<Self>, StoreError> {
         let name = format!("{:016}-{}", self.began.0, uuid::Uuid::new_v4().simple());

@@ -122,7 +122,7 @@ impl Retention {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Err(RegistryError::Unsupported(NO_RULES));
         };
-        let _only_run = self.running.lock().await;
+        let _only_run = self.unless_interrupted(self.running.lock()).await?;
         let mut planner = planner.clone();
         match self.save_evidence().await {
             Err(error) if is_full(&error) => planner.knows_pulls = false,
@@ -158,14 +158,14 @@ impl Retention {
         let (mut walk, mut result) = (planner.walk().await?, RunResult::default());
         walk.reads_ahead = mode == RunMode::DryRun;
         let mut unreliable: UnreliableRecord = walk.unreliable.clone();
-        while let Some(mut decided) = walk.next().await? {
+        while let Some(mut decided) = self.unless_interrupted(walk.next()).await?? {
             result.counted.add(&decided);
             let name = &decided.name;
             if decided.failure.is_none() {
                 unreliable.set(name, &decided.unreliable, mode == RunMode::Requested);
                 decided.failure = self.clean(&decided, mode, &mut result, print).await.err();
             }
-            if let Some(error) = decided.failure {
+            if let Some(error) = decided.failure.filter(|_| !self.interrupted.is_cancelled()) {
                 tracing::warn!(repository = %name, %error, "retention: skipped a repository");
                 print(RetentionReply::Warning(format!("{name} skipped: {error}")));
                 result.failure.get_or_insert(error);

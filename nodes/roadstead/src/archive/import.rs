@@ -23,7 +23,7 @@ use super::output::{Action, Printer};
 use crate::admin::{self, Executor};
 use crate::output::Output;
 use crate::token::store::check_user;
-use crate::{log, process, verify};
+use crate::{log, process};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
@@ -114,7 +114,7 @@ pub(super) fn with_registry(
     check_writable(config)?;
     process::run_command(config, async |instance| {
         let executor = Box::pin(admin::executor(config, instance)).await?;
-        let interrupted = verify::interruption()?;
+        let interrupted = crate::interruption::listen()?;
         let mut importing = async |receiver| {
             let ended = interrupted
                 .run_until_cancelled(Box::pin(importing(Some(receiver))))
@@ -204,9 +204,8 @@ impl Receiver for Registry {
                     }
                     Ok(())
                 };
-                let sent = server
-                    .send(AdminCommand::Import(batch), &mut on_reply)
-                    .await;
+                let command = crate::caller::envelope(AdminCommand::Import(batch));
+                let sent = server.send(command, &mut on_reply).await;
                 sent.map_err(|error| match error {
                     AdminError::NoResponse => format!(
                         "{error}; check that it runs this release and accepts pushes, and repeat the command"

@@ -19,11 +19,15 @@ use roadstead_retention::{Retention, retention_fingerprint};
 use roadstead_server::storage::content_to_read;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
 use crate::admin::{self, Executor};
 use crate::log::warn;
 use crate::output::{self, Output};
-use crate::progress;
+use crate::{caller, interruption, progress};
+
+/// The wait after an interruption. A leader takes a command within 5 s; one of an earlier release does not stop.
+const STOPS_WITHIN: std::time::Duration = std::time::Duration::from_secs(15);
 
 const WORKING: &str = "the registry works on the tags";
 
@@ -56,8 +60,12 @@ pub(crate) async fn run(
         add(&mut document.lock(), reply);
         Ok(())
     };
+    let interrupted = &interruption::listen()?;
+    // A remote command is dropped when its client leaves.
+    let _on_drop = interrupted.drop_guard_ref();
     let carry_out = async |content: Arc<Content>| {
-        let retention = Retention::new(&content, RetentionMetrics::default());
+        let mut retention = Retention::new(&content, RetentionMetrics::default());
+        retention.interrupted = interrupted.clone();
         let ended = Box::pin(retention.carry_out(command, &|it| drop(print(it)))).await;
         content.backend.quiesce().await;
         anyhow::Ok(ended?)
@@ -66,9 +74,10 @@ pub(crate) async fn run(
         if dry_run {
             return carry_out(content_to_read(config).await?).await;
         }
-        let executor = admin::executor(config, instance).await;
+        let executor = interrupted.run_until_cancelled(admin::executor(config, instance));
+        let executor = executor.await.context("interrupted: nothing has changed")?;
         let mut storage = match executor.context("could not use the storage")? {
-            Executor::Server(server) => return send(server, config, command, &print).await,
+            Executor::Server(it) => return send(it, config, command, interrupted, &print).await,
             Executor::ThisProcess(storage) => storage,
         };
         if config.storage.read_only {
@@ -79,7 +88,13 @@ pub(crate) async fn run(
         let carrying_out = async { carry_out(storage.content(config).await?).await };
         storage.while_claimed(Box::pin(carrying_out)).await
     };
-    let ended = Box::pin(ended).await;
+    let unconfirmed = async {
+        interrupted.cancelled().await;
+        output::note("stopping after the tags that are in progress");
+        tokio::time::sleep(STOPS_WITHIN).await;
+        bail!("interrupted, but the stop is not confirmed; `roadstead history` lists the changes")
+    };
+    let ended = tokio::select! { it = Box::pin(ended) => it, it = unconfirmed => it };
     output.finish(&document.into_inner(), ended)
 }
 
@@ -118,6 +133,7 @@ async fn send(
     server: AdminClient,
     config: &Config,
     command: &RetentionCommand,
+    interrupted: &CancellationToken,
     print: Print<'_>,
 ) -> Result<()> {
     progress::step(WORKING);
@@ -138,7 +154,8 @@ async fn send(
         AdminReply::Warning(text) => print(Reply::Warning(text)),
         _ => Ok(()),
     };
-    let sent = AdminCommand::Retention(command.clone());
+    let mut sent = caller::envelope(AdminCommand::Retention(command.clone()));
+    sent.interrupted = interrupted.clone();
     let result = server.send(sent, &mut on_reply).await;
     match (&result, settings) {
         (Ok(()) | Err(AdminError::Failed(_)), Some(settings)) => {

@@ -183,7 +183,7 @@ impl SocketLog {
             last = Some(reply);
             Ok(())
         };
-        match timeout(TIMEOUT, self.0.send(command, &mut on_reply)).await {
+        match timeout(TIMEOUT, self.0.send(command.into(), &mut on_reply)).await {
             Ok(Ok(())) => Ok(last),
             Ok(Err(error)) => Err(unanswered(&error.to_string())),
             Err(elapsed) => Err(unanswered(&elapsed.to_string())),

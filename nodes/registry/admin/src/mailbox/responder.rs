@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::schedule::CheckSchedule;
-use super::{CommandFile, HEARTBEAT, PAGE_LIMIT, PAGE_PREFIX, PREFIX, is_posted};
+use super::{CommandFile, HEARTBEAT, PAGE_LIMIT, PAGE_PREFIX, POLL_INTERVAL, PREFIX, is_posted};
 use crate::codec::Codec;
 use crate::codec::legacy::files::IMPORT;
-use crate::replies::AdminError;
+use crate::replies::{AdminError, beside};
 use crate::scheduler::StopReason;
 use crate::{AdminCommand, AdminReply, Handler, PostedCommand, Replies};
 
@@ -140,11 +140,23 @@ async fn take(
     if !file.command().is_resumed() && !store.remove_if(&file.path, content).await? {
         return Ok(());
     }
+    let (stop, interrupted) = (file.stop_file()?, file.envelope.interrupted.clone());
+    if pages.iter().any(|it| it.name == stop.name()) {
+        interrupted.cancel();
+    }
     let replies = handler.start(file.envelope.clone(), Some(PostedCommand { id, at }));
     // Outlives the drain, so that a command that has just ended is not repeated.
     let writing = tokio::spawn(async move {
         let first = last.map_or(0, |last| u64::from(last) + 1);
-        if let Err(error) = respond(&*store, &file, replies, first).await {
+        let watching = async {
+            while let AdminCommand::Retention(_) = file.command() {
+                sleep(POLL_INTERVAL).await;
+                if store.stat(&stop).await.is_ok() {
+                    return interrupted.cancel();
+                }
+            }
+        };
+        if let Err(error) = beside(respond(&*store, &file, replies, first), watching).await {
             tracing::warn!(%error, "could not write the replies to a command to the storage");
         }
         if let Err(error) = remove_old_replies(&*store, now).await {

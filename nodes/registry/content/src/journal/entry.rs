@@ -88,7 +88,7 @@ impl JournalEntry {
         }
     }
 
-    /// The user who made the change. `None` for anonymous clients, commands and jobs.
+    /// The user who made the change. `None` for anonymous clients and jobs.
     pub fn actor(&self) -> Option<String> {
         let actor = match (&self.user, &self.token) {
             (Some(user), Some(token)) => format!("{user} (token {token})"),

@@ -165,7 +165,7 @@ async fn send_through(
         lines.extend(text(&reply));
         Ok(())
     };
-    let sent = tokio::time::timeout(2 * SOON, client.send(command, &mut on_reply)).await;
+    let sent = tokio::time::timeout(2 * SOON, client.send(command.into(), &mut on_reply)).await;
     sent.expect("the response ends").map(|()| lines)
 }
 
@@ -275,7 +275,7 @@ async fn commands_for_mirrors_come_through_the_store() {
             Ok(())
         };
         let command = AdminCommand::Mirror(command);
-        client.send(command, &mut on_reply).await.unwrap();
+        client.send(command.into(), &mut on_reply).await.unwrap();
         assert!(
             matches!(replies[..], [AdminReply::Mirror(_)]),
             "{replies:?}"

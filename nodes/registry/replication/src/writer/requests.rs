@@ -34,10 +34,10 @@ impl ReplicationWriter {
                 repository,
                 tag,
                 digest,
+                user,
             } => {
-                let restored = self
-                    .restore(repository, tag, digest.as_ref(), &mut previous)
-                    .await;
+                let (image, user) = ((repository, tag, digest.as_ref()), user.clone());
+                let restored = self.restore(image, user, &mut previous).await;
                 restored.unwrap_or_else(|error| Err(error.to_string()))
             }
         };
@@ -122,9 +122,8 @@ impl ReplicationWriter {
     /// An ordinary push of the loser, which peers follow. The present image becomes restorable in turn.
     async fn restore(
         &self,
-        name: &Name,
-        tag: &Tag,
-        digest: Option<&Digest>,
+        (name, tag, digest): (&Name, &Tag, Option<&Digest>),
+        user: Option<String>,
         previous: &mut Option<String>,
     ) -> Result<Answer, RegistryError> {
         let (image, mut step) = ((name.clone(), Key::Tag(tag.clone())), self.step().await);
@@ -161,6 +160,7 @@ impl ReplicationWriter {
         let mut restorer =
             ImageRestorer::new(manifests, name, Origin::of(Cause::Restore).quiet_if(true));
         (restorer.overwrites, restorer.origin.pushed) = (true, kept.get(&loser).copied());
+        restorer.origin.actor.user.name = user.unwrap_or_default();
         *previous = present.digest().map(Digest::to_string);
         Box::pin(restorer.restore(&loser, Some(tag))).await?;
         for inbox in &self.inboxes {

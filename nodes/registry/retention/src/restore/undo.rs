@@ -43,7 +43,8 @@ impl Retention {
             selection,
             Selection::Tag(..) | Selection::Since(_) | Selection::SinceTime(_)
         );
-        let mut images = self.select(&restorer, selection, &history, &losses).await?;
+        let selecting = self.select(&restorer, selection, &history, &losses);
+        let mut images = self.unless_interrupted(selecting).await??;
         let first = images.first().ok_or(NO_MATCH)?.clone();
         self.date(&history, &mut images).await?;
         let mut count = self.restore_images(&restorer, &images, print).await?;
@@ -52,7 +53,10 @@ impl Retention {
             let attached = self.attachments(&first, &losses).await?;
             let mut attached = self.still_lost(&restorer, attached).await?;
             self.date(&history, &mut attached).await?;
-            count += self.restore_images(&restorer, &attached, print).await?;
+            // No interruption leaves an image without its signatures: a repeated command would undo this one.
+            let mut whole = self.clone();
+            whole.interrupted = tokio_util::sync::CancellationToken::new();
+            count += whole.restore_images(&restorer, &attached, print).await?;
             images.extend(attached);
         }
         let failure = RegistryError::Unsupported("some images could not be restored");

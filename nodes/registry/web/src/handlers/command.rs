@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::response::IntoResponse as _;
 use futures::stream;
 use http::{Method, Response, header};
-use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply, Envelope};
+use roadstead_admin::{AdminClient, AdminError, AdminReply, Envelope};
 use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
 use roadstead_api::{Api, ApiRequest, authorize, enter_admission, read_form};
@@ -224,19 +224,19 @@ impl Caller {
         view.await.document()
     }
 
-    /// Carries typed commands to the leading node, in the caller's name. They outlive the caller's connection.
+    /// Carries typed commands to the leading node, in the caller's name. They outlive the caller's connection, unless interrupted.
     pub fn leader(&self) -> AdminClient {
         let api = Arc::clone(&self.visit.api);
         let requester = retention::requester(&self.visit.request);
-        AdminClient::Node(Box::new(move |command: AdminCommand| {
-            let (commands, requester) = (api.options.commands.clone(), Some(requester.clone()));
+        AdminClient::Node(Box::new(move |mut envelope: Envelope| {
+            let commands = api.options.commands.clone();
+            envelope.requester = Some(requester.clone());
             let (output, replies) = mpsc::unbounded_channel();
             let sending = async move {
                 let mut on_reply = |reply| {
                     let _or_gone = output.send(reply);
                     Ok(())
                 };
-                let envelope = Envelope { command, requester };
                 let ended = commands.send(envelope, &mut on_reply).await;
                 if !matches!(ended, Err(AdminError::Disconnected)) {
                     let _or_gone = output.send(AdminReply::End(ended.map_err(|it| it.to_string())));

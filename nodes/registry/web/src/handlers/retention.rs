@@ -88,8 +88,8 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         visit.check_pull(&tag.repository)?;
         // Like a push, this needs no leader.
         let command = RetentionCommand::Restore(vec![tag]);
-        let retention = retention.for_requester(Some(requester(&visit.request)));
-        Box::pin(retention.carry_out(&command, &drop)).await?;
+        let restoring = retention.carry_out(&command, &drop);
+        requester(&visit.request).acting(restoring).await?;
         forget_counts(web);
         let image = format!("/{}", form.field("restore"));
         return Ok(redirect(&visit.frame, &image));
@@ -132,10 +132,8 @@ pub(super) fn requester(request: &ApiRequest) -> Requester {
 
 async fn run(visit: &Visit, web: &Web) -> PageResult {
     let commands = visit.api.options.commands.clone();
-    let envelope = Envelope {
-        command: AdminCommand::Retention(RetentionCommand::Run(commands.retention.fingerprint())),
-        requester: Some(requester(&visit.request)),
-    };
+    let run = AdminCommand::Retention(RetentionCommand::Run(commands.retention.fingerprint()));
+    let envelope = Envelope::new(run, Some(requester(&visit.request)));
     let running = async move {
         let (mut last, mut untagged) = (String::new(), 0);
         let mut on_reply = |reply| {

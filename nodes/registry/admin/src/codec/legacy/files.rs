@@ -71,6 +71,5 @@ pub(crate) fn read(path: &StorePath, content: &[u8]) -> Option<(Uuid, Envelope)>
         None if file.repairs.is_empty() => collect(file.dry_run, file.untagged),
         None => AdminCommand::Repair(file.repairs),
     };
-    let requester = file.requester;
-    Some((file.id, Envelope { command, requester }))
+    Some((file.id, Envelope::new(command, file.requester)))
 }
