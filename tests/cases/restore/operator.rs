@@ -25,10 +25,9 @@ const IN_DIRECTORY: usize = 10_000;
 const IN_BUCKET: usize = 100;
 
 fn start(registry: &Registry, words: &str) -> Process {
-    let (mut command, log) = (
-        Command::new(program()),
-        registry.config().with_extension("out"),
-    );
+    let (mut command, log) = (Command::new("env"), registry.config().with_extension("out"));
+    // A shell's background jobs ignore SIGINT, and so would their children.
+    command.arg("--default-signal=INT").arg(program());
     command.current_dir(log.parent().expect("a directory"));
     command.args(words.split(' ')).env("DOCKER_CONFIG", ".");
     if !words.contains("--server") {
