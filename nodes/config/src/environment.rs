@@ -159,7 +159,7 @@ fn text(name: &str) -> Option<String> {
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// The account that started this process; under sudo, the one that called sudo.
+/// The operator's account name. Under sudo, it is the name of sudo's caller.
 pub fn account_name() -> Option<String> {
     ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(text)
 }

@@ -53,7 +53,7 @@ impl Retention {
             let attached = self.attachments(&first, &losses).await?;
             let mut attached = self.still_lost(&restorer, attached).await?;
             self.date(&history, &mut attached).await?;
-            // No interruption leaves an image without its signatures: a repeated command would undo this one.
+            // The signatures follow despite an interruption: repeating the restoration of a tag would undo it.
             let mut whole = self.clone();
             whole.interrupted = tokio_util::sync::CancellationToken::new();
             count += whole.restore_images(&restorer, &attached, print).await?;
