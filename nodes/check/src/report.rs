@@ -86,8 +86,13 @@ impl fmt::Display for Report {
         let lengths = self.findings.iter().map(|it| it.name.chars().count());
         let width = lengths.max().unwrap_or(0).min(WIDEST_NAME);
         for it in &self.findings {
-            let (outcome, name) = (word(it.outcome), &it.name);
-            writeln!(f, "{outcome:7}  {name:width$}  {}", it.detail)?;
+            writeln!(
+                f,
+                "{:7}  {:width$}  {}",
+                word(it.outcome),
+                it.name,
+                it.detail
+            )?;
             if let Some(remedy) = &it.remedy {
                 writeln!(f, "{:7}  {:width$}  remedy: {remedy}", "", "")?;
             }

@@ -39,14 +39,18 @@ impl FromStr for ImageName {
 
     /// With a tag and a digest, the digest counts, as for docker.
     fn from_str(text: &str) -> Result<Self, ImageNameError> {
-        let (before, digest) = text.split_once('@').unzip();
-        let digest = digest.map(str::parse).transpose()?.map(Reference::Digest);
-        let text = before.unwrap_or(text);
-        let tagged = text.rsplit_once(':').filter(|it| !it.1.contains('/'));
-        let (repository, tag) = tagged.unzip();
-        let tag = tag.map(str::parse).transpose()?.map(Reference::Tag);
+        let (text, digest) = match text.split_once('@') {
+            Some((text, digest)) => (text, Some(Reference::Digest(digest.parse()?))),
+            None => (text, None),
+        };
+        let tagged = text.rsplit_once(':');
+        let tagged = tagged.filter(|(_, tag)| !tag.contains('/'));
+        let (repository, tag) = match tagged {
+            Some((repository, tag)) => (repository, Some(Reference::Tag(tag.parse()?))),
+            None => (text, None),
+        };
         Ok(Self {
-            repository: repository.unwrap_or(text).parse()?,
+            repository: repository.parse()?,
             reference: digest.or(tag),
         })
     }

@@ -145,9 +145,14 @@ pub struct DamagedEntry {
 
 impl fmt::Display for DamagedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, refusal) = (&self.path, &self.refusal);
+        let Self {
+            path,
+            refusal,
+            repair,
+            ..
+        } = self;
         write!(f, "{path}: {refusal}")?;
-        if self.repair.is_none() {
+        if repair.is_none() {
             write!(f, "; {}. {}", refusal.consequence(), refusal.remedy())?;
         }
         Ok(())

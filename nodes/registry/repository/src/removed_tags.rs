@@ -105,8 +105,15 @@ impl RemovedTag {
             [] => "-".to_owned(),
             digests => digests.join(","),
         };
-        let (repository, tag, digest) = (&self.repository, &self.tag, &self.digest);
-        let (pushed, removed, until) = (self.pushed.0, self.removed.0, self.until.0);
+        let Self {
+            repository,
+            tag,
+            digest,
+            pushed: Timestamp(pushed),
+            removed: Timestamp(removed),
+            until: Timestamp(until),
+            ..
+        } = self;
         format!("{repository} {tag} {digest} {pushed} {removed} {until} {released}\n")
     }
 
@@ -207,8 +214,11 @@ impl ListKind {
     pub async fn record(self, store: &dyn Driver, tags: &[RemovedTag]) -> Result<(), StoreError> {
         let (mut tags, mut puts) = (tags.iter().peekable(), Vec::new());
         while let Some(time) = tags.peek().map(|it| it.removed.0) {
-            let (prefix, id) = (self.prefix(), uuid::Uuid::new_v4().simple());
-            let name = format!("{prefix}{time:016}-{id}");
+            let name = format!(
+                "{}{time:016}-{}",
+                self.prefix(),
+                uuid::Uuid::new_v4().simple()
+            );
             let mut list = HEADER.to_owned();
             while let Some(tag) = tags.next_if(|_| list.len() <= LIST_SIZE) {
                 list.push_str(&tag.encode());

@@ -230,7 +230,18 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         }
         PagePath::Usage if frame.shows_status => usage::usage(visit, web).await,
         PagePath::Retention if frame.shows_status => retention::preview(visit, web).await?,
-        _ => return Err(PageError::not_found()),
+        PagePath::Usage
+        | PagePath::Retention
+        | PagePath::Replication
+        | PagePath::Status
+        | PagePath::Login
+        | PagePath::Logout
+        | PagePath::Oidc
+        | PagePath::OidcCallback
+        | PagePath::Tokens
+        | PagePath::Download(..)
+        | PagePath::Asset(_)
+        | PagePath::Unknown => return Err(PageError::not_found()),
     };
     drop(permit);
     let html = visit.api.lists.body(html.into_bytes())?;

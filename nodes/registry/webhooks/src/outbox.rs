@@ -221,7 +221,10 @@ impl Outbox {
                 durable: Some(durable),
                 room: room.map_err(|_never_closed| NotStored)?,
             };
-            self.messages.send(message).await.or(Err(NotStored))?;
+            self.messages
+                .send(message)
+                .await
+                .map_err(|_closed| NotStored)?;
             submitted.push(done);
         }
         for done in submitted {
@@ -239,7 +242,9 @@ impl Outbox {
             durable: None,
             room: room.map_err(|_full| NotStored)?,
         };
-        self.messages.try_send(message).or(Err(NotStored))
+        self.messages
+            .try_send(message)
+            .map_err(|_full_or_closed| NotStored)
     }
 
     /// The next events of a queue, as soon as there are any; `None` when the outbox is closed.

@@ -67,8 +67,12 @@ pub(super) fn print(report: &VerifyReport, repaired: &[Finding], json: bool) -> 
         writeln!(out, "repaired: {finding}\n{}", affected(finding))?;
     }
     for finding in &report.findings {
-        let (affected, remedy) = (affected(finding), finding.remedy());
-        writeln!(out, "{finding}\n{affected}  remedy: {remedy}\n")?;
+        writeln!(
+            out,
+            "{finding}\n{}  remedy: {}\n",
+            affected(finding),
+            finding.remedy()
+        )?;
     }
     for unchecked in &report.unchecked {
         writeln!(out, "could not check {unchecked}")?;

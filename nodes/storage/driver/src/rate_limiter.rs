@@ -85,7 +85,32 @@ fn requests(call: &DriverCall<'_>) -> Option<u64> {
         Op::Stat | Op::Get | Op::List | Op::Scan => Some(1),
         Op::GetEach | Op::WhichExist | Op::ListEach => Some(count),
         Op::RemoveFenced => Some(count * REMOVAL),
-        _ => None,
+        Op::GetSettled
+        | Op::Open
+        | Op::Redirect
+        | Op::Put
+        | Op::PutNew
+        | Op::PutFenced
+        | Op::Ensure
+        | Op::Settle
+        | Op::Remove
+        | Op::RemoveIf
+        | Op::RemoveEachIf
+        | Op::Prune
+        | Op::Versions
+        | Op::BeginEpoch
+        | Op::Epochs
+        | Op::EndEpochs
+        | Op::CreatesOnce
+        | Op::ProveFences
+        | Op::AreStillThere
+        | Op::Stage
+        | Op::StageWhole
+        | Op::OpenStaged
+        | Op::Publish
+        | Op::Discard
+        | Op::Staged
+        | Op::Sweep => None,
     }
 }
 

@@ -282,7 +282,9 @@ impl Manifests {
         moves: &mut TagMoves,
         guard: &GcGuard,
     ) -> Result<bool, RegistryError> {
-        let (name, digest, tags) = (pushed.name, pushed.digest, pushed.tags);
+        let ParsedPush {
+            name, digest, tags, ..
+        } = pushed;
         let _no_deletion = self.deletions.locks.of(name).read().await;
         let storing = self.store_manifest(pushed, guard);
         let (stored, read) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
@@ -311,7 +313,12 @@ impl Manifests {
         pushed: ParsedPush<'_>,
         guard: &GcGuard,
     ) -> Result<(), RegistryError> {
-        let (name, digest, bytes) = (pushed.name, pushed.digest, pushed.bytes);
+        let ParsedPush {
+            name,
+            digest,
+            bytes,
+            ..
+        } = pushed;
         // Another registry may have left torn bytes: then they are written again.
         let data = self.backend.store.ensure(vec![Put {
             path: layout::blob_data(digest),

@@ -114,7 +114,12 @@ impl SignedResource<'_> {
 
     /// Permissions, the start, the expiry and the resource.
     fn first_lines(&self) -> String {
-        let (account, container, key) = (&self.account, &self.container, &self.key);
+        let Self {
+            account,
+            container,
+            key,
+            ..
+        } = self;
         let (permission, expiry) = (self.letter(), Second.of(self.expires));
         let start = Second.of(self.starts);
         format!("{permission}\n{start}\n{expiry}\n/blob/{account}/{container}/{key}")

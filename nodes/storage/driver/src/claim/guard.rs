@@ -156,6 +156,24 @@ impl Interceptor for ClaimGuard {
 fn writes(operation: Operation) -> bool {
     use Operation as Op;
     match operation {
+        Op::Put
+        | Op::PutNew
+        | Op::PutFenced
+        | Op::Ensure
+        | Op::Remove
+        | Op::RemoveIf
+        | Op::RemoveEachIf
+        | Op::RemoveFenced
+        | Op::Prune
+        | Op::BeginEpoch
+        | Op::EndEpochs
+        | Op::CreatesOnce
+        | Op::ProveFences
+        | Op::Stage
+        | Op::StageWhole
+        | Op::Publish
+        | Op::Discard
+        | Op::Sweep => true,
         Op::Stat
         | Op::Get
         | Op::GetSettled
@@ -172,7 +190,5 @@ fn writes(operation: Operation) -> bool {
         | Op::Versions
         | Op::Epochs
         | Op::Redirect => false,
-        // Also each operation that is added later.
-        _ => true,
     }
 }
