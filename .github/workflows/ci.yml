@@ -1,4 +1,4 @@
-# The quick tests for each change; a release for each tag (deploy/RELEASING.md).
+# The gate for each change; the full tier daily, on request and before a release; a release for each tag (deploy/RELEASING.md).
 name: CI
 
 on:
@@ -6,11 +6,14 @@ on:
   push:
     branches: [main]
     tags: ["v[0-9]*"]
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions: {}
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 defaults:
@@ -22,38 +25,69 @@ env:
   HOST: ${{ vars.CONTAINER_REGISTRY || 'ghcr.io' }}
 
 jobs:
-  test:
+  gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.ref_type == 'tag' && 360 || 60 }}
+    timeout-minutes: 90
     permissions:
       contents: read
-    container:
+    container: &debian
       # This pins the toolchain. The tests need Debian, and root for their namespaces, mounts and Docker engines.
       image: rust:1.95.0-bookworm
       options: --privileged --init
       # Docker's overlays need a real file system below them.
-      volumes: [/tmp]
+      volumes: [/tmp, /var/tmp]
     steps:
-      - uses: actions/checkout@v6
+      - &checkout
+        uses: actions/checkout@v6
         with:
           # The upgrade test builds the previous release.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v3
+      - &micromamba
+        uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           generate-run-shell: false
-      - name: Install tools
+      - &tools
+        name: Install tools
         run: |
           git config --system --add safe.directory '*'
           rustup component add clippy rustfmt
           micromamba create --yes --prefix /opt/nextest --override-channels --channel conda-forge cargo-nextest==0.9.132
           ln -s /opt/nextest/bin/cargo-nextest /usr/local/bin/
-      - name: Quick tests
-        if: github.ref_type != 'tag'
-        run: tests/run --quick
+      - run: .ci/run
+
+  # The part `advisories` is `cargo deny check advisories`.
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [slow, deployment, long, seeds, upgrades, bare, kernel-tls, kubernetes, fuzz, idle, advisories]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    permissions:
+      contents: read
+    container: *debian
+    steps:
+      - *checkout
+      - *micromamba
+      - *tools
+      - run: tests/run --all ${{ matrix.part }}
+
+  release:
+    if: github.ref_type == 'tag' && github.event_name == 'push'
+    needs: [gate, full]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    permissions:
+      contents: read
+    container: *debian
+    steps:
+      - *checkout
+      - *micromamba
+      - *tools
       - name: Make and test the release
-        if: github.ref_type == 'tag'
         run: |
           # The image gets this machine's C library and busybox.
           apt-get update && apt-get upgrade --yes
@@ -62,7 +96,6 @@ jobs:
           tests/setup --release
           deploy/release --image "$HOST/${GITHUB_REPOSITORY,,}"
       - uses: actions/upload-artifact@v7
-        if: github.ref_type == 'tag'
         with:
           name: release-files
           path: target/release-files
@@ -70,8 +103,7 @@ jobs:
 
   # The only job that may write. It builds and runs nothing of the repository.
   publish:
-    if: github.ref_type == 'tag'
-    needs: test
+    needs: release
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:

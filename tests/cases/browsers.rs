@@ -91,7 +91,7 @@ fn an_untidy_path_is_redirected_to_the_protected_tidy_path() {
             ("//evil.example.test/%2e%2e", "/"),
         ] {
             // Not with a client that tidies paths itself.
-            let answer = crate::raw::Raw::at(addr);
+            let answer = roadstead_tests::raw::Raw::at(addr);
             let get = format!("GET {untidy} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
             let answer = answer.send(get.as_bytes()).answer();
             assert_eq!(answer.status, 301, "{untidy}");

@@ -9,13 +9,13 @@ pub(crate) mod retries;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::layout;
+use roadstead_tests::raw::parts;
 use roadstead_tests::tools::{curl, skopeo};
 use roadstead_tests::{
     Answer, Azurite, Content, Family, Google, Image, ObjectStore, Options, Registry, Run, Seaweed,
     registry, scratch, wait_until,
 };
 
-use crate::raw::parts;
 use crate::s3::last_known::pulls_outlast_an_outage_and_a_restart;
 use crate::s3::sharing::a_roll_out_costs_about_one_copy;
 use crate::s3::{SOON, pattern};

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_powercut::{Cut, Image as Remains};
+use roadstead_tests::client::path_of;
 use roadstead_tests::{Content, Family, Image, Options, Registry, image::noise, wait_for_work};
 
-use crate::uploads::path_of;
 use disk::Disk;
 
 /// An acknowledgement of the registry.

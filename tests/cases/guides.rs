@@ -24,10 +24,7 @@ pub(crate) fn commands(page: &str, name: &str) -> String {
 /// Runs the script of a page, with these programs from conda-forge.
 #[track_caller]
 pub(crate) fn follow(page: &str, programs: &[&str], start: impl FnOnce() -> Machine) {
-    let found = programs.iter().map(|name| tools::conda(name));
-    let Some(programs) = found.collect::<Option<Vec<_>>>() else {
-        return;
-    };
+    let programs: Vec<_> = programs.iter().map(|name| tools::conda(name)).collect();
     let machine = start();
     let install = |file: &Path, path: &str| {
         fs::copy(file, machine.path(path)).expect(path);

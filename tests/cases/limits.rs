@@ -8,14 +8,13 @@ use std::time::Duration;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::gateway::unused_address;
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::tokens::{claims, now};
 use roadstead_tests::{
     Answer, Client, Gateway, Options, Registry, Signer, TokenServer, wait_until,
 };
 use serde_json::json;
 use tokio::time::Instant;
-
-use crate::raw::Raw;
 
 const SOON: Duration = Duration::from_mins(1);
 

@@ -12,10 +12,10 @@ use std::thread;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest, Hasher};
+use roadstead_tests::client::path_of;
 use roadstead_tests::{Options, Registry, image::noise, wait_for_work, wait_until};
 
 use crate::failures::soak;
-use crate::uploads::path_of;
 
 const TRANSFERS: u64 = 10;
 /// The maximum memory of a process.

@@ -1,7 +1,7 @@
 //! Random histories of a registry's life, in which all features that remove something meet. After each step, a model says
 //! what an operator may expect to pull and to restore, and the registry has to serve it.
 //!
-//! `ROADSTEAD_HISTORIES=n` runs so many long ones, and `ROADSTEAD_SEED=n` names the first.
+//! `ROADSTEAD_HISTORIES=n` runs so many long ones, and `ROADSTEAD_SEED=n` or `ROADSTEAD_FIRST_SEED=n` names the first.
 
 mod agreement;
 mod backup;
@@ -23,8 +23,12 @@ use world::World;
 
 const DEADLINE: Duration = Duration::from_mins(4);
 
-/// The seed of the short history, which runs by default.
-const SHORT: u64 = 0;
+/// The seeds that run by default. Their histories are short; all others are long.
+const SHORT_SEEDS: Range<u64> = 0..3;
+
+fn is_short(seed: u64) -> bool {
+    SHORT_SEEDS.contains(&seed)
+}
 
 #[expect(clippy::disallowed_methods, reason = "the flags of a test")]
 fn flag(name: &str) -> Option<u64> {
@@ -56,7 +60,12 @@ fn live(deployment: Box<dyn Deployment>, seed: u64) -> Result<(), String> {
 
 fn seeds() -> Range<u64> {
     let count = flag("ROADSTEAD_HISTORIES");
-    let first = flag("ROADSTEAD_SEED").unwrap_or_else(|| count.map_or(SHORT, |_| SHORT + 1));
+    let first = flag("ROADSTEAD_SEED").or_else(|| flag("ROADSTEAD_FIRST_SEED"));
+    if count.is_none() && first.is_none() {
+        return SHORT_SEEDS;
+    }
+
+    let first = first.unwrap_or(SHORT_SEEDS.end);
     first..first + count.unwrap_or(1)
 }
 

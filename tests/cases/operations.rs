@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use roadstead_mock_http::{MockServer, Response};
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::client::path_of;
 use roadstead_tests::{
     Answer, Client, Image, Options, Registry, Repository, scratch, wait_for, wait_until,
 };
 use serde_json::Value;
-
-use crate::uploads::path_of;
 
 const SOON: Duration = Duration::from_mins(1);
 

@@ -27,12 +27,7 @@ const SHARED: [&str; 7] = [
 
 #[test]
 fn the_packing_steps_make_all_files_with_one_program() {
-    let (Some(_helm), Some(syft)) = (tools::conda("helm"), tools::conda("syft")) else {
-        return;
-    };
-    let Some(_mdbook) = tools::conda("mdbook") else {
-        return;
-    };
+    let syft = tools::conda("syft");
     let target = scratch();
     let test_tools = syft.ancestors().nth(3).expect("the directory of tools");
     std::os::unix::fs::symlink(test_tools, target.path().join("test-tools")).expect("a link");
@@ -141,12 +136,30 @@ fn debian_orders_packages_by_commit_and_tag() {
 
 #[test]
 fn the_workflow_passes_actionlint() {
-    let Some(actionlint) = tools::conda("actionlint") else {
-        return;
-    };
+    let actionlint = tools::conda("actionlint");
     let workflow = Path::new(ROOT).join(".github/workflows/ci.yml");
     Run::new(actionlint).arg(&workflow).ok();
     let text = std::fs::read_to_string(workflow).expect("the workflow");
     let toolchain = concat!("image: rust:", env!("CARGO_PKG_RUST_VERSION"), ".");
     assert!(text.contains(toolchain), "{toolchain}");
+}
+
+#[test]
+fn the_workflow_and_the_manual_of_the_tests_have_each_part_of_the_full_tier() {
+    let parts = Run::new(Path::new(ROOT).join("tests/run"))
+        .arg("--parts")
+        .ok()
+        .text();
+    let parts: Vec<&str> = parts.lines().collect();
+
+    // The gate has a job of its own.
+    let workflow = include_str!("../../.github/workflows/ci.yml");
+    assert_eq!(parts[0], "gate");
+    let matrix = format!("part: [{}]", parts[1..].join(", "));
+    assert!(workflow.contains(&matrix), "the workflow lacks `{matrix}`");
+
+    for part in parts {
+        let row = format!("\n| `{part}` |");
+        assert!(include_str!("../README.md").contains(&row), "{part}");
+    }
 }

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::client::path_of;
 use roadstead_tests::{
     Answer, Image, Options, Registry, Repository, image::noise, wait_for_work, wait_until,
 };
@@ -15,12 +16,6 @@ const ROUNDS: u64 = 200;
 
 fn digest(bytes: &[u8]) -> Digest {
     Digest::of(Algorithm::Sha256, bytes)
-}
-
-/// The path and query of a `Location`, valid for any port that the registry has after a restart.
-pub(crate) fn path_of(location: &str) -> &str {
-    let host = location.find("/v2/").expect("a path of the API");
-    location.split_at(host).1
 }
 
 /// The status of the upload: the number of acknowledged bytes, and the URL to continue at.

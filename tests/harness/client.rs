@@ -153,6 +153,11 @@ impl Call {
         self
     }
 
+    /// A body without `Content-Length`, as clients send a stream.
+    pub fn chunked_body(self, body: impl Into<Vec<u8>>) -> Self {
+        self.header("Transfer-Encoding", "chunked").body(body)
+    }
+
     /// # Panics
     /// When there is no complete response.
     #[track_caller]
@@ -193,6 +198,12 @@ impl Call {
             self.agent.run(request)
         }
     }
+}
+
+/// The path and query of a `Location`, valid for any port that the registry has after a restart.
+pub fn path_of(location: &str) -> &str {
+    let host = location.find("/v2/").expect("a path of the API");
+    location.split_at(host).1
 }
 
 /// Methods whose requests carry no `Content-Length: 0` without a body.

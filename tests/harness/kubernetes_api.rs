@@ -23,13 +23,13 @@ pub struct KubernetesApi {
 }
 
 impl KubernetesApi {
-    /// Returns nothing, and records the case as skipped, if the programs are not installed.
     #[track_caller]
-    pub fn start() -> Option<Self> {
-        let (etcd, server) = (tools::conda("etcd")?, tools::conda("kube-apiserver")?);
+    pub fn start() -> Self {
+        let etcd = tools::conda("etcd");
+        let server = tools::conda("kube-apiserver");
         let mut api = Self {
             processes: Vec::new(),
-            kubectl: tools::conda("kubectl")?,
+            kubectl: tools::conda("kubectl"),
             home: crate::scratch(),
         };
         let [store, peer, port] = free_ports();
@@ -60,17 +60,16 @@ impl KubernetesApi {
             let asked = api.kubectl().args(["get", "--raw=/readyz"]);
             asked.output().status.success()
         });
-        Some(api)
+        api
     }
 
     /// Starts the controller that completes `kubectl delete --cascade`.
     #[track_caller]
-    pub fn collect_garbage(&mut self) -> Option<()> {
+    pub fn collect_garbage(&mut self) {
         self.spawn(
-            &tools::conda("kube-controller-manager")?,
+            &tools::conda("kube-controller-manager"),
             "--kubeconfig=kubeconfig --controllers=garbage-collector-controller --leader-elect=false --secure-port=0",
         );
-        Some(())
     }
 
     /// A client of this server, such as Helm, without the machine's settings.

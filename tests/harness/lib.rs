@@ -7,6 +7,7 @@
 //! | [`machines`] | [`Machines`]: a cluster of `roadstead serve` processes with one file |
 //! | [`site`] | [`Site`]: a registry that replicates, with a link to it that can be cut |
 //! | [`client`] | [`Client`], [`Repository`]: the HTTP API, one request per call, with the complete response |
+//! | [`raw`] | bytes on a socket, for requests that no HTTP library would send |
 //! | [`image`] | [`Image`], [`Content`]: images and indexes made from a seed, the same bytes in each run |
 //! | [`run`] | [`Run`]: another program with a deadline; its output is shown when it fails |
 //! | [`tools`], [`docker`], [`podman`], [`containerd`] | skopeo, curl and oras; isolated engines and stores of images |
@@ -54,6 +55,7 @@ pub mod podman;
 pub mod ports;
 pub mod process;
 pub mod proxy;
+pub mod raw;
 pub mod real_store;
 pub mod redis;
 pub mod registry;

@@ -28,13 +28,10 @@ pub struct RealStore {
 }
 
 impl RealStore {
-    /// `None` if `tests/setup --long` has not installed it.
-    pub fn minio(is_versioned: bool) -> Option<Self> {
-        let (mut command, home, [port]) = (
-            Command::new(tools::conda("minio")?),
-            crate::scratch(),
-            free_ports(),
-        );
+    pub fn minio(is_versioned: bool) -> Self {
+        let mut command = Command::new(tools::conda("minio"));
+        let home = crate::scratch();
+        let [port] = free_ports();
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
         command
             .args(["server", "--quiet", "--address", &addr.to_string()])
@@ -68,13 +65,13 @@ impl RealStore {
                 .args(["--request", "PUT", "--data", enabled])
                 .ok();
         }
-        Some(store)
+        store
     }
 
-    /// `None` if `tests/setup --long` has not installed it.
-    pub fn garage() -> Option<Self> {
-        let (program, home, [port, rpc]) =
-            (tools::conda("garage")?, crate::scratch(), free_ports());
+    pub fn garage() -> Self {
+        let program = tools::conda("garage");
+        let home = crate::scratch();
+        let [port, rpc] = free_ports();
         let (directory, file) = (home.path().display(), home.path().join("garage.toml"));
         let settings = format!(
             "metadata_dir = '{directory}/meta'\ndata_dir = '{directory}/data'\nreplication_factor = 1\n\
@@ -110,11 +107,11 @@ impl RealStore {
             garage(&words).ok();
         }
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        Some(Self {
+        Self {
             _process: process,
             addr,
             home,
-        })
+        }
     }
 
     fn curl(&self, query: &str) -> Run {

@@ -1,6 +1,5 @@
 //! Clients without a local store: skopeo, curl and oras.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -121,43 +120,29 @@ pub fn of_setup(program: &str) -> PathBuf {
     path
 }
 
-/// A program that `tests/setup` has installed from conda-forge, with or without `--long`. If it is missing, the running
-/// case is recorded as skipped, and must return: `let Some(helm) = tools::conda("helm") else { return };`.
-///
-/// # Panics
-///
-/// If the program is missing and `CI` is set.
+/// A program that `tests/setup` has installed from conda-forge, with or without `--long`.
 #[track_caller]
-pub fn conda(program: &str) -> Option<PathBuf> {
+pub fn conda(program: &str) -> PathBuf {
     let found = ["conda", "conda-long", "conda-helm3", "conda-release"]
         .into_iter()
         .map(|environment| test_tools().join(environment).join("bin").join(program))
         .find(|path| path.is_file());
-    if found.is_none() {
-        assert!(
-            std::env::var_os("CI").is_none_or(|value| value.is_empty()),
-            "{program} is not installed, and with CI set no case may be skipped: run tests/setup (for a long run with \
-             --long) with micromamba in PATH"
+    let Some(path) = found else {
+        panic!(
+            "{program} is not installed: run tests/setup, or tests/setup --long for the full tier"
         );
-        record_skipped(program);
-    }
-    found
+    };
+    path
 }
 
-/// Appends the running case to the file that `tests/run` prints at its end. A case's thread has the name of the case.
-#[expect(clippy::print_stderr, reason = "shown with the output of the case")]
-fn record_skipped(program: &str) {
-    let thread = std::thread::current();
-    let line = format!("{} needs {program}\n", thread.name().unwrap_or("a case"));
-    eprint!("skipped: {line}");
-    if let Some(path) = std::env::var_os("ROADSTEAD_SKIPPED") {
-        let file = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(path);
-        file.and_then(|mut file| file.write_all(line.as_bytes()))
-            .expect("the list of skipped cases");
-    }
+/// Fails the case unless it runs as root.
+#[track_caller]
+pub fn require_root() {
+    let is_root = rustix::process::geteuid().is_root();
+    assert!(
+        is_root,
+        "this case needs root; tests/run --quick runs those that do not"
+    );
 }
 
 fn test_tools() -> PathBuf {
@@ -166,4 +151,13 @@ fn test_tools() -> PathBuf {
         .parent()
         .expect("the target directory")
         .join("test-tools")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[should_panic(expected = "no-such-client is not installed: run tests/setup")]
+    fn a_missing_program_from_conda_forge_fails_the_case() {
+        super::conda("no-such-client");
+    }
 }

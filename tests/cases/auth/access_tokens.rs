@@ -116,9 +116,7 @@ fn tokens_can_be_created_while_the_registry_is_stopped() {
     assert_eq!(tags(&guarded, &secret, "team/a"), 404);
 
     // Only root can use the stopped registry of another user.
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
+    roadstead_tests::tools::require_root();
     guarded.registry.stop();
     let lock = guarded.registry.root().join("roadstead/lock");
     std::os::unix::fs::chown(lock, Some(4321), None).expect("another owner");

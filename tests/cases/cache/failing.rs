@@ -49,9 +49,6 @@ fn deletions_are_visible_at_once_in_any_state_of_redis() {
 
 #[test]
 fn an_unreachable_redis_is_logged_as_a_warning() {
-    if Kind::under_test() == Kind::Reference {
-        return;
-    }
     let mut redis = Redis::start();
     redis.kill();
     let registry = Registry::roadstead(with_redis(&redis));
@@ -69,9 +66,6 @@ fn an_unreachable_redis_is_logged_as_a_warning() {
 
 #[test]
 fn redis_passwords_are_used_and_not_logged() {
-    if Kind::under_test() == Kind::Reference {
-        return;
-    }
     let redis = Redis::with_password("of-the-tests");
     for (password, works) in [("of-the-tests", true), ("wrong-of-the-tests", false)] {
         let options = with_redis(&redis).env("REGISTRY_REDIS_PASSWORD", password);

@@ -129,9 +129,6 @@ fn a_stale_redis_entry_of_the_reference_is_not_trusted() {
 /// The same with Roadstead's collector, on the same Redis before and after.
 #[test]
 fn a_collected_blob_can_be_pushed_again() {
-    if Kind::under_test() == Kind::Reference {
-        return;
-    }
     let redis = Redis::start();
     let mut registry = Registry::roadstead(with_redis(&redis));
     let image = Image::new(5_300).layers(2).build();
@@ -158,9 +155,6 @@ fn a_collected_blob_can_be_pushed_again() {
 /// A configuration file of the reference's third release, which spells addresses differently.
 #[test]
 fn redis_settings_of_the_third_release_are_read() {
-    if Kind::under_test() == Kind::Reference {
-        return;
-    }
     let redis = Redis::start();
     let options = Options::default()
         .env("REGISTRY_STORAGE_CACHE_BLOBDESCRIPTOR", "redis")

@@ -23,10 +23,10 @@ struct Signer {
 }
 
 impl Signer {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let signer = Self {
-            cosign: tools::conda("cosign")?,
-            crane: tools::conda("crane")?,
+            cosign: tools::conda("cosign"),
+            crane: tools::conda("crane"),
             here: Workstation::new(),
         };
         signer.cosign(&["generate-key-pair"]).ok();
@@ -35,7 +35,7 @@ impl Signer {
             .cosign(&["trusted-root", "create", "--out=root.json"])
             .ok();
         signer.here.write("review.json", r#"{"passed": true}"#);
-        Some(signer)
+        signer
     }
 
     fn cosign(&self, args: &[&str]) -> Run {
@@ -96,7 +96,7 @@ impl Signer {
 
 #[test]
 fn an_immutable_tag_is_signed_twice_and_verified_also_through_a_mirror() {
-    let Some(signer) = Signer::new() else { return };
+    let signer = Signer::new();
     for rules in CHALLENGES {
         let registry = signer.here.registry(rules);
         let mirror = signer.here.mirror(&registry);
@@ -122,7 +122,7 @@ fn an_immutable_tag_is_signed_twice_and_verified_also_through_a_mirror() {
 
 #[test]
 fn pinned_images_are_verified_during_an_outage_of_the_bucket() {
-    let Some(signer) = Signer::new() else { return };
+    let signer = Signer::new();
     let seaweed = Seaweed::start();
     let (proxy, cache) = (FaultProxy::to(seaweed.addr()), signer.here.path("cache"));
     let cache = format!(
@@ -162,7 +162,7 @@ fn pinned_images_are_verified_during_an_outage_of_the_bucket() {
 
 #[test]
 fn signatures_that_two_sites_got_while_apart_are_verified_at_both() {
-    let Some(signer) = Signer::new() else { return };
+    let signer = Signer::new();
     let (eu, us) = Site::pair(EVERYTHING);
     let (format, name, sites) = (FORMATS[1], "team/app:v1", [&eu, &us]);
     let content = signer.push(&eu.image(name), 75);
@@ -196,9 +196,8 @@ fn signatures_that_two_sites_got_while_apart_are_verified_at_both() {
 
 #[test]
 fn signatures_are_verified_after_each_switch_to_the_reference_and_back() {
-    let (Some(signer), Some(oras)) = (Signer::new(), tools::conda("oras")) else {
-        return;
-    };
+    let signer = Signer::new();
+    let oras = tools::conda("oras");
     let (format, name) = (FORMATS[0], "team/app:v1");
     let oras = |args: &[&str]| signer.here.run(&oras, args).arg("--plain-http").ok();
     let kind = "--artifact-type=text/review";
@@ -245,7 +244,7 @@ fn shows(here: &Workstation, registry: &Registry, view: &str, texts: &[&str]) ->
 
 #[test]
 fn the_web_ui_tells_signatures_from_attestations_and_counts_a_report() {
-    let Some(signer) = Signer::new() else { return };
+    let signer = Signer::new();
     let (here, registry) = (&signer.here, signer.here.registry(""));
     signer.log_in(&registry);
     let metadata =
@@ -280,9 +279,8 @@ fn the_web_ui_tells_signatures_from_attestations_and_counts_a_report() {
 /// With a stand-in for Trivy, whose database is on the internet.
 #[test]
 fn the_web_ui_counts_the_report_of_the_documented_scanning_job() {
-    let (Some(signer), Some(oras)) = (Signer::new(), tools::conda("oras")) else {
-        return;
-    };
+    let signer = Signer::new();
+    let oras = tools::conda("oras");
     let (here, registry) = (&signer.here, signer.here.registry(""));
     signer.log_in(&registry);
     let page = include_str!("../../../docs/web-ui.md");
@@ -306,7 +304,7 @@ fn the_web_ui_counts_the_report_of_the_documented_scanning_job() {
 
 #[test]
 fn retention_and_collections_remove_only_the_signatures_of_removed_images() {
-    let Some(signer) = Signer::new() else { return };
+    let signer = Signer::new();
     let rule = "{repositories: ['team/**'], tags: ['kept-*'], keep: {always: true}}";
     let keys = format!(
         "gc: {{window: 0s}}\nretention: {{interval: 0, undo: 0s, inuse: 0s, rules: [{rule}]}}"

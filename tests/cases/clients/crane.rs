@@ -8,9 +8,7 @@ use super::workstation::{CHALLENGES, LOGIN, MIRRORED, Workstation, assert_immuta
 
 #[test]
 fn images_are_copied_changed_and_deleted() {
-    let Some(program) = tools::conda("crane") else {
-        return;
-    };
+    let program = tools::conda("crane");
     let (index, other) = (platforms(60), Image::new(62).build());
     for rules in CHALLENGES {
         let here = Workstation::new();

@@ -6,9 +6,7 @@ use super::workstation::{CHALLENGES, LOGIN, MIRRORED, Workstation, assert_immuta
 
 #[test]
 fn charts_are_pushed_and_pulled_by_version_ranges() {
-    let Some(program) = tools::conda("helm") else {
-        return;
-    };
+    let program = tools::conda("helm");
     for rules in CHALLENGES {
         let here = Workstation::new();
         let helm = |args: &[&str]| here.run(&program, args);

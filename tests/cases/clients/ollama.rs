@@ -83,9 +83,7 @@ fn model() -> Vec<u8> {
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn a_model_is_pushed_and_pulled() {
-    let Some(program) = tools::conda("ollama") else {
-        return;
-    };
+    let program = tools::conda("ollama");
     let (here, host) = (Workstation::new(), format!("127.0.0.1:{}", free_port()));
     let mut serve = Command::new(&program);
     serve.arg("serve").env_clear().envs(here.variables());

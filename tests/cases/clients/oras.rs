@@ -87,9 +87,7 @@ fn an_attached_artifact_is_found_by_its_subject() {
 
 #[test]
 fn the_program_attaches_copies_and_discovers_artifacts() {
-    let Some(program) = tools::conda("oras") else {
-        return;
-    };
+    let program = tools::conda("oras");
     for rules in CHALLENGES {
         let here = Workstation::new();
         let oras = |args: &[&str]| here.run(&program, args);
@@ -137,9 +135,7 @@ fn the_program_attaches_copies_and_discovers_artifacts() {
 
 #[test]
 fn the_program_lists_private_repositories_beside_public_ones_after_a_login() {
-    let Some(program) = tools::conda("oras") else {
-        return;
-    };
+    let program = tools::conda("oras");
     let here = Workstation::new();
     let oras = |args: &[&str]| here.run(&program, args);
     let registry = here.registry(CHALLENGES[1]);

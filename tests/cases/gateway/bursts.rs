@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use roadstead_tests::raw::Raw;
 use roadstead_tests::{Gateway, wait_until};
 
 use super::SOON;
-use crate::raw::Raw;
 
 /// A node that answers each request without a body. It pauses while a test holds a lock.
 #[derive(Default)]

@@ -108,7 +108,7 @@ fn an_upload_continues_at_another_node() {
         gateway.addr(),
         bytes.len()
     );
-    let mut raw = crate::raw::Raw::at(gateway.addr()).send(head.as_bytes());
+    let mut raw = roadstead_tests::raw::Raw::at(gateway.addr()).send(head.as_bytes());
     let (first, rest) = bytes.split_at(bytes.len() / 2);
     std::io::Write::write_all(raw.stream(), first).expect("taken");
     let figure =

@@ -8,9 +8,9 @@ use std::time::Duration;
 use roadstead_mock_http::{MockServer, Response};
 use roadstead_tests::Gateway;
 use roadstead_tests::gateway::unused_address;
+use roadstead_tests::raw::Raw;
 
 use super::SOON;
-use crate::raw::Raw;
 
 /// While the flag is set, the node is degraded and knows only the tag with its name.
 fn node(name: &'static str) -> (MockServer, Arc<AtomicBool>) {

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::{Raw, parts};
 use roadstead_tests::{Gateway, Registry, wait_until};
 
 use super::{SOON, node};
-use crate::raw::{Raw, parts};
 
 /// Two registries with the same blob.
 fn twins(bytes: &[u8], digest: &Digest) -> [(Registry, SocketAddr); 2] {

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use roadstead_tests::gateway::unused_address;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::{Gateway, Options, Registry, Run, scratch, wait_until};
 
 use super::wire::{PLAIN, Recorder};
 use super::{SOON, node};
-use crate::raw::Raw;
 use crate::replication::certificates::self_signed;
 
 const OPEN: &str = "  health: {expect: 200, interval: 200ms, slowstart: 0}\n";

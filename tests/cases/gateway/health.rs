@@ -113,7 +113,7 @@ fn a_stalled_upload_gives_up_the_only_place() {
         "PATCH {} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx",
         super::path_of(&session)
     );
-    let busy = crate::raw::Raw::at(gateway.addr()).send(head.as_bytes());
+    let busy = roadstead_tests::raw::Raw::at(gateway.addr()).send(head.as_bytes());
     // A client of the gateway itself might get the single allowed request.
     let figure = format!("roadstead_gateway_node_in_flight_requests{{node=\"{addr}\"}}");
     wait_until("the upload began", SOON, || gateway.metric(&figure) > 0.5);

@@ -4,11 +4,11 @@ use std::io::Read as _;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::tools::skopeo;
 use roadstead_tests::{Gateway, Image, image::layout, scratch, wait_until};
 
 use super::{SOON, node};
-use crate::raw::Raw;
 
 #[test]
 fn images_are_pushed_and_pulled_and_locations_name_the_gateway() {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::gateway::unused_address;
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::tokens::{claims, now};
 use roadstead_tests::{Client, Gateway, Options, Registry, Signer, TokenServer, wait_until};
 use serde_json::json;
 
 use super::downloads::{begin, busy};
 use super::path_of;
-use crate::raw::Raw;
 
 const SECRET: &str = "cluster: {secret: hunter2hunter2hunter2}\n";
 const HTTP_SECRET: &str = "of-all-nodes-and-gateways";

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::{Gateway, Registry, wait_until};
 
 use super::{SOON, node, path_of};
-use crate::raw::Raw;
 
 /// Small chunks, so that a transfer has many.
 const CHUNKS: &str = "  limits: {chunk: 1048576, memory: 16777216}\n  timeouts: {timeout: 1m}\n";

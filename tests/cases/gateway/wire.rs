@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::tools::curl;
 use roadstead_tests::{Gateway, wait_until};
 
 use super::{SOON, node, path_of};
-use crate::raw::Raw;
 
 /// A node that answers every request in the same way, and records what it receives.
 pub(super) struct Recorder {

@@ -23,9 +23,7 @@ fn with_helm_4_a_change_takes_effect_or_is_refused_with_the_steps() {
 }
 
 fn changes(helm: &str) {
-    let Some(cluster) = Cluster::start(helm) else {
-        return;
-    };
+    let cluster = Cluster::start(helm);
     a_volume_keeps_its_mode_and_class_and_only_grows(&cluster);
     members_leave_before_their_pods(&cluster);
     a_rollback_waits_for_the_check(&cluster);

@@ -10,7 +10,7 @@ use super::objects::{Chart, container, deployed, each, name, pod, text, values};
 
 #[test]
 fn kubernetes_accepts_each_kind_of_installation() {
-    let Some(chart) = Chart::start() else { return };
+    let chart = Chart::start();
     without_values_it_installs_one_registry_with_a_volume(&chart);
     values_of_the_common_chart_keep_their_meaning(&chart);
     the_disk_cache_has_a_volume_that_outlasts_a_rollout(&chart);
@@ -223,9 +223,7 @@ fn pods_are_replaced_when_their_configuration_or_secrets_change_and_only_then(ch
 fn the_chart_is_well_formed_and_has_the_version_of_the_program() {
     let chart = deployed("helm");
     for helm in ["helm3", "helm"] {
-        let Some(helm) = tools::conda(helm) else {
-            return;
-        };
+        let helm = tools::conda(helm);
         let helm = Run::new(helm).env("HOME", "/nonexistent");
         helm.args(["lint", "--strict"]).arg(&chart).ok();
     }

@@ -11,7 +11,7 @@ const OUTSIDE: [&str; 4] = ["bucket", "cluster", "registry-tls", "users"];
 
 #[test]
 fn kubernetes_accepts_the_manifests() {
-    let Some(chart) = Chart::start() else { return };
+    let chart = Chart::start();
     let kustomize = chart.api.kubectl().arg("kustomize");
     let objects = chart.applied(&kustomize.arg(deployed("kubernetes")).ok().stdout);
     kubectl_builds_consistent_objects(&objects);
@@ -25,9 +25,7 @@ fn kubernetes_accepts_the_manifests() {
 
 #[test]
 fn the_manifests_are_rendered_from_the_chart() {
-    let Some(helm) = tools::conda("helm") else {
-        return;
-    };
+    let helm = tools::conda("helm");
     let directory = deployed("kubernetes");
     let scratch = scratch();
     Run::new(directory.join("render"))

@@ -47,9 +47,9 @@ pub(super) fn template(helm: &Path, chart: &Path, arguments: &[&str]) -> Run {
 
 impl Chart {
     #[track_caller]
-    pub(super) fn start() -> Option<Self> {
-        let helm = tools::conda("helm")?;
-        let api = KubernetesApi::start()?;
+    pub(super) fn start() -> Self {
+        let helm = tools::conda("helm");
+        let api = KubernetesApi::start();
         let definitions = beside("custom_resources.yml");
         for command in [&["create"][..], &["wait", "--for=condition=Established"]] {
             let kubectl = api.kubectl().args(command);
@@ -58,7 +58,7 @@ impl Chart {
         for object in ["priorityclass high", "namespace roadstead --save-config"] {
             api.kubectl().arg("create").args(object.split(' ')).ok();
         }
-        Some(Self { api, helm })
+        Self { api, helm }
     }
 
     /// The chart's objects, with these arguments of `helm template`.

@@ -203,7 +203,7 @@ impl Kubelet {
 
 #[test]
 fn a_registry_keeps_its_images_when_its_pod_is_replaced() {
-    let Some(chart) = Chart::start() else { return };
+    let chart = Chart::start();
     let objects = chart.objects(&[&format!("--set=secrets.htpasswd={USERS}")]);
     drop(chart);
     let mut kubelet = Kubelet::start(objects);
@@ -228,7 +228,7 @@ fn a_registry_keeps_its_images_when_its_pod_is_replaced() {
 
 #[test]
 fn a_cluster_starts_in_any_order_and_serves_through_its_gateways() {
-    let Some(chart) = Chart::start() else { return };
+    let chart = Chart::start();
     let users = format!("--set=secrets.htpasswd={USERS}");
     let mut objects = chart.objects(&[CLUSTER, &users]);
     objects.0.push(json!({

@@ -24,15 +24,15 @@ pub(super) struct Release<'a> {
 }
 
 impl Cluster {
-    pub(super) fn start(helm: &str) -> Option<Self> {
-        let helm = tools::conda(helm)?;
-        let mut api = KubernetesApi::start()?;
-        api.collect_garbage()?;
-        Some(Self {
+    pub(super) fn start(helm: &str) -> Self {
+        let helm = tools::conda(helm);
+        let mut api = KubernetesApi::start();
+        api.collect_garbage();
+        Self {
             api,
             helm,
             namespaces: Cell::new(0),
-        })
+        }
     }
 
     /// A release that is not installed yet.

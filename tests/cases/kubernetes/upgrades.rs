@@ -9,9 +9,7 @@ const BUCKET: &str = "storage=s3,s3.bucket=images,s3.region=eu-central-1";
 
 #[test]
 fn a_shared_setting_changes_or_is_refused_with_the_steps() {
-    let Some(cluster) = Cluster::start("helm") else {
-        return;
-    };
+    let cluster = Cluster::start("helm");
     let first = cluster.install(CLUSTER, "");
     users_are_added_pod_by_pod_and_removed_only_with_the_steps(&cluster, &first);
     another_http_secret_needs_the_previous_one(&cluster, &first);

@@ -10,7 +10,7 @@ const CLUSTER: &str = "--set=cluster.enabled=true,secrets.clusterSecretRef=clust
 
 #[test]
 fn kubernetes_accepts_values_as_people_write_them() {
-    let Some(chart) = Chart::start() else { return };
+    let chart = Chart::start();
     for (file, outside) in [
         ("defaults-of-twuni", &[][..]),
         ("empty-keys", &[]),
@@ -272,9 +272,7 @@ const REFUSED: &[(&str, &[&str])] = &[
 #[test]
 fn misspelt_and_impossible_values_are_refused_with_the_remedy() {
     for helm in ["helm3", "helm"] {
-        let Some(helm) = tools::conda(helm) else {
-            return;
-        };
+        let helm = tools::conda(helm);
         for (settings, parts) in REFUSED {
             let set = format!("--set={settings}");
             let message = template(&helm, &deployed("helm"), &[&set]).fails().stderr;
@@ -298,9 +296,7 @@ fn texts_that_helm_reads_as_numbers_are_refused() {
         "gc": {"bytes": 50_000_000_000_u64},
     });
     for helm in ["helm3", "helm"] {
-        let Some(helm) = tools::conda(helm) else {
-            return;
-        };
+        let helm = tools::conda(helm);
         let set = format!("--set-json=configData={numbers}");
         let message = template(&helm, &deployed("helm"), &[&set]).fails().stderr;
         let refused = message

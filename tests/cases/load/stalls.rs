@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::client::path_of;
 use roadstead_tests::image::noise;
 use roadstead_tests::tools::curl;
 use roadstead_tests::{
@@ -16,7 +17,6 @@ use super::answers::asked_slowly;
 use super::crowds::{answer, room_for};
 use super::{answered, peak, request, resident};
 use crate::failures::soak;
-use crate::uploads::path_of;
 
 /// The least budget, so that few transfers exhaust it.
 const BUDGET: u64 = 16 << 20;

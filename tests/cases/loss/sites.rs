@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::deployment::{BucketCluster, SingleRegistry};
 use super::files::copy_without_times;
-use super::{DEADLINE, SHORT, seeds};
+use super::{DEADLINE, is_short, seeds};
 use crate::failures::rng::Rng;
 use crate::replication::sites::{copy_tree, image, referrer, signature_tag};
 use site::{APP, NEWEST, Site};
@@ -329,7 +329,7 @@ impl History {
 }
 
 fn steps(seed: u64) -> Vec<Step> {
-    if seed == SHORT {
+    if is_short(seed) {
         return SHORT_STEPS.into();
     }
     let (mut rng, mut steps) = (Rng::new(!seed), Vec::new());

@@ -1,6 +1,6 @@
 //! The steps of a history. The seed decides only their order, so that each history has each kind on any machine.
 
-use super::SHORT;
+use super::is_short;
 use crate::failures::rng::Rng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,9 +51,9 @@ const COUNTS: [(Step, usize, usize, usize); 18] = [
 pub(super) fn shuffled(seed: u64, is_directory: bool) -> Vec<Step> {
     let (mut rng, mut steps) = (Rng::new(!seed), Vec::new());
     for (step, long, in_directory, in_bucket) in COUNTS {
-        let count = match (seed, is_directory) {
-            (SHORT, true) => in_directory,
-            (SHORT, false) => in_bucket,
+        let count = match (is_short(seed), is_directory) {
+            (true, true) => in_directory,
+            (true, false) => in_bucket,
             (_, false) if matches!(step, Step::Copy | Step::FlipByte) => 0,
             _ => long,
         };

@@ -16,7 +16,7 @@ use super::deployment::Deployment;
 use super::model::{ImageName, Model, Signature};
 use super::rules::Rules;
 use super::steps::Step;
-use super::{DEADLINE, SHORT};
+use super::{DEADLINE, is_short};
 use crate::failures::rng::Rng;
 use undo::PERIODS;
 
@@ -89,7 +89,7 @@ impl World {
 
     /// The short history of a cluster has no time for them.
     fn avoids_restarts(&self) -> bool {
-        self.seed == SHORT && self.deployment.directory().is_none()
+        is_short(self.seed) && self.deployment.directory().is_none()
     }
 
     pub(super) fn history(&self) -> &[String] {

@@ -1,12 +1,12 @@
 //! Lazy pulls read anywhere in a layer that has not arrived.
 
+use roadstead_tests::raw::parts;
 use roadstead_tests::site::{EVERYTHING, peer};
 use roadstead_tests::{
     Document, Fault, Image, MockUpstream, Options, Repository, Site, UpstreamRequest,
 };
 
 use super::{hub, proxy, registry};
-use crate::raw::parts;
 
 /// An upstream whose first download of a layer stops in the middle.
 fn stalling() -> (MockUpstream, Document) {

@@ -11,9 +11,7 @@ use crate::cluster::nodes::Cluster;
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn a_versioned_bucket_lists_nothing_that_is_deleted() {
-    let Some(minio) = RealStore::minio(true) else {
-        return;
-    };
+    let minio = RealStore::minio(true);
     let mut server = Registry::roadstead(Options::default().storage(minio.storage("a")));
     let (app, gone, image) = (
         server.repository("app"),
@@ -47,9 +45,7 @@ fn a_versioned_bucket_lists_nothing_that_is_deleted() {
 #[ignore = "needs tests/setup --long"]
 fn minio_works_without_presigned_requests() {
     shorten_protocol_times();
-    let Some(minio) = RealStore::minio(false) else {
-        return;
-    };
+    let minio = RealStore::minio(false);
     super::policies::work_without_presigned_requests(&minio);
 }
 
@@ -57,9 +53,7 @@ fn minio_works_without_presigned_requests() {
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn without_presigned_requests_only_a_single_registry_writes_to_garage() {
-    let Some(garage) = RealStore::garage() else {
-        return;
-    };
+    let garage = RealStore::garage();
     let (proxy, mut cluster, image) = (
         FaultProxy::to(garage.addr()),
         Cluster::start(0),

@@ -271,10 +271,6 @@ fn the_dockerfile_makes_the_same_image(machine: &Machine) {
 
 #[test]
 fn the_shipped_systemd_units_are_valid() {
-    // Without systemd there is no program to check them with.
-    if !std::path::Path::new("/usr/bin/systemd-analyze").is_file() {
-        return;
-    }
     let dir = scratch();
     let units = [
         "roadstead.service",

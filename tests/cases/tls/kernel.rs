@@ -1,5 +1,4 @@
-//! `http.tls.kernel`. Where the kernel has no TLS these cases test the fall-back; `tests/kernel-tls` runs them in a virtual
-//! machine that has it.
+//! `http.tls.kernel`. Many machines have no TLS in their kernel, so `tests/kernel-tls` runs these cases in a virtual machine.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -34,7 +33,17 @@ struct KernelTlsRegistry {
 }
 
 impl KernelTlsRegistry {
+    /// Fails where the kernel has no TLS: the registry would encrypt by itself, and the case would prove nothing.
     fn start() -> Self {
+        let server = Self::start_on_any_kernel();
+        assert!(
+            Path::new(STATISTICS).is_file(),
+            "this case needs kernel TLS: run `modprobe tls`, or tests/kernel-tls"
+        );
+        server
+    }
+
+    fn start_on_any_kernel() -> Self {
         let dir = scratch();
         let made =
             rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
@@ -66,6 +75,14 @@ impl KernelTlsRegistry {
         digest
     }
 
+    fn push_and_pull(&self, seed: u64, options: &[&str]) {
+        let blob = noise(seed, 700_001);
+        let digest = self.push(&blob, options);
+        let url = format!("{}a/blobs/{digest}", base(&self.registry));
+        let pulled = trusting(self.dir.path(), &[options, &[&url]].concat()).answer;
+        assert!(pulled.expect_status(200).body == blob, "{options:?}");
+    }
+
     /// A connection before its handshake.
     fn connect(
         &self,
@@ -84,18 +101,22 @@ impl KernelTlsRegistry {
     }
 }
 
-/// Connections that the kernel has encrypted, if it can.
-fn kernel_connections() -> Option<u64> {
-    let statistics = std::fs::read_to_string(STATISTICS).ok()?;
+/// Connections that the kernel has encrypted.
+fn kernel_connections() -> u64 {
+    let statistics = std::fs::read_to_string(STATISTICS).expect(STATISTICS);
     let count = statistics
         .lines()
         .find_map(|line| line.strip_prefix("TlsTxSw"));
-    Some(count.expect("a counter").trim().parse().expect("a number"))
+    count.expect("a counter").trim().parse().expect("a number")
 }
 
 #[test]
-fn the_log_says_whether_the_kernel_encrypts() {
-    let log = KernelTlsRegistry::start().registry.log();
+fn any_kernel_serves_and_the_log_says_whether_it_encrypts() {
+    let server = KernelTlsRegistry::start_on_any_kernel();
+    server.push_and_pull(1, &["--http1.1"]);
+    server.push_and_pull(2, &["--http2"]);
+
+    let log = server.registry.log();
     let expected = if Path::new(STATISTICS).is_file() {
         "the kernel encrypts connections"
     } else {
@@ -105,6 +126,7 @@ fn the_log_says_whether_the_kernel_encrypts() {
 }
 
 #[test]
+#[ignore = "needs kernel TLS: tests/kernel-tls"]
 fn blobs_are_pushed_and_pulled_with_each_cipher_and_version() {
     let server = KernelTlsRegistry::start();
     for (seed, options) in (0..).zip([
@@ -117,19 +139,13 @@ fn blobs_are_pushed_and_pulled_with_each_cipher_and_version() {
     ]) {
         let options: Vec<&str> = options.split(' ').collect();
         let before = kernel_connections();
-        let blob = noise(seed, 700_001);
-        let digest = server.push(&blob, &options);
-        let url = format!("{}a/blobs/{digest}", base(&server.registry));
-        let pulled = trusting(server.dir.path(), &[&options[..], &[&url]].concat()).answer;
-        assert!(pulled.expect_status(200).body == blob, "{options:?}");
-        assert!(
-            kernel_connections() >= before.map(|before| before + 2),
-            "{options:?}"
-        );
+        server.push_and_pull(seed, &options);
+        assert!(kernel_connections() >= before + 2, "{options:?}");
     }
 }
 
 #[test]
+#[ignore = "needs kernel TLS: tests/kernel-tls"]
 fn a_request_that_begins_with_the_end_of_the_handshake_is_answered() {
     let server = KernelTlsRegistry::start();
     // Bytes of the request's record that come later: none, some of its content, and some of its header.
@@ -155,6 +171,7 @@ fn a_request_that_begins_with_the_end_of_the_handshake_is_answered() {
 }
 
 #[test]
+#[ignore = "needs kernel TLS: tests/kernel-tls"]
 fn a_slow_client_gets_the_end_of_a_download_before_the_connection_closes() {
     let server = KernelTlsRegistry::start();
     let blob = noise(7, BLOB_BYTES);
@@ -177,6 +194,7 @@ fn a_slow_client_gets_the_end_of_a_download_before_the_connection_closes() {
 }
 
 #[test]
+#[ignore = "needs kernel TLS: tests/kernel-tls"]
 fn a_client_that_renews_its_keys_affects_no_other_connection() {
     let server = KernelTlsRegistry::start();
     let [mut renewing, mut other] = [(); 2].map(|()| server.connect(&TLS13));
@@ -189,11 +207,7 @@ fn a_client_that_renews_its_keys_affects_no_other_connection() {
     let answered = renewing
         .write_all(PING)
         .and_then(|()| renewing.read_to_string(&mut answer));
-    assert_eq!(
-        answered.is_err(),
-        kernel_connections().is_some(),
-        "{answered:?}"
-    );
+    assert!(answered.is_err(), "{answered:?}");
     other.write_all(PING).unwrap();
     answer.clear();
     other.read_to_string(&mut answer).unwrap();
@@ -202,6 +216,7 @@ fn a_client_that_renews_its_keys_affects_no_other_connection() {
 
 /// Clients do not check this. Records of TLS 1.2 with AES-GCM begin with their nonce.
 #[test]
+#[ignore = "needs kernel TLS: tests/kernel-tls"]
 fn no_nonce_is_used_twice() {
     const CHANGE_CIPHER_SPEC: u8 = 20;
     let server = KernelTlsRegistry::start();

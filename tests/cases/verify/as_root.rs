@@ -8,9 +8,7 @@ use roadstead_tests::{Run, scratch};
 
 #[test]
 fn commands_of_root_leave_only_files_of_the_storage_s_owner() {
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
+    roadstead_tests::tools::require_root();
     for words in [
         "verify --content",
         "garbage-collect",

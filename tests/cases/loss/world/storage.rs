@@ -9,7 +9,7 @@ use crate::loss::client::{assert_whole, available, push_like_docker};
 use crate::loss::deployment::NODES;
 use crate::loss::files::{FlippedByte, copy_without_times};
 use crate::loss::steps::Step;
-use crate::loss::{SHORT, agreement};
+use crate::loss::{agreement, is_short};
 
 const NOW: [&str; 3] = ["garbage-collect", "--now", "--delete-untagged"];
 
@@ -50,7 +50,7 @@ impl World {
         self.expose_to_jobs();
         let command = self.prepare(&NOW);
         let collection = std::thread::spawn(|| command.ends());
-        let most = if self.seed == SHORT { 3 } else { 15 };
+        let most = if is_short(self.seed) { 3 } else { 15 };
         for step in beside.iter().cycle().take(most) {
             self.step(*step);
             self.reach("step beside a collection");

@@ -97,7 +97,7 @@ fn skopeo_and_oras_find_images_with_the_media_types_of_docker() {
         results(import(&source.config(), &layout, &[])),
         ["app:list unchanged", "app:single unchanged"]
     );
-    let Some(oras) = conda("oras") else { return };
+    let oras = conda("oras");
     for (tag, image) in [("single", &platforms[0]), ("list", &list)] {
         let (from, to) = (
             format!("layout:{tag}"),
@@ -115,7 +115,7 @@ fn skopeo_and_oras_find_images_with_the_media_types_of_docker() {
 
 #[test]
 fn oras_reads_and_writes_layouts_with_referrers() {
-    let Some(oras) = conda("oras") else { return };
+    let oras = conda("oras");
     let (source, target, home) = (registry(), registry(), scratch());
     let oras = |args: &[&str]| {
         client(&oras, home.path(), &["cp", "--recursive"])
@@ -170,9 +170,8 @@ fn oras_reads_and_writes_layouts_with_referrers() {
 
 #[test]
 fn the_formats_of_crane_and_cosign_are_imported() {
-    let (Some(crane), Some(cosign)) = (conda("crane"), conda("cosign")) else {
-        return;
-    };
+    let crane = conda("crane");
+    let cosign = conda("cosign");
     let (source, target, home) = (registry(), registry(), scratch());
     let crane = |args: &[&str]| client(&crane, home.path(), args).ok();
     let run =

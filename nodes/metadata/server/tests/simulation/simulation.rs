@@ -1,7 +1,7 @@
 //! Simulates the group and its nodes from a seed, on one thread with a paused clock, while disks, networks, clocks and
 //! processes fail. Invariants are checked all the time. In the end all faults are repaired, and the group must recover.
 //!
-//! `ROADSTEAD_SIMULATIONS=n` runs n seeds; `ROADSTEAD_SEED=n` runs one seed and prints its events.
+//! `ROADSTEAD_SIMULATIONS=n` runs n seeds, from `ROADSTEAD_FIRST_SEED` on; `ROADSTEAD_SEED=n` runs one seed and prints its events.
 
 mod chance;
 mod costs;
@@ -229,8 +229,9 @@ fn part(which: u64) {
         return;
     }
     let seeds = number("ROADSTEAD_SIMULATIONS").map_or(SEEDS, |all| all.div_ceil(PARTS));
+    let first = number("ROADSTEAD_FIRST_SEED").unwrap_or(0);
     let (mut served, mut entries) = (0, 0);
-    for seed in (0..seeds).map(|n| n * PARTS + which) {
+    for seed in (0..seeds).map(|n| first + n * PARTS + which) {
         let end = simulate(seed, None, false);
         assert!(end.violation.is_none(), "{}", Failure(seed, end));
         served += end.served;

@@ -204,9 +204,7 @@ mod tests {
         let known = KnownDurable::default();
         for _ in 0..1000 {
             let file = File::create(&path).unwrap();
-            let Some(identity) = InodeId::of(&file) else {
-                return;
-            };
+            let identity = InodeId::of(&file).expect("this test needs statx, of Linux 4.11");
             assert!(!known.contains(&identity));
             known.insert(identity, file.into());
             std::fs::remove_file(&path).unwrap();

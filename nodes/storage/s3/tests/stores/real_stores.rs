@@ -9,8 +9,7 @@ use crate::server::credentials;
 use crate::{cases, names};
 
 /// Garage ignores conditions on writes. `MinIO` lists unfinished uploads only by their whole key, and removes them itself.
-fn check(store: Option<RealStore>, is_garage: bool) {
-    let Some(store) = store else { return };
+fn check(store: &RealStore, is_garage: bool) {
     let endpoint = format!("http://{}", store.addr());
     let options = |root: &str| S3Settings {
         endpoint: Some(endpoint.clone()),
@@ -38,17 +37,17 @@ fn check(store: Option<RealStore>, is_garage: bool) {
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn on_minio() {
-    check(RealStore::minio(false), false);
+    check(&RealStore::minio(false), false);
 }
 
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn on_minio_with_versions() {
-    check(RealStore::minio(true), false);
+    check(&RealStore::minio(true), false);
 }
 
 #[test]
 #[ignore = "needs tests/setup --long"]
 fn on_garage() {
-    check(RealStore::garage(), true);
+    check(&RealStore::garage(), true);
 }

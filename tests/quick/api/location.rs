@@ -1,9 +1,9 @@
 //! `Location` headers: on the requested host, or on the configured one.
 
+use roadstead_tests::raw::{Raw, RawResponse, ask};
 use roadstead_tests::{Options, Registry};
 
 use super::steps::{roadstead, session_of};
-use crate::raw::{Raw, RawResponse, ask};
 
 fn location(response: &RawResponse) -> &str {
     let line = response.head.lines().find_map(|line| {

@@ -1,36 +1,34 @@
 //! Raw bytes on a socket, for requests that no HTTP library would send.
 
-#![expect(clippy::panic, reason = "a failed step fails its case")]
-
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use roadstead_tests::Registry;
+use crate::Registry;
 
 /// Longer than any response takes; a peer that neither answers nor closes is a failure.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A connection that sends exactly the given bytes.
 #[derive(Debug)]
-pub(crate) struct Raw(TcpStream);
+pub struct Raw(TcpStream);
 
 /// One response as received: its status, head and body.
 #[derive(Debug)]
-pub(crate) struct RawResponse {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    pub(crate) body: Vec<u8>,
+pub struct RawResponse {
+    pub status: u16,
+    pub head: String,
+    pub body: Vec<u8>,
 }
 
 impl Raw {
     #[track_caller]
-    pub(crate) fn to(registry: &Registry) -> Self {
+    pub fn to(registry: &Registry) -> Self {
         Self::at(registry.addr())
     }
 
     #[track_caller]
-    pub(crate) fn at(addr: SocketAddr) -> Self {
+    pub fn at(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).expect("connected");
         stream.set_read_timeout(Some(DEADLINE)).expect("set");
         stream.set_write_timeout(Some(DEADLINE)).expect("set");
@@ -38,25 +36,27 @@ impl Raw {
     }
 
     /// The socket, for reads and writes in between.
-    pub(crate) fn stream(&mut self) -> &mut TcpStream {
+    pub fn stream(&mut self) -> &mut TcpStream {
         &mut self.0
     }
 
     /// Sends bytes. A closed connection is a valid response of the peer, so write errors are ignored.
-    pub(crate) fn send(mut self, bytes: &[u8]) -> Self {
+    #[must_use]
+    pub fn send(mut self, bytes: &[u8]) -> Self {
         let _taken_or_not = self.0.write_all(bytes);
         self
     }
 
     /// Closes the sending half.
-    pub(crate) fn close_half(self) -> Self {
+    #[must_use]
+    pub fn close_half(self) -> Self {
         let _closed_by_the_peer_already = self.0.shutdown(Shutdown::Write);
         self
     }
 
     /// Reads until the peer closes the connection.
     #[track_caller]
-    pub(crate) fn receive(mut self) -> Vec<u8> {
+    pub fn receive(mut self) -> Vec<u8> {
         let mut response = Vec::new();
         match self.0.read_to_end(&mut response) {
             Ok(_) => {}
@@ -68,7 +68,7 @@ impl Raw {
 
     /// All responses until the peer closes. The requests must not be `HEAD`s.
     #[track_caller]
-    pub(crate) fn answers(self) -> Vec<RawResponse> {
+    pub fn answers(self) -> Vec<RawResponse> {
         let bytes = self.receive();
         let mut rest = bytes.as_slice();
         let mut all = Vec::new();
@@ -82,7 +82,7 @@ impl Raw {
 
     /// The single response before the peer closes.
     #[track_caller]
-    pub(crate) fn answer(self) -> RawResponse {
+    pub fn answer(self) -> RawResponse {
         let mut all = self.answers();
         assert_eq!(all.len(), 1, "{all:?}");
         all.remove(0)
@@ -119,7 +119,7 @@ fn first_answer(bytes: &[u8]) -> (RawResponse, &[u8]) {
 
 /// Sends one request and returns its response; the peer must then close the connection.
 #[track_caller]
-pub(crate) fn ask(registry: &Registry, method: &str, target: &str, headers: &str) -> RawResponse {
+pub fn ask(registry: &Registry, method: &str, target: &str, headers: &str) -> RawResponse {
     let request = format!(
         "{method} {target} HTTP/1.1\r\nHost: registry\r\nConnection: close\r\n{headers}\r\n"
     );
@@ -128,7 +128,7 @@ pub(crate) fn ask(registry: &Registry, method: &str, target: &str, headers: &str
 
 /// The parts of a `multipart/byteranges` response: headers and bytes of each.
 #[track_caller]
-pub(crate) fn parts(media_type: &str, body: &[u8]) -> Vec<(String, Vec<u8>)> {
+pub fn parts(media_type: &str, body: &[u8]) -> Vec<(String, Vec<u8>)> {
     let boundary = media_type.strip_prefix("multipart/byteranges; boundary=");
     let boundary = format!("\r\n--{}", boundary.expect("several parts"));
     let (mut rest, mut parts) = (body, Vec::new());

@@ -1,10 +1,10 @@
 //! Raw HTTP that no library would send: the registry answers or closes the connection, and keeps running.
 
 use roadstead_tests::Registry;
+use roadstead_tests::client::path_of;
+use roadstead_tests::raw::Raw;
 
 use super::steps::{blob, put, roadstead, session_of, sha256};
-use crate::raw::Raw;
-use crate::uploads::path_of;
 
 /// Checks that the registry still answers, and has not panicked.
 #[track_caller]

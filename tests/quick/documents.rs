@@ -1,11 +1,10 @@
-//! The Markdown files of the repository: their links, their tables, and the site that is made of the manual.
+//! The Markdown files of the repository: their links, their tables, and the navigation of the manual.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
-use roadstead_tests::{Run, scratch, tools};
 
 /// Directories with the results of builds and runs.
 const SKIPPED: [&str; 3] = [".git", "target", "data"];
@@ -127,18 +126,6 @@ fn the_navigation_lists_each_page() {
     let mut missing = documents();
     missing.retain(|path, _| path.starts_with(root().join("docs")) && !listed.contains(path));
     assert!(missing.is_empty(), "not listed: {:#?}", missing.keys());
-}
-
-/// The script fails for a dead link, and for a page that loads anything from another host.
-#[test]
-fn the_site_builds_without_dead_links() {
-    let Some(mdbook) = tools::conda("mdbook") else {
-        return;
-    };
-    let site = scratch();
-    let script = Run::new(root().join("deploy/site"));
-    script.arg(site.path()).env("MDBOOK", mdbook).ok();
-    assert!(site.path().join("configuration.html").is_file());
 }
 
 #[test]

@@ -127,16 +127,11 @@ fn a_streamed_chunk_must_match_its_range() {
     let registry = roadstead();
     let repository = registry.repository("streamed");
     let session = repository.open_upload();
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(file.path(), noise(1, 5000)).expect("written");
-    let body = file.path().display().to_string();
     let patch = |range: &str| {
-        let range = format!("Content-Range: {range}");
-        let chunked = "Transfer-Encoding: chunked";
-        let args = [
-            "-X", "PATCH", "-T", &body, "-H", chunked, "-H", &range, &session,
-        ];
-        roadstead_tests::tools::curl(&args).answer
+        let call = registry.client().call("PATCH", &session);
+        call.header("Content-Range", range)
+            .chunked_body(noise(1, 5000))
+            .send()
     };
     for range in ["0-4998", "0-5000", "0-0"] {
         refused(patch(range), 400, "SIZE_INVALID");

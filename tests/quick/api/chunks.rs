@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use roadstead_tests::client::path_of;
+use roadstead_tests::raw::Raw;
 use roadstead_tests::{Answer, Registry, Repository, image::noise, wait_until};
 
 use super::steps::{BYTES, has, has_no, refused, roadstead, session_of, sha256};
-use crate::raw::Raw;
-use crate::uploads::path_of;
 
 /// Sends a chunk with its `Content-Range`.
 #[track_caller]

@@ -1,8 +1,7 @@
 //! Range requests and conditional requests (RFC 9110, sections 13 and 14).
 
+use roadstead_tests::raw::parts;
 use roadstead_tests::{Answer, Registry, image::noise};
-
-use crate::raw::parts;
 
 use super::steps::{blob, has, has_no, put, refused, roadstead, sha256};
 

@@ -2,11 +2,11 @@
 //! answers each without a server error, and works normally afterwards.
 
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::Raw;
 use serde_json::json;
 
 use super::steps::{MANIFEST, put_with, roadstead, sha256, sha512};
 use super::wire::has_no_violation;
-use crate::raw::Raw;
 
 /// Random numbers from a seed.
 struct RandomNumbers {

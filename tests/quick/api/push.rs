@@ -179,19 +179,15 @@ fn the_closing_request_can_be_repeated_with_the_same_digest() {
 fn a_blob_can_be_pushed_without_a_content_length() {
     let registry = roadstead();
     let repository = registry.repository("streamed");
-    let file = tempfile::NamedTempFile::new().expect("a file");
     let bytes = noise(1, 300_000);
-    std::fs::write(file.path(), &bytes).expect("written");
-    let path = file.path().display().to_string();
     let digest = sha256(&bytes);
-    let url = format!(
-        "{}{}?digest={digest}",
-        registry.url(),
-        repository.path("blobs/uploads")
-    );
-    let chunked = "Transfer-Encoding: chunked";
-    let sent = roadstead_tests::tools::curl(&["-X", "POST", "-T", &path, "-H", chunked, &url]);
-    made(&repository, &sent.answer, &bytes, &digest);
+    let target = repository.path(&format!("blobs/uploads?digest={digest}"));
+    let sent = registry
+        .client()
+        .call("POST", &target)
+        .chunked_body(bytes.clone())
+        .send();
+    made(&repository, &sent, &bytes, &digest);
 }
 
 /// The first push creates a repository, at any depth; repositories do not see each other's content.

@@ -1,5 +1,6 @@
 //! Pushing manifests: bytes, media type, digest and size.
 
+use roadstead_tests::raw::Raw;
 use roadstead_tests::{Document, image::noise};
 use serde_json::json;
 
@@ -7,7 +8,6 @@ use super::steps::{
     INDEX, MANIFEST, blob, configured, has, has_no, image, index, put, refused, roadstead, sha256,
     sha512,
 };
-use crate::raw::Raw;
 
 #[test]
 fn a_manifest_is_pushed_by_tag_and_by_digest() {

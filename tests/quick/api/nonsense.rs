@@ -1,9 +1,9 @@
 //! Invalid names, digests and sessions: each is refused with its status, and nothing is stored.
 
 use roadstead_tests::Registry;
+use roadstead_tests::raw::ask;
 
 use super::steps::{put, refused, roadstead, session_of, sha256};
-use crate::raw::ask;
 
 /// Invalid repository names.
 fn names() -> Vec<String> {

@@ -1,9 +1,9 @@
 //! Unusual paths, queries and headers: no part of a request becomes a storage path, and unknown parts are ignored.
 
 use roadstead_tests::image::noise;
+use roadstead_tests::raw::{RawResponse, ask};
 
 use super::steps::{blob, has, put, refused, roadstead};
-use crate::raw::{RawResponse, ask};
 
 /// Path traversal finds nothing, in any spelling.
 #[test]

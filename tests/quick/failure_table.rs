@@ -1,6 +1,6 @@
 //! Each row of the failure table in nodes/metadata/DESIGN.md has tests that prove it.
 //!
-//! `failure_table.txt` has the first cell of each row, and below it, indented, the file and the name of each test.
+//! `tests/cases/failure_table.txt` has the first cell of each row, and below it, indented, the file and the name of each test.
 
 use std::collections::BTreeMap;
 use std::path::Path;

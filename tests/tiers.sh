@@ -1,0 +1,112 @@
+# shellcheck shell=bash disable=SC2034 # tests/run reads the variables
+# Which cases belong to which tier; tests/README.md explains the tiers. A case that this file does not name runs in the gate,
+# or, if it is marked `#[ignore]`, in the part `long`.
+
+# ---- Quick: Rust and a C compiler
+
+# The unit tests of the libraries and of the program, and these integration tests.
+quick_targets=(quick deliveries forms generated group messages process)
+
+# Their cases that need more, and so run in the gate. Each entry is a part of a case's name.
+not_quick=(
+    # An optimized build
+    simulation::
+    # FUSE
+    filesystem::tests::durability::
+    # A mount namespace
+    filesystem::tests::volumes::
+    a_disk_that_is_full_or_read_only_is_a_miss_and_recovers
+    # Network namespaces
+    hosts_reach_each_other_unless_they_are_cut_off
+    clients_resolve_no_names
+    # openssl
+    files_from_openssl_are_parsed
+    unusable_files_are_reported_with_a_remedy
+)
+
+# ---- The other tiers, as filters of cargo-nextest: https://nexte.st/docs/filtersets
+
+# any_of FORMAT NAME...: a filter for the cases that match one of the names.
+any_of() {
+    printf '(none()'
+    # shellcheck disable=SC2059 # the caller gives the format
+    printf " | $1" "${@:2}"
+    printf ')'
+}
+
+# process_cases PREFIX...: the cases in tests/cases whose names begin so.
+process_cases() { printf '(binary(=cases) & %s)' "$(any_of 'test(/^%s/)' "$@")"; }
+
+quick_cases() {
+    local targets
+    targets="kind(lib) | binary(=roadstead) | $(any_of 'binary(=%s)' "${quick_targets[@]}")"
+    printf '((%s) - %s)' "$targets" "$(any_of 'test(~%s)' "${not_quick[@]}")"
+}
+
+# These stay in the gate, whichever list below has their module.
+failure_table_cases() {
+    local names
+    mapfile -t names < <(awk '/^ / { print $2 }' tests/cases/failure_table.txt)
+    any_of 'test(~%s)' "${names[@]}"
+}
+
+# These need machines of their own, with containers, systemd or Kubernetes, or they pack a release.
+deployment_cases() { process_cases guides:: kubernetes:: packages:: release::the_packing_steps setups:: tutorials:: units::; }
+
+# These need time. The gate has shorter cases of each of their features.
+slow_cases() {
+    local waiting=(
+        acme::{outage,renewal,secret}::
+        acme::alone::certificate_failures_are_logged
+        acme::cluster::an_order_continues
+        clouds::azure::a_busy_account
+        clouds::google::images_are_stored_and_collected_at_one_write_a_second
+        cluster::{forgotten,idle,users}::
+        collecting::requested::a_running_registry_on_a_bucket
+        replication::{guides,idle}::
+        s3::last_known::partial::
+        s3::{slow,starts}::
+    )
+    local large=(
+        load::{answers,crowds}::
+        load::{memory_used_by_a_burst,ten_concurrent}
+        restore::operator::
+        s3::{large,many_tags}::
+    )
+    local under_load=(
+        cluster::commands::a_registry_on_a_bucket_takes_many_commands
+        collecting::bucket::a_{cluster,registry}_collects
+        failures::gateways::clients_see_no_failure_during_a_rolling_restart
+        failures::sessions::uploads_survive_node_failures_in_a_bucket
+        {collecting,gateway,replication}::soak::
+    )
+    # The largest models, the second half of the simulation's seeds, and a driver at a throttled bucket.
+    local in_crates=(
+        collection::tests::a_{collected_layer,manifest_of_a_deleted_index}_can_be_pushed_again
+        collection::tests::an_eviction_during_a_run_shortens_no_push_window
+        collection::tests::evicted_data_can_be_pushed_again
+        simulation::invariants_hold_for_seeds_of_part_{3,4}
+        on_a_google_bucket_that_takes_one_write_a_second
+    )
+    local benchmark='binary(=short_runs)'
+
+    printf '((%s | %s | %s) - %s)' "$(process_cases "${waiting[@]}" "${large[@]}" "${under_load[@]}")" \
+        "$(any_of 'test(=%s)' "${in_crates[@]}")" "$benchmark" "$(failure_table_cases)"
+}
+
+gate_cases() { printf 'all() - %s - %s - %s' "$(quick_cases)" "$(deployment_cases)" "$(slow_cases)"; }
+
+# ---- The cases that are marked `#[ignore]`
+
+upgrade_cases() { printf 'test(upgrades)'; }
+
+idle_cases() { process_cases cluster::idle::hourly::; }
+
+# Unit tests and three integration tests use the mark for the child processes of other cases.
+long_cases() {
+    local children elsewhere
+    children="kind(lib) | $(any_of 'binary(=%s)' all deliveries process)"
+    # tests/kernel-tls runs the first; the others are steps of a release.
+    elsewhere="$(process_cases tls::kernel:: cluster::earlier::archive:: packages::docker_loads_and_runs_the_released_image)"
+    printf 'all() - (%s) - %s - %s - %s' "$children" "$elsewhere" "$(upgrade_cases)" "$(idle_cases)"
+}
