@@ -22,6 +22,7 @@ mod gateway;
 mod guides;
 mod history;
 mod htpasswd;
+mod interfaces;
 mod kubernetes;
 mod limits;
 mod load;

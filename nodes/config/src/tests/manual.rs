@@ -5,6 +5,7 @@
 
 mod comments;
 mod defaults;
+mod releases;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -13,7 +13,7 @@ use crate::{Config, Mistakes};
 const CONTEXTS: &str = include_str!("contexts.txt");
 
 /// The value with which a default begins: `` `24h` ``, `true`, `100`, or a list. `` `8s` if … `` and `` `<name>` `` are none.
-fn literal(default: &str) -> Option<String> {
+pub(super) fn literal(default: &str) -> Option<String> {
     static VALUE: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"^(`[^`<]+`(?:, `[^`]+`)*|true|false|\d+)(?:$|[,;] | \()").unwrap()
     });
@@ -41,8 +41,7 @@ fn load(key: &str, value: Option<&str>) -> Result<Config, Mistakes> {
 /// Whether some value changes the configuration. Otherwise every value would pass for the default.
 fn has_effect(setting: &SettingComment, key: &str, without: &Config) -> bool {
     let quoted = [&setting.kind, &setting.effect].map(|it| it.split('`').skip(1).step_by(2));
-    let common =
-        "true false 2 77 204 77m 77MiB 77070336 :77 /other public-read https://other.example";
+    let common = "true false 2 77 204 77m 77MiB 77070336 :77 /other public-read 192.0.2.0/24 https://other.example";
     let mut others = quoted.into_iter().flatten().chain(common.split(' '));
     others.any(|other| match load(key, Some(other)) {
         Ok(with) => with != *without,
@@ -51,7 +50,7 @@ fn has_effect(setting: &SettingComment, key: &str, without: &Config) -> bool {
     })
 }
 
-fn check(setting: &SettingComment, key: &str, value: &str) -> Result<(), String> {
+pub(super) fn check(setting: &SettingComment, key: &str, value: &str) -> Result<(), String> {
     let without = load(key, None).map_err(|it| format!("its context is refused: {it}"))?;
     let with = load(key, Some(value)).map_err(|it| format!("{value} is refused: {it}"))?;
     if with != without {
