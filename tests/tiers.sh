@@ -98,7 +98,8 @@ gate_cases() { printf 'all() - %s - %s - %s' "$(quick_cases)" "$(deployment_case
 
 # ---- The cases that are marked `#[ignore]`
 
-upgrade_cases() { printf 'test(upgrades)'; }
+# The change of the secret is not ignored: it uses the previous release if there is one.
+upgrade_cases() { process_cases {failures,replication}::upgrades:: '.*::upgrades_' acme::secret::; }
 
 idle_cases() { process_cases cluster::idle::hourly::; }
 

@@ -175,6 +175,8 @@ fn run(chosen: &[&str], home: &Path) -> (String, Value) {
         "{printed}{}",
         String::from_utf8_lossy(&ran.stderr)
     );
+    // The benchmark only notes a missing peer.
+    assert!(!printed.contains("is not installed"), "{printed}");
 
     let report = std::fs::read(home.join("report.json")).expect("a report");
     let report = serde_json::from_slice(&report).expect("JSON");
