@@ -23,7 +23,7 @@ use rustix::fs::sendfile;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::unsent::{MANY_UNSENT, limit_unsent};
+use crate::unsent::{MANY_UNSENT, limit_unsent, limit_unsent_records};
 
 /// The file parts that a connection has to send. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -163,13 +163,15 @@ impl PendingWrites {
 
 impl SendfileStream {
     pub(crate) fn new(stream: Stream) -> Self {
-        Self {
+        let mut sending = Self {
             stream,
             files: FileParts::default(),
             unwritten: PendingWrites::default(),
             large: LargeBuffers::new(MANY_UNSENT),
             is_corked: false,
-        }
+        };
+        sending.limit_unsent();
+        sending
     }
 
     /// Tells the kernel whether the connection has large buffers.
@@ -177,7 +179,7 @@ impl SendfileStream {
         let is_large = self.large.is_reserved();
         match &mut self.stream {
             Stream::Tcp(socket) => limit_unsent(socket, is_large),
-            Stream::KernelTls(tls) => limit_unsent(tls.socket_to_write(), is_large),
+            Stream::KernelTls(tls) => limit_unsent_records(tls.socket_to_write(), is_large),
             Stream::Unix(_) => {}
         }
     }

@@ -17,7 +17,6 @@ use super::http_stream::HttpStream;
 use super::{ServerContext, proxy_protocol};
 use crate::sendfile::{FileParts, PendingWrites, SendfileStream};
 use crate::tcp_keepalive::enable_tcp_keepalive;
-use crate::unsent::limit_unsent;
 
 /// The timeout for the rest of a request's headers.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
@@ -64,7 +63,6 @@ impl Connection {
         let _counted = metrics.as_ref().map(Metrics::connection_opened);
         if let Stream::Tcp(socket) = &stream {
             enable_tcp_keepalive(socket);
-            limit_unsent(socket, false);
             if self.context.options.node.is_some() {
                 let Some(first) = self.first_byte(socket).await else {
                     return;
