@@ -59,33 +59,41 @@ slow_cases() {
         acme::{outage,renewal,secret}::
         acme::alone::certificate_failures_are_logged
         acme::cluster::an_order_continues
-        clouds::azure::a_busy_account
-        clouds::google::images_are_stored_and_collected_at_one_write_a_second
+        check::start::a_bucket_that_refuses_an_operation
+        clouds::{azure,google}::
         cluster::{forgotten,idle,users}::
         collecting::requested::a_running_registry_on_a_bucket
-        replication::{guides,idle}::
-        s3::last_known::partial::
-        s3::{slow,starts}::
+        collecting::full_bucket::
+        collecting::now::frequent_immediate_collections
+        gateway::degraded::a_download_from_a_hanging_store
+        mirror::quirks::a_slow_upstream
+        replication::{guides,idle,operators}::
+        s3::last_known::{foreign,nodes,partial}::
+        s3::sharing::two_hundred_clients
+        s3::{slow,starts,versions}::
     )
     local large=(
         load::{answers,crowds}::
         load::{memory_used_by_a_burst,ten_concurrent}
         restore::operator::
         s3::{large,many_tags}::
+        web::content::a_large_registry
     )
     local under_load=(
         cluster::commands::a_registry_on_a_bucket_takes_many_commands
         collecting::bucket::a_{cluster,registry}_collects
         failures::gateways::clients_see_no_failure_during_a_rolling_restart
         failures::sessions::uploads_survive_node_failures_in_a_bucket
+        gateway::cluster::clients_do_not_notice_killed_nodes
         {collecting,gateway,replication}::soak::
     )
-    # The largest models, the second half of the simulation's seeds, and a driver at a throttled bucket.
+    # The largest models, three quarters of the simulation's seeds, and a driver at a throttled bucket.
     local in_crates=(
         collection::tests::a_{collected_layer,manifest_of_a_deleted_index}_can_be_pushed_again
+        collection::tests::a_condemned_index_can_be_tagged_again
         collection::tests::an_eviction_during_a_run_shortens_no_push_window
         collection::tests::evicted_data_can_be_pushed_again
-        simulation::invariants_hold_for_seeds_of_part_{3,4}
+        simulation::invariants_hold_for_seeds_of_part_{2,3,4}
         on_a_google_bucket_that_takes_one_write_a_second
     )
     local benchmark='binary(=short_runs)'
