@@ -1,4 +1,6 @@
-//! `MinIO` and Garage from conda-forge, each with the bucket of [`seaweed::bucket`].
+//! `MinIO` and Garage from conda-forge, and Ceph from Debian, each with the bucket of [`seaweed::bucket`].
+
+mod ceph;
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -22,7 +24,7 @@ const START: Duration = Duration::from_mins(2);
 /// A server for one test, killed when it is dropped.
 #[derive(Debug)]
 pub struct RealStore {
-    _process: Process,
+    _processes: Vec<Process>,
     addr: SocketAddr,
     home: TempDir,
 }
@@ -45,18 +47,11 @@ impl RealStore {
         ]);
         let process = Process::start(command, &home.path().join("log"));
         let store = Self {
-            _process: process,
+            _processes: vec![process],
             addr,
             home,
         };
-        wait_for_work("MinIO creates a bucket", START, || {
-            store
-                .curl("")
-                .args(["--request", "PUT"])
-                .ends()
-                .status
-                .success()
-        });
+        store.create_bucket();
         if is_versioned {
             let enabled =
                 "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -108,10 +103,20 @@ impl RealStore {
         }
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
         Self {
-            _process: process,
+            _processes: vec![process],
             addr,
             home,
         }
+    }
+
+    fn create_bucket(&self) {
+        wait_for_work("the store creates a bucket", START, || {
+            self.curl("")
+                .args(["--request", "PUT"])
+                .ends()
+                .status
+                .success()
+        });
     }
 
     fn curl(&self, query: &str) -> Run {

@@ -84,7 +84,7 @@ impl Call {
         let request = request.body(self.body);
         let mut request = request.map_err(|error| Failure::invalid(what, error.to_string()))?;
         request.headers_mut().extend(self.headers);
-        // Both stores want it for empty bodies, too.
+        // Azure's shared key signs the length, so it cannot be left to the connection.
         request.headers_mut().insert(CONTENT_LENGTH, length);
         Ok(request)
     }

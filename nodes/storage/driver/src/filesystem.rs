@@ -59,6 +59,11 @@ impl FilesystemDriver {
         })
     }
 
+    /// Fails if the file system is unfit for a cluster, whose nodes replace files that they have open. Blocks.
+    pub fn check_atomic_renames(&self) -> Result<(), OpenRootError> {
+        self.tree.check_atomic_renames()
+    }
+
     /// Runs work that may wait for the disk on a blocking thread.
     async fn on_disk<T, F>(&self, work: F) -> Result<T, StoreError>
     where

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{DATE, SERVER, USER_AGENT};
+use http::header::{CONTENT_LENGTH, DATE, SERVER, USER_AGENT};
 use http::{HeaderValue, Method, Request, Response};
 use http_body::Body;
 use parking_lot::Mutex;
@@ -114,6 +114,15 @@ impl StoreConnection {
         // No signature covers this header, so it can be replaced.
         let agent = self.user_agent.clone();
         request.headers_mut().insert(USER_AGENT, agent);
+
+        // The HTTP library omits the length of an empty body. Ceph, Azure and Google answer such a write with 411.
+        if matches!(*request.method(), Method::PUT | Method::POST)
+            && let Some(length) = request.body().size_hint().exact()
+        {
+            let header = request.headers_mut().entry(CONTENT_LENGTH);
+            header.or_insert_with(|| length.into());
+        }
+
         self.requests.fetch_add(1, Ordering::Relaxed);
         let kind = RequestKind::of(&request);
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);

@@ -272,6 +272,15 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
         attempt: PublishAttempt,
     ) -> Result<(), Failure>;
 
+    /// As [`join`](Self::join), with the requests for a large blob, whatever the size. For a check of the store.
+    async fn join_as_large(
+        self: Arc<Self>,
+        sources: &[ObjectInfo],
+        key: &str,
+    ) -> Result<(), Failure> {
+        self.join(sources, key, PublishAttempt::First).await
+    }
+
     /// Removes unfinished publications that began before this time, and returns their number. Some stores do that themselves.
     async fn sweep(&self, _before: SystemTime) -> Result<usize, Failure> {
         Ok(0)

@@ -99,6 +99,16 @@ impl<'a> BlobAssembly<'a> {
         Ok(())
     }
 
+    /// One attempt for a key that no other request knows, so a failed upload can be aborted.
+    pub(crate) async fn attempt_alone(self) -> Result<(), Failure> {
+        let upload = self.store.begin_large(self.key).await?;
+        let filled = self.fill(&upload, Vec::new(), false).await;
+        if filled.is_err() {
+            let _the_first_error_counts = self.store.abort(&upload).await;
+        }
+        filled
+    }
+
     async fn exists(&self) -> bool {
         let target = self.store.head(self.key).await;
         target.is_ok_and(|target| target.size == self.total)

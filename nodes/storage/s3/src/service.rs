@@ -20,6 +20,7 @@ use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
 };
 
+use crate::assemble::BlobAssembly;
 use crate::attempts::Pace;
 use crate::connect::Clients;
 use crate::credentials::time_left;
@@ -280,6 +281,14 @@ impl ObjectService for S3Service {
         attempt: PublishAttempt,
     ) -> Result<(), Failure> {
         publish::join(&self, sources, key, attempt).await
+    }
+
+    async fn join_as_large(
+        self: Arc<Self>,
+        sources: &[ObjectInfo],
+        key: &str,
+    ) -> Result<(), Failure> {
+        BlobAssembly::of(&self, sources, key).attempt_alone().await
     }
 
     async fn sweep(&self, before: SystemTime) -> Result<usize, Failure> {

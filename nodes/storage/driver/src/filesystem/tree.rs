@@ -10,6 +10,7 @@ mod epochs;
 pub(super) mod fenced;
 mod lookups;
 mod permissions;
+mod renames;
 mod replacing;
 pub(super) mod scan;
 mod settle;

@@ -206,7 +206,7 @@ impl Tree {
     pub(super) fn rename(&self, from: &str, to: &StorePath) -> Result<(), StoreError> {
         let target = relative(to);
         for _attempt in 0..ATTEMPTS {
-            match renameat(&self.root, from, &self.root, target) {
+            match self.rename_over_readers(from, target) {
                 Ok(()) => return Ok(()),
                 Err(Errno::NOENT) => {
                     if let Err(Errno::NOENT) = statat(&self.root, from, AtFlags::empty()) {

@@ -39,6 +39,9 @@ impl CheckedService {
         let in_header = in_header.and_then(|date| date.to_str().ok());
         let refused = if md5.is_some_and(|md5| md5 != &base64::encode(Md5::digest(&body))) {
             Some((StatusCode::BAD_REQUEST, "BadDigest", "not its MD5"))
+        } else if parts.method == http::Method::PUT && !parts.headers.contains_key(CONTENT_LENGTH) {
+            // Ceph wants it also for a copied part, which has no body.
+            Some((StatusCode::LENGTH_REQUIRED, "MissingContentLength", ""))
         } else {
             untimely(time, in_header, &parts.uri)
         };
