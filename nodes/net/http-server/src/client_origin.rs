@@ -1,5 +1,6 @@
 //! The client's address, and the scheme and host of its request. Forwarding headers (`Forwarded`, RFC 7239, and the
 //! older `X-Forwarded-*` and `X-Real-IP`) count only from trusted proxies, since every client can send them.
+//! The exception is the scheme `https`, which gives a client nothing but URLs with that scheme.
 
 mod forwarded_headers;
 mod host;
@@ -9,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::{HeaderMap, Request, Version, header};
 use ipnet::IpNet;
 
+pub use forwarded_headers::DIRECT_VISITOR;
 use forwarded_headers::ForwardedHeaders;
 use host::is_host;
 
@@ -42,9 +44,16 @@ impl ClientOrigin {
         let address = peer.address.map(|address| address.ip().to_canonical());
         let is_trusted = |address: &IpAddr| trusted.iter().any(|range| range.contains(address));
         let mut told = ForwardedHeaders::default();
-        if ForwardedHeaders::are_in(headers) && is_trusted_peer(peer.address, trusted) {
-            told = ForwardedHeaders::of(headers, address, is_trusted);
+        if ForwardedHeaders::are_in(headers) {
+            let claimed = ForwardedHeaders::of(headers, address, is_trusted);
+            if is_trusted_peer(peer.address, trusted) {
+                told = claimed;
+            } else {
+                // A balancer may have a public address. With an `http` URL, its clients would send passwords unencrypted.
+                told.scheme = claimed.scheme.filter(|scheme| *scheme == "https");
+            }
         }
+
         let own_scheme = if peer.is_tls { "https" } else { "http" };
         let own_host = || host.filter(|host| is_host(host)).map(str::to_owned);
         Self {
@@ -59,6 +68,13 @@ impl ClientOrigin {
 pub fn is_trusted_peer(address: Option<SocketAddr>, trusted: &[IpNet]) -> bool {
     let address = address.map(|address| address.ip().to_canonical());
     address.is_none_or(|address| trusted.iter().any(|range| range.contains(&address)))
+}
+
+/// Whether a request shows that it has passed a proxy, trusted or not. A client cannot remove these signs, since the proxy
+/// adds them.
+pub fn has_passed_proxy(headers: &HeaderMap, version: Version) -> bool {
+    // Unless it is told otherwise, nginx adds no header, but speaks HTTP/1.0. No browser does.
+    version < Version::HTTP_11 || forwarded_headers::has_header_of_proxy(headers)
 }
 
 /// The path that a trusted proxy has removed from the request's `path`, by `X-Forwarded-Prefix`; without a last slash.

@@ -33,7 +33,7 @@ fn expect(origin: &ClientOrigin, scheme: &str, host: &str, client: &str) {
 }
 
 #[test]
-fn headers_of_an_untrusted_peer_are_ignored() {
+fn an_untrusted_peer_can_only_ask_for_https() {
     let forwarded_headers = [
         ("x-forwarded-proto", "https"),
         ("x-forwarded-host", "evil.example"),
@@ -42,9 +42,33 @@ fn headers_of_an_untrusted_peer_are_ignored() {
     ];
     expect(
         &origin("192.0.2.1:9", &forwarded_headers),
-        "http",
+        "https",
         "asked:5000",
         "192.0.2.1",
+    );
+}
+
+#[test]
+fn an_untrusted_peer_cannot_leave_https() {
+    let peer = ConnectionInfo {
+        address: "192.0.2.1:9".parse().ok(),
+        is_tls: true,
+    };
+    let claimed = headers(&[("x-forwarded-proto", "http")]);
+    assert_eq!(ClientOrigin::of(&claimed, None, peer, &[]).scheme, "https");
+}
+
+#[test]
+fn the_header_for_direct_visitors_counts_only_alone() {
+    let visitor = ("roadstead-visitor", "for=192.0.2.7;proto=https;host=a");
+    expect(&origin("10.0.0.1:9", &[visitor]), "https", "a", "192.0.2.7");
+
+    let passed_on = [visitor, ("x-forwarded-for", "192.0.2.8")];
+    expect(
+        &origin("10.0.0.1:9", &passed_on),
+        "http",
+        "asked:5000",
+        "192.0.2.8",
     );
 }
 
