@@ -924,6 +924,9 @@ pub struct NodesResponse {
     /// Nodes that renewed their lease with this leader.
     #[prost(message, repeated, tag = "9")]
     pub heard: ::prost::alloc::vec::Vec<Heard>,
+    /// The id of the cluster's storage; absent before the first node joined, and from members of 1.1.0.
+    #[prost(string, optional, tag = "10")]
+    pub storage: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SecretsRequest {}

@@ -257,9 +257,16 @@ impl LeaseRenewer {
         let (metadata, address) = (&*self.metadata, &self.description.address);
         let over = wait_for_address(metadata, address, self.node, has_ended, &self.lease).await?;
         let own = self.description.fingerprint.authentication.clone();
-        let in_force = self.metadata.cluster_view().await?.authentication;
-        let in_force = in_force.unwrap_or_else(|| own.clone());
+        let view = self.metadata.cluster_view().await?;
+        let in_force = view.authentication.unwrap_or_else(|| own.clone());
         self.check_rejoin(&own, &in_force)?;
+
+        // The log compares a node only with those that run. Without any, this join would replace the storage's id.
+        let own_storage = self.description.fingerprint.storage_id();
+        if view.storage.is_some_and(|id| id != own_storage) {
+            return Err(differs(vec!["storage".to_owned()], &own, &in_force));
+        }
+
         let brings_auth = is_rolling_change(&own, &in_force);
         let sent_at = self.lease.now();
         match self

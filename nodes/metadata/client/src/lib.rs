@@ -176,6 +176,8 @@ pub struct ClusterView {
     pub nodes: Nodes,
     /// The kind of `auth` in force (`"none"` without); absent before the first node joined.
     pub authentication: Option<String>,
+    /// The id of the cluster's storage; absent before the first node joined, and from members of 1.1.0.
+    pub storage: Option<String>,
     /// Time since each node last asked the current leader for its lease.
     pub last_renewed: BTreeMap<NodeId, Duration>,
 }

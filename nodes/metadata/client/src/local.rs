@@ -237,6 +237,7 @@ impl Metadata for LocalMetadata {
     async fn cluster_view(&self) -> Result<ClusterView, Unavailable> {
         Ok(self.read(|machine| ClusterView {
             nodes: machine.nodes().clone(),
+            storage: machine.storage_id().map(ToOwned::to_owned),
             authentication: machine.authentication().map(ToOwned::to_owned),
             last_renewed: BTreeMap::new(),
         }))

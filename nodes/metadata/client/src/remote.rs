@@ -321,6 +321,7 @@ impl Metadata for RemoteMetadata {
         Ok(ClusterView {
             nodes: decode_nodes(&answer.nodes).map_err(Unavailable::because)?,
             authentication: answer.authentication,
+            storage: answer.storage,
             last_renewed: renewed.collect(),
         })
     }

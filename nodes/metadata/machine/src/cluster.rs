@@ -41,7 +41,7 @@ hex_id! {
 /// The settings that nodes must share to be one registry. None of it is secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigFingerprint {
-    /// Read from an object that the first node put into the store: equal if the store is the same.
+    /// The storage driver, a space, and the id that the first node put into the storage.
     pub store: String,
     /// HMAC of the cluster's id under `http.secret`; absent if the cluster generates the secret.
     pub secret: Option<[u8; 32]>,
@@ -49,6 +49,15 @@ pub struct ConfigFingerprint {
     pub authentication: String,
     /// As `store`, for Redis; absent without it. A difference makes nodes slower, not wrong.
     pub redis: Option<String>,
+}
+
+impl ConfigFingerprint {
+    /// The id without the driver: it stays when an operator copies a directory into a bucket.
+    pub fn storage_id(&self) -> &str {
+        self.store
+            .split_once(' ')
+            .map_or(&self.store, |(_driver, id)| id)
+    }
 }
 
 /// A registry node.
@@ -182,6 +191,10 @@ impl ClusterState {
     pub(crate) fn authentication(&self) -> Option<&str> {
         let shared = self.shared.as_ref();
         shared.map(|shared| shared.authentication.as_str())
+    }
+
+    pub(crate) fn storage_id(&self) -> Option<&str> {
+        self.shared.as_ref().map(ConfigFingerprint::storage_id)
     }
 
     pub(crate) fn node_change(&self, node: NodeId) -> NodeChange {

@@ -175,6 +175,11 @@ impl Machine {
         self.cluster.authentication()
     }
 
+    /// The id of the cluster's storage, also while there are no nodes.
+    pub fn storage_id(&self) -> Option<&str> {
+        self.cluster.storage_id()
+    }
+
     /// The part of a node in a change of shared settings.
     pub fn node_change(&self, node: NodeId) -> NodeChange {
         self.cluster.node_change(node)

@@ -286,9 +286,10 @@ impl Metadata for RaftMember {
     ) -> Result<Response<wire::NodesResponse>, Status> {
         let known = |machine: &Machine| {
             let authentication = machine.authentication().map(ToOwned::to_owned);
-            (machine.nodes().clone(), authentication)
+            let storage = machine.storage_id().map(ToOwned::to_owned);
+            (machine.nodes().clone(), authentication, storage)
         };
-        let (nodes, authentication) = self.read(known).await?;
+        let (nodes, authentication, storage) = self.read(known).await?;
         let renewed = self.leases.last_renewals(&nodes).into_iter();
         let renewed = renewed.map(|(node, ago)| wire::Heard {
             node: node.0.to_vec(),
@@ -301,6 +302,7 @@ impl Metadata for RaftMember {
             authentication,
             members: self.store.members(),
             heard: renewed.collect(),
+            storage,
         }))
     }
 
