@@ -115,7 +115,7 @@ idle_cases() { process_cases cluster::idle::hourly::; }
 long_cases() {
     local children elsewhere
     children="kind(lib) | $(any_of 'binary(=%s)' all deliveries process)"
-    # tests/kernel-tls runs the first; the others are steps of a release.
-    elsewhere="$(process_cases tls::kernel:: cluster::earlier::archive:: packages::docker_loads_and_runs_the_released_image)"
+    # tests/kernel-tls and tests/shares run the first two; the others are steps of a release.
+    elsewhere="$(process_cases tls::kernel:: shares:: cluster::earlier::archive:: packages::docker_loads_and_runs_the_released_image)"
     printf 'all() - (%s) - %s - %s - %s' "$children" "$elsewhere" "$(upgrade_cases)" "$(idle_cases)"
 }

@@ -8,6 +8,9 @@ packages="$target/packages"
 # The oldest glibc that Rust supports.
 glibc=2.17
 
+# The Debian packages from which the image has programs and libraries.
+image_packages=(bash busybox-static libc6 libcrypt1 libtinfo6 netcat-traditional toybox)
+
 # Of the archive and the image. The tests choose 1, which is three times as fast.
 gzip_level="${GZIP_LEVEL:-6}"
 

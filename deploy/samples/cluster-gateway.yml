@@ -10,7 +10,7 @@ cluster:
   # As in cluster-node.yml.
   metadata: [meta-1:7000, meta-2:7000, meta-3:7000]
   # Preferably set as REGISTRY_CLUSTER_SECRET instead of in this file.
-  #- secret: change-me-to-what-openssl-says
+  #- secret: change-me
 
 #- # The last node list and certificate, for a restart while no member runs. The systemd unit sets it.
 #- metadata:

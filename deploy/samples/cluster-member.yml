@@ -15,7 +15,7 @@ log:
 cluster:
   # Authenticates the processes of this cluster: the same for all of them, and for nothing else. Create it with
   # `openssl rand -base64 32`, and preferably set it as REGISTRY_CLUSTER_SECRET instead of in this file.
-  #- secret: change-me-to-what-openssl-says
+  #- secret: change-me
   # Addresses of the members, for `roadstead cluster --config` with this file.
   metadata: [meta-1:7000, meta-2:7000, meta-3:7000]
 

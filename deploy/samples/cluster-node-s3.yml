@@ -8,7 +8,7 @@ version: 0.1
 cluster:
   metadata: [meta-1:7000, meta-2:7000, meta-3:7000]
   # As in cluster-member.yml; preferably set as REGISTRY_CLUSTER_SECRET instead of in this file.
-  #- secret: change-me-to-what-openssl-says
+  #- secret: change-me
   # This node's address; preferably set as REGISTRY_CLUSTER_ADVERTISE, since each node has its own.
   #- advertise: node-a.example:5000
 

@@ -12,7 +12,7 @@ cluster:
   # The members of the metadata service (cluster-member.yml).
   metadata: [meta-1:7000, meta-2:7000, meta-3:7000]
   # As in cluster-member.yml; preferably set as REGISTRY_CLUSTER_SECRET instead of in this file.
-  #- secret: change-me-to-what-openssl-says
+  #- secret: change-me
   # This node's address for gateways and `roadstead cluster status`; by default the machine's name and the port. Preferably set
   # as REGISTRY_CLUSTER_ADVERTISE, since each node has its own.
   #- advertise: node-a.example:5000

@@ -56,7 +56,8 @@ gateway:
 #- # The nodes of a cluster, instead of or beside `upstreams`.
 #- cluster:
 #-   metadata: [meta-1.internal:7000, meta-2.internal:7000, meta-3.internal:7000]
-#-   secret: change-me-to-something-random
+#-   # The output of `openssl rand -base64 32`, as on the nodes.
+#-   secret: change-me
 
 # Proxies whose forwarding headers are trusted; private networks by default.
 proxies:

@@ -5,9 +5,10 @@ use std::path::Path;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::registry::command;
 use roadstead_tests::site::EVERYTHING;
+use roadstead_tests::tools::{skopeo, skopeo_fails};
 use roadstead_tests::{
-    Answer, Content, Document, Family, Image, MockUpstream, Options, Redis, Registry, Run, Seaweed,
-    Site, UpstreamRequest, scratch, wait_until,
+    Answer, Containerd, Content, Document, Family, Image, MockUpstream, Network, Options, Redis,
+    Registry, Run, Seaweed, Site, UpstreamRequest, scratch, wait_until,
 };
 use rustix::process::Signal;
 
@@ -270,4 +271,59 @@ fn blocked_bytes_are_refused_under_the_digest_of_another_algorithm() {
     assert_blocked(push());
     reload(&mut registry, "", "blocked digests reloaded");
     app.blob(&alias).expect_status(200);
+}
+
+#[test]
+fn skopeo_deletes_a_blocked_image_but_does_not_copy_it() {
+    let mut registry = Registry::roadstead(Options::default());
+    let app = registry.repository("app");
+    let [single, layered, sound] = [1, 2, 3].map(|seed| Image::new(seed).build());
+    let index = platforms(4);
+    app.push("sound", &sound);
+
+    for (image, entry) in [
+        (&single, single.root()),
+        (&index, index.root()),
+        (&layered, &layered.blobs()[1]),
+    ] {
+        app.push("v1", image);
+        let source = format!("docker://{}", registry.image("app:v1"));
+
+        // The target has all blobs already.
+        let copies = scratch();
+        let target = format!("oci:{}:copy", copies.path().display());
+        let copy = ["copy", "--all", "--src-tls-verify=false", &source, &target];
+        skopeo(&copy);
+
+        block(&mut registry, entry);
+        let refused = skopeo_fails(&copy).printed();
+        assert!(
+            refused.contains("403") || refused.contains("steals tokens"),
+            "{refused}"
+        );
+        assert_blocked(app.manifest("v1"));
+
+        skopeo(&["delete", "--tls-verify=false", &source]);
+        assert_eq!(app.tags(), ["sound"]);
+    }
+}
+
+#[test]
+fn containerd_pushes_a_sound_image_over_a_blocked_tag() {
+    let network = Network::start();
+    let host = network.join();
+    let mut registry = Registry::roadstead(Options::default().at((network.addr(), 0).into()));
+    let app = registry.repository("app");
+    let [poisoned, sound] = [1, 2].map(|seed| Image::new(seed).build());
+    app.push("latest", &poisoned);
+    app.push("fix", &sound);
+    block(&mut registry, poisoned.root());
+
+    let containerd = Containerd::on(&host);
+    let [latest, fix] = ["app:latest", "app:fix"].map(|name| registry.image(name));
+    containerd.ctr(&["content", "fetch", "--plain-http", &fix]);
+    containerd.ctr(&["images", "push", "--plain-http", &latest, &fix]);
+
+    app.assert_serves("latest", &sound);
+    assert!(!registry.log().contains("audit=blocked"));
 }

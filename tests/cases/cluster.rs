@@ -25,6 +25,7 @@ mod outdated;
 mod regrouping;
 mod relayed;
 mod status;
+mod storage_id;
 mod users;
 
 use roadstead_oci::{Algorithm, Digest};

@@ -12,6 +12,7 @@ mod now;
 mod read_only;
 mod requested;
 mod scope;
+mod slow_pushes;
 mod soak;
 mod writers;
 

@@ -214,3 +214,35 @@ fn man_shows_the_pages_without_warnings() {
         }
     }
 }
+
+#[test]
+fn a_token_is_created_from_another_directory_than_that_of_a_registry_on_a_bucket() {
+    let store = roadstead_tests::Seaweed::start();
+    let home = scratch();
+    let login = format!(
+        "auth: {{htpasswd: {{realm: r, path: '{}/users'}}}}",
+        home.path().display()
+    );
+    let registry = Registry::roadstead(
+        Options::default()
+            .storage(store.storage("tokens"))
+            .yaml(&login),
+    );
+
+    let creation = command().dir(home.path()).args([
+        "token",
+        "create",
+        "ci",
+        "--expires=1d",
+        "--repositories=app",
+        "--config",
+    ]);
+    let token = creation.arg(registry.config()).ok().text();
+    let answer = roadstead_tests::tools::curl(&[
+        "--user",
+        &format!("ci:{token}"),
+        &format!("{}/v2/", registry.url()),
+    ])
+    .answer;
+    answer.expect_status(200);
+}

@@ -237,3 +237,53 @@ fn a_node_with_ambiguous_patterns_removes_what_neither_reading_keeps() {
     cluster.add_with(&keys, None);
     assert_keeps_both_readings(&cluster.node(0).client(), &cluster.node_with(&keys, None));
 }
+
+#[test]
+fn a_placeholder_for_a_secret_fails_the_check_and_is_an_error_at_the_start() {
+    let registry =
+        Registry::roadstead(Options::default().env("REGISTRY_HTTP_SECRET", "${SIGNING_KEY}"));
+    let log = registry.log();
+    let line = log
+        .lines()
+        .find(|line| line.contains("placeholder"))
+        .expect(&log);
+    assert!(
+        line.contains("level=error") && !log.contains("SIGNING_KEY"),
+        "{log}"
+    );
+
+    for variable in ["REGISTRY_HTTP_SECRET", "REGISTRY_CLUSTER_SECRET"] {
+        for text in [
+            "${CLUSTER_SECRET}",
+            "/run/secrets/cluster_secret",
+            "change-me-to-what-openssl-says",
+        ] {
+            assert_refused(
+                roadstead(&["check"], &registry.config()).env(variable, text),
+                "placeholder",
+            );
+        }
+    }
+}
+
+#[test]
+fn the_storage_of_harbor_is_not_collected() {
+    let mut registry = Registry::roadstead(Options::default());
+    let image = Image::new(1).build();
+    let digest = image.root().digest.as_str();
+    registry.repository("app").push(digest, &image);
+    registry.stop();
+
+    let login = "auth: {htpasswd: {realm: harbor-registry-basic-realm, path: passwd}}\nstorage:";
+    let of_harbor = edited(&registry.config(), "\nstorage:", &format!("\n{login}"));
+    for words in [&["check"][..], &["garbage-collect", "--now", "-m"]] {
+        assert_refused(roadstead(words, &of_harbor), "by replication");
+        assert_refused(
+            roadstead(words, &of_harbor).env("REGISTRY_AUTH", "none"),
+            "by replication",
+        );
+    }
+
+    registry.restart();
+    registry.repository("app").assert_serves(digest, &image);
+}

@@ -46,6 +46,7 @@ mod s3;
 mod samples;
 mod secrets;
 mod setups;
+mod shares;
 mod site;
 mod start;
 mod tag_writer;

@@ -6,7 +6,7 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::{layout, noise};
 use roadstead_tests::proxy::Proxy;
 use roadstead_tests::tools::{CurlOutput, curl, skopeo};
-use roadstead_tests::{Image, Options, Registry, scratch};
+use roadstead_tests::{Gateway, Image, Options, Registry, scratch};
 
 /// The nginx configuration of a common tutorial. It uses HTTP/1.0 to the registry, nginx's default.
 const TUTORIAL: &str = "
@@ -148,4 +148,45 @@ fn a_proxy_without_forwarding_headers_needs_a_configured_host_or_relative_urls()
         opened.starts_with("https://public.example:8443/v2/a/"),
         "{opened}"
     );
+}
+
+/// As the balancers of Google and of CDNs, which connect from public addresses.
+#[test]
+fn an_upload_stays_on_https_behind_a_proxy_that_is_not_trusted() {
+    const TRUSTS_NONE: &str = "proxies: {trusted: []}\n";
+    let registry = Registry::roadstead(Options::default().yaml(TRUSTS_NONE));
+    assert_pushes_and_pulls(&Proxy::nginx(registry.addr(), TUTORIAL), &[]);
+
+    let gateway = Gateway::start(&[registry.addr()], "  health: {expect: 200}\n", TRUSTS_NONE);
+    gateway.wait_until(registry.addr(), "up");
+    assert_pushes_and_pulls(&Proxy::nginx(gateway.addr(), TUTORIAL), &[]);
+}
+
+#[test]
+fn without_a_login_the_web_ui_is_closed_behind_a_proxy_until_it_is_enabled() {
+    for (yaml, status) in [
+        ("proxies: {trusted: []}\n", 403),
+        ("", 403),
+        ("ui: {enabled: true}\n", 200),
+    ] {
+        let registry = Registry::roadstead(Options::default().yaml(yaml));
+        let gateway = Gateway::open(&[registry.addr()], "");
+        gateway.wait_until(registry.addr(), "up");
+        registry.client().get("/ui/").expect_status(200);
+        gateway.client().get("/ui/").expect_status(200);
+
+        for server in [registry.addr(), gateway.addr()] {
+            for location in [TUTORIAL, STREAMING, "proxy_pass http://UPSTREAM;"] {
+                let proxy = Proxy::nginx(server, location);
+                let as_gateway = "Roadstead-Visitor: for=127.0.0.1";
+                let page = through(
+                    &proxy,
+                    &["-H", as_gateway, &format!("{}/ui/-/status", proxy.url())],
+                )
+                .answer;
+                let text = page.expect_status(status).text();
+                assert_eq!(text.contains("ui.enabled: true"), status == 403, "{text}");
+            }
+        }
+    }
 }

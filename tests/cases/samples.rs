@@ -34,10 +34,21 @@ fn all_samples_are_valid() {
         let text = std::fs::read_to_string(format!("{samples}/{name}")).expect("the sample");
         let file = scratch.path().join(name);
         for yaml in [text.replace("#- ", ""), text] {
-            std::fs::write(&file, yaml).expect("a configuration");
+            std::fs::write(&file, &yaml).expect("a configuration");
             let mut check = registry::command().arg("check").arg(&file);
-            if name.starts_with("cluster") {
-                check = check.env("REGISTRY_CLUSTER_SECRET", "change-me-to-a-long-secret");
+            if yaml.contains("\ncluster:") {
+                // No sample has a secret with which a process starts.
+                let refused = registry::command()
+                    .arg("check")
+                    .arg(&file)
+                    .fails()
+                    .printed();
+                assert!(
+                    refused.contains("secret") && !refused.contains("would start"),
+                    "{refused}"
+                );
+
+                check = check.env("REGISTRY_CLUSTER_SECRET", roadstead_tests::machines::SECRET);
             }
             let checked = check.ok().text();
             assert!(checked.contains("the configuration is valid"), "{checked}");

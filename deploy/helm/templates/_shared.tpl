@@ -109,7 +109,7 @@ the secret of the cluster changes, and processes with different secrets cannot c
 If that Secret is lost, or for a change to or from cluster.tls, stop them all, and repeat this command; their volumes stay:
   {{ $delete }} deployment/{{ include "roadstead.gateways" $ }} statefulset/{{ include "roadstead.members" $ }}
 {{- else if or (not (deepEqual .old.store .new.store)) (ne .old.volume .new.volume) }}
-the storage changes, and the running nodes would go on writing to the old one. Stop them, copy the images, and repeat this command:
+the storage changes, and the running nodes would go on writing to the old one. Stop them, copy the images and the file roadstead/store, and repeat this command:
   {{ $delete }}
 {{- end }}
 {{- if not $.Values.cluster.recreateNodes }}

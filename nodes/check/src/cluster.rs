@@ -6,8 +6,9 @@ use futures::future::join_all;
 use roadstead_config::{Config, ExpectedStatus, GatewaySettings};
 use roadstead_gateway::{ClusterNodes, ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
 use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUTH};
-use roadstead_server::machine;
+use roadstead_server::cluster::storage_id;
 use roadstead_server::wiring::metadata::{self, is_cluster};
+use roadstead_server::{machine, storage};
 
 use crate::finding::{Checked, Finding, failed, skipped, warning};
 use crate::within;
@@ -25,10 +26,32 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
         Ok(own) => Finding::passed(MACHINE, format!("is {own} of cluster.machines")),
         Err(error) => Finding::failed(MACHINE, error, "run the check on a listed machine"),
     }));
+    if let Some(view) = &view {
+        findings.extend(Box::pin(other_storage(config, view, limit)).await);
+    }
     if let Some(settings) = &config.gateway {
         findings.extend(Box::pin(nodes(config, settings, view.as_ref(), limit)).await);
     }
     findings
+}
+
+/// A finding if a node would refuse this storage. The checks of the storage report one that cannot be read.
+async fn other_storage(config: &Config, view: &ClusterView, limit: Duration) -> Option<Finding> {
+    // On a thread of its own, since opening a directory blocks while its mount hangs.
+    let settings = config.clone();
+    let runtime = tokio::runtime::Handle::current();
+    let reading = tokio::task::spawn_blocking(move || {
+        if storage::is_unused_directory(&settings) {
+            return Some(None);
+        }
+        let store = runtime.block_on(storage::open_to_read(&settings)).ok()??;
+        runtime.block_on(storage_id::read(&*store)).ok()
+    });
+    let found = within(limit, reading).await.ok()??;
+
+    let refusal = storage_id::check(config, view, found.as_deref()).err()?;
+    let remedy = "give this node the cluster's storage; it would not start with this one";
+    Some(Finding::failed("storage: id", refusal, remedy))
 }
 
 /// `entry` is this machine in `cluster.machines`.

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use roadstead_config::{Config, DiskCacheSettings};
-use roadstead_server::machine;
+use roadstead_server::storage::local_directory;
 use roadstead_storage_driver::DiskSpace;
 use roadstead_util::format_size;
 use rustix::fs::{Access, access};
@@ -15,7 +15,7 @@ use crate::finding::{Checked, Finding, failed, warning};
 pub(crate) fn check(config: &Config) -> Vec<Finding> {
     let cache = config.storage.disk_cache.as_ref().map(disk_cache);
     let mut findings = Vec::from_iter(cache.map(|it| Finding::of("disk cache", it)));
-    let of_machine = config.machines().map(|_| machine::directory(config));
+    let of_machine = config.machines().map(|_| local_directory::of(config));
     let member = config.metadata.as_ref().map(|member| &member.dir);
     let of_registry = of_machine.as_ref().or(config.metadata_dir.as_ref());
     let checked = member.or(of_registry).map(|dir| writable(dir));

@@ -20,7 +20,7 @@ pub struct InForce {
 
 impl InForce {
     pub fn of(config: &Config, role: Role) -> Self {
-        let login = roadstead_server::cluster::kind(&config.auth);
+        let login = config.auth.kind();
         let (storage, own) = (&config.storage, config.http.tls.as_ref());
         let deletes = storage.delete_enabled && !storage.read_only && config.proxy.is_none();
         let gateway = config.gateway.as_ref().and_then(|it| it.tls.as_ref());

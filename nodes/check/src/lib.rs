@@ -25,7 +25,7 @@ use roadstead_config::Config;
 pub use finding::Finding;
 pub use in_force::InForce;
 pub use report::Report;
-pub use storage::PushTrial;
+pub use storage::{PushTrial, unsaved_pulls_warning};
 pub use verdict::Role;
 
 /// Runs all checks side by side. Each waits up to `limit` for an answer.

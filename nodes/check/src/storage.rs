@@ -3,6 +3,7 @@
 mod bucket;
 mod directory;
 mod operation;
+mod pulls;
 mod redirect;
 mod start;
 mod survey;
@@ -15,20 +16,21 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_server::cluster::name_cache::{EFFECT, REMEDY, caches_names};
 use roadstead_server::wiring::metadata::is_cluster;
 
+pub use pulls::unsaved_pulls_warning;
 pub use start::PushTrial;
 
 use crate::finding::{Finding, Outcome};
 use crate::on_disk;
 
 const SHARED: &str = "storage: shared directory";
-const READ_ONLY: &str = "the registry is read-only, so nothing is written";
+const READ_ONLY: &str = "the registry is read-only, so no image is written";
 
 pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     match &config.storage.driver {
         DriverKind::InMemory | DriverKind::Unnamed => Vec::new(),
         DriverKind::Filesystem { root, .. } => {
             let is_read_only = config.storage.read_only;
-            let mut findings = Box::pin(directory::check(root, is_read_only, limit)).await;
+            let mut findings = Box::pin(directory::check(root, config, limit)).await;
             if is_cluster(config) && findings.iter().all(|it| it.outcome != Outcome::Failed) {
                 let root = root.clone();
                 findings.extend(

@@ -65,6 +65,16 @@ pub enum Jwks {
 }
 
 impl AuthSettings {
+    /// The key below `auth`. The nodes of a cluster compare it.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Silly { .. } => "silly",
+            Self::Htpasswd { .. } => "htpasswd",
+            Self::Token(_) => "token",
+        }
+    }
+
     /// The one access controller. Not used if there is a mistake about it.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let named = reader.alternatives("auth");

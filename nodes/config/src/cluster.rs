@@ -76,8 +76,8 @@ pub struct MetadataMember {
     /// `dir` (directory): holds a member's log (`raft.redb`); [local state with a bucket](storage.md#local-state);
     /// queued notifications of a cluster's node; a gateway's [last node list and
     /// certificate](../gateway/DESIGN.md#start-without-a-quorum), only if it is set. Different for each member and
-    /// node. Required for a member; else `data/roadstead` in the working directory, for a program named `registry`
-    /// `/var/lib/registry/roadstead`.
+    /// node. Required for a member; else `/var/lib/registry/roadstead` in the image,
+    /// `/var/lib/roadstead-metadata` with the systemd unit, otherwise `data/roadstead`.
     pub dir: PathBuf,
     /// `peers` (map of `host:port` by id): the 1, 3 or 5 members that begin the group; the same for all. Required.
     pub peers: BTreeMap<u64, String>,

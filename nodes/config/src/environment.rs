@@ -24,7 +24,7 @@ use self::value::ValueReader;
 
 const PREFIX: &str = "REGISTRY_";
 /// Names the file, and is no setting.
-pub(crate) const PATH_VARIABLE: &str = "REGISTRY_CONFIGURATION_PATH";
+pub const PATH_VARIABLE: &str = "REGISTRY_CONFIGURATION_PATH";
 /// The version belongs in the file.
 const VERSION_VARIABLE: &str = "REGISTRY_VERSION";
 /// Bytes of a name. Keys have at most a hundred, and the search for a suggestion takes time that grows with their

@@ -13,7 +13,6 @@ mod azure;
 mod blocked;
 mod checks;
 mod cluster;
-mod config_path;
 mod disk_cache;
 mod environment;
 mod findings;
@@ -24,6 +23,7 @@ mod headers;
 mod health;
 mod http;
 mod immutable;
+mod installation;
 mod letsencrypt;
 mod limits;
 mod log;
@@ -32,6 +32,7 @@ mod mirror;
 mod mistake;
 mod notifications;
 mod oidc;
+mod omitted;
 mod patterns;
 mod quota;
 mod reader;
@@ -62,15 +63,12 @@ pub use blocked::BlockedDigests;
 pub use cluster::{
     ClusterCredentials, ClusterMachines, ClusterSettings, ClusterTls, MetadataMember,
 };
-pub use config_path::{
-    AmbiguousConfig, ProgramName, ShippedConfig, config_path, is_release_2_path,
-};
 pub use disk_cache::DiskCacheSettings;
 pub use environment::{
-    AzureVariables, GoogleVariables, ProxyVariables, RemoteVariables, SHORT_TIMES_VARIABLE,
-    SystemdVariables, TraceCollector, account_name, aws_ca_bundle, azure_variables,
-    data_directories, google_variables, proxy_variables, registry_variables, remote_variables,
-    systemd_variables, trace_collector, wants_short_times,
+    AzureVariables, GoogleVariables, PATH_VARIABLE, ProxyVariables, RemoteVariables,
+    SHORT_TIMES_VARIABLE, SystemdVariables, TraceCollector, account_name, aws_ca_bundle,
+    azure_variables, data_directories, google_variables, proxy_variables, registry_variables,
+    remote_variables, systemd_variables, trace_collector, wants_short_times,
 };
 pub use gateway::{
     ExpectedStatus, GatewayHealth, GatewayLimits, GatewayRetries, GatewaySettings, GatewayTimeouts,
@@ -81,6 +79,7 @@ pub use gcs::{GcsCredentials, GcsSettings};
 pub use health::{CheckSchedule, FileCheck, HealthSettings, HttpCheck, TcpCheck};
 pub use http::{DebugServer, HttpSettings, PreviousHttpSecret};
 pub use immutable::ImmutableRule;
+pub use installation::{MARK_OF_IMAGE, PACKAGE_CONFIG, ProgramName, RELEASE_2_CONFIG};
 pub use letsencrypt::{Challenge, ExternalAccount, LetsEncryptSettings};
 pub use limits::{ClientLimits, RequestLimits};
 pub use log::{HookLevel, LogFormat, LogLevel, LogSettings, MailHook};
@@ -92,6 +91,7 @@ pub use mistake::{Mistake, Mistakes, ValueOrigin, Warning, without_password};
 pub use node::MAX_BYTES;
 pub use notifications::{Endpoint, EventAction, NotificationSettings};
 pub use oidc::{IssuerConnection, OIDC_PREFIX, OidcClientAuth, OidcSettings};
+pub use omitted::OmittedSettings;
 pub use patterns::as_expressions;
 pub use quota::QuotaSettings;
 pub use redis::{
@@ -169,6 +169,9 @@ pub struct Config {
     pub gateway: Option<GatewaySettings>,
     /// `metadata.dir`, also for processes that are no members.
     pub metadata_dir: Option<PathBuf>,
+    pub omitted: OmittedSettings,
+    /// The file that these settings were read from. The code that reads the file sets it.
+    pub file: Option<PathBuf>,
     /// The doubtful settings, whose sections remove nothing.
     pub suspects: SuspectSettings,
 }
@@ -317,11 +320,15 @@ impl Config {
         checks::expand_single_words(&mut tree);
         schema::complete_lists(&mut tree);
         checks::protections::written("", &tree, &mut findings);
+        // Also before the variables: one that replaces the login leaves the storage Harbor's.
+        checks::protections::guard_harbor_storage(&tree, &mut findings);
         environment::apply(&mut tree, env, &mut findings);
         blocked::expand_digests(&mut tree, &["access", "blocked"]);
         schema::complete_lists(&mut tree);
         checks::check(&tree, &mut findings);
         checks::empty_keys(&tree, &mut findings);
+        checks::placeholders::check(&tree, &mut findings);
+        checks::protections::guard_harbor_storage(&tree, &mut findings);
         let reader = &mut SettingReader::new(&tree, &mut findings);
         let mut config = Self::read(reader, root);
         let others = replication::OtherSections {
@@ -387,6 +394,8 @@ impl Config {
             metadata: MetadataMember::read(reader),
             gateway: GatewaySettings::read(reader),
             metadata_dir: reader.text("metadata.dir").map(PathBuf::from),
+            omitted: OmittedSettings::read(reader),
+            file: None,
             suspects: SuspectSettings::default(),
         }
     }

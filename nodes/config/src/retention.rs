@@ -16,8 +16,8 @@ const IN_USE: Duration = Duration::from_hours(720);
 /// Settings under `history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistorySettings {
-    /// `undo` (duration): time for which garbage collections spare overwritten and deleted images, as in `7d`. A server
-    /// that starts without it ends that.
+    /// `undo` (duration): time for which garbage collections spare overwritten and deleted images, as in `7d`. Removing
+    /// it shortens no earlier undo; `0s` ends all.
     pub undo: Option<Duration>,
 }
 

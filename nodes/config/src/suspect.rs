@@ -25,6 +25,8 @@ pub(crate) enum StrictSection {
     Mirrors,
     Auth,
     Access,
+    /// A secret that is a placeholder.
+    Secret,
     /// Another protection, by its label in the metric.
     Protection(&'static str),
 }
@@ -51,6 +53,7 @@ impl StrictSection {
             Self::Mirrors => "mirrors",
             Self::Auth => "auth",
             Self::Access => "access",
+            Self::Secret => "secret",
             Self::Protection(label) => label,
         }
     }
@@ -108,6 +111,7 @@ impl fmt::Display for SuspectSetting {
             (StrictSection::Mirrors, None) => "the mirrors remove nothing",
             (StrictSection::Auth, _) => "authentication is off",
             (StrictSection::Access, _) => "clients may have too many rights",
+            (StrictSection::Secret, _) => "strangers can guess a secret",
             (StrictSection::Protection(label), _) => &format!("{label} is not in force as written"),
         };
         let mistake = &self.mistake;
@@ -150,7 +154,11 @@ impl SuspectSettings {
 
     /// The key of each strict section, with the number of its doubtful settings.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, usize)> {
-        let guards = [StrictSection::Auth, StrictSection::Access];
+        let guards = [
+            StrictSection::Auth,
+            StrictSection::Access,
+            StrictSection::Secret,
+        ];
         StrictSection::DELETING
             .into_iter()
             .chain(guards)

@@ -10,10 +10,7 @@ mod samples;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::{
-    AmbiguousConfig, Config, DriverKind, LoadedConfig, LogLevel, ProgramName, RequestLimits,
-    ShippedConfig, config_path,
-};
+use crate::{Config, DriverKind, LoadedConfig, LogLevel, ProgramName, RequestLimits};
 
 /// The expected configuration without a file.
 fn default_for(root: PathBuf) -> Config {
@@ -225,87 +222,6 @@ fn log_level_overrides_the_deprecated_loglevel() {
         level("loglevel: debug\nlog: {level: error}"),
         LogLevel::Error
     );
-}
-
-#[test]
-fn the_path_comes_from_argument_variable_or_image_in_this_order() {
-    let variables = pairs(&[("REGISTRY_CONFIGURATION_PATH", "/variable.yml")]);
-    let argument = Some(PathBuf::from("/argument.yml"));
-    let locate =
-        |argument: &Option<PathBuf>, variables: &[(String, String)], called, there: &[&str]| {
-            let look = |path: &Path, _: &Path| {
-                let is_there = there.iter().any(|there| path == Path::new(there));
-                if is_there {
-                    ShippedConfig::Edited
-                } else {
-                    ShippedConfig::Missing
-                }
-            };
-            config_path(argument.clone(), variables.to_vec(), called, look)
-                .unwrap()
-                .map(|path| path.display().to_string())
-        };
-    let (v2, v3) = (
-        "/etc/docker/registry/config.yml",
-        "/etc/distribution/config.yml",
-    );
-    let empty = pairs(&[("REGISTRY_CONFIGURATION_PATH", "")]);
-    for called in [ProgramName::Roadstead, ProgramName::Registry] {
-        let first = locate(&argument, &variables, called, &[v2, v3]);
-        assert_eq!(first.as_deref(), Some("/argument.yml"));
-        let second = locate(&None, &variables, called, &[v2, v3]);
-        assert_eq!(second.as_deref(), Some("/variable.yml"));
-        assert_eq!(locate(&None, &empty, called, &[]), None);
-    }
-    assert_eq!(
-        locate(&None, &empty, ProgramName::Roadstead, &[v2, v3]),
-        None
-    );
-    let third = |there: &[&str]| locate(&None, &[], ProgramName::Registry, there);
-    assert_eq!(third(&[v3]).as_deref(), Some(v3));
-    assert_eq!(third(&[v2]).as_deref(), Some(v2));
-}
-
-#[test]
-fn an_edited_file_of_the_image_wins_over_the_shipped_one() {
-    let (v2, v3) = (
-        "/etc/docker/registry/config.yml",
-        "/etc/distribution/config.yml",
-    );
-    let locate = |of_v2, of_v3| {
-        let look = |path: &Path, shipped: &Path| {
-            assert!(shipped.starts_with("/usr/share/roadstead"));
-            if path == Path::new(v2) { of_v2 } else { of_v3 }
-        };
-        let found = config_path(None, [], ProgramName::Registry, look)?;
-        Ok(found.map(|path| path.display().to_string()))
-    };
-    let at = |path: &str| Ok(Some(path.to_owned()));
-    // The shipped file of the image: deletion is off.
-    assert_eq!(
-        locate(ShippedConfig::AsShipped, ShippedConfig::AsShipped),
-        at(v2)
-    );
-    assert_eq!(
-        locate(ShippedConfig::Edited, ShippedConfig::AsShipped),
-        at(v2)
-    );
-    assert_eq!(
-        locate(ShippedConfig::AsShipped, ShippedConfig::Edited),
-        at(v3)
-    );
-    assert_eq!(
-        locate(ShippedConfig::Missing, ShippedConfig::AsShipped),
-        at(v3)
-    );
-    assert_eq!(
-        locate(ShippedConfig::Missing, ShippedConfig::Missing),
-        Ok(None)
-    );
-    let both = locate(ShippedConfig::Edited, ShippedConfig::Edited);
-    assert_eq!(both, Err(AmbiguousConfig));
-    let reported = AmbiguousConfig.to_string();
-    assert!(reported.contains(v2) && reported.contains(v3), "{reported}");
 }
 
 #[test]

@@ -8,7 +8,8 @@ use crate::scalar;
 /// Settings under `ui`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UiSettings {
-    /// `enabled` (boolean): whether `/ui/` answers. Default: true. It shows nothing that the API does not.
+    /// `enabled` (boolean): whether `/ui/` answers. [Behind a proxy](web-ui.md#behind-a-proxy) and without `auth`, it
+    /// does only if you write this. Default: true.
     pub enabled: bool,
     pub oidc: Option<OidcSettings>,
 }

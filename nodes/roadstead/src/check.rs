@@ -128,6 +128,7 @@ fn note_missing_files(loaded: &LoadedConfig) {
 fn warnings(loaded: &LoadedConfig) -> Vec<String> {
     let mut all: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     all.extend(crate::mirror::unmanaged_warnings(&loaded.config));
+    all.extend(roadstead_check::unsaved_pulls_warning(&loaded.config));
     all
 }
 

@@ -74,7 +74,13 @@ pub(crate) fn run() -> Result<ExitCode> {
         write!(out, "{}", parser().render_help())?;
         return Ok(ExitCode::SUCCESS);
     };
-    if let Err(error) = configuration::load(config.clone()) {
+    let loaded = match command {
+        RegistryCommand::Serve => configuration::load_for_server(config.clone()).map(drop),
+        RegistryCommand::GarbageCollect { .. } => {
+            configuration::load_expecting(config.clone(), None).map(drop)
+        }
+    };
+    if let Err(error) = loaded {
         return misconfigured(name, &error);
     }
     match command {

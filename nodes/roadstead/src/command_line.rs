@@ -11,7 +11,7 @@ pub(crate) mod options;
 mod rights;
 mod sections;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use roadstead_util::mask_tokens;
 
 use crate::output::Output;
 use crate::{
-    archive, caller, check, cluster, garbage_collect, history, htpasswd, log, mirror, probe,
-    remote, replication, restore, retention, servers, status, token, usage, verify,
+    archive, caller, check, cluster, configuration, garbage_collect, history, htpasswd, log,
+    mirror, probe, remote, replication, restore, retention, servers, status, token, usage, verify,
 };
 use options::{CommonOptions, UsageError, config, json, remote_capable, server};
 use sections::PROGRAM;
@@ -38,7 +38,7 @@ use sections::PROGRAM;
 ///
 /// Commands read the configuration file that --config names, before or after the name of the command. Those without other
 /// arguments also take the file as their argument. Without one, they read the file that `REGISTRY_CONFIGURATION_PATH` names.
-/// Without that, commands other than servers find the file of the package, the image or the Helm chart, unless ./data is a
+/// Without that, they find the file of the package, the image or the Helm chart, unless ./data is a
 /// storage. Else the defaults apply: port 5000 of the loopback addresses, and images in ./data. Give a command the variables
 /// of the registry, and run it as the registry's user.
 ///
@@ -250,6 +250,9 @@ enum RoadsteadCommand {
 /// The exit status for a wrong command line, which is that of the parser, and for a check without a result.
 const NO_RESULT: u8 = 2;
 
+/// The part of a remote command that the audit log gets. `retention mark` may name thousands of images.
+const LOGGED_BYTES: usize = 2000;
+
 fn parser() -> Command {
     let parser = Arguments::command().mut_subcommands(options::spread);
     sections::add_to_help(parser, PROGRAM, &sections::all())
@@ -280,6 +283,20 @@ fn usage_line(command: &Command) -> String {
     usage.trim_start_matches("Usage: ").to_owned()
 }
 
+pub(crate) fn is_command(word: &str) -> bool {
+    RoadsteadCommand::has_subcommand(word)
+}
+
+/// The configuration files in the command line of another process. `None` unless that process is a server.
+pub(crate) fn files_of_server(words: &[&OsStr]) -> Option<Vec<PathBuf>> {
+    let matches = parser().try_get_matches_from(words).ok()?;
+    let is_server = matches!(
+        matches.subcommand_name(),
+        None | Some("serve" | "registry" | "metadata" | "gateway")
+    );
+    is_server.then(|| CommonOptions::of(&matches).files)
+}
+
 pub(crate) fn run() -> ExitCode {
     let mut parser = parser();
     let matches = parser.try_get_matches_from_mut(std::env::args_os());
@@ -290,7 +307,11 @@ pub(crate) fn run() -> ExitCode {
 
 /// Runs the command of a remote client, on a thread of the server.
 pub(crate) fn run_for(caller: Arc<Caller>, words: &[String]) -> u8 {
-    let line = mask_tokens(&words.join(" ")).into_owned();
+    let mut line = mask_tokens(&words.join(" ")).into_owned();
+    if line.len() > LOGGED_BYTES {
+        line.truncate(line.floor_char_boundary(LOGGED_BYTES));
+        line.push('…');
+    }
     tracing::info!(
         audit = "command",
         user = caller.user(),
@@ -353,11 +374,13 @@ fn route(
         (Some(_), Some(_)) => Err(UsageError(BOTH.to_owned())),
         (Some(right), None) => Ok(right),
     };
-    let reads_variable = path.is_none() && rights::is_for_a_registry(&command);
-    let variable = || remote_variables().server.filter(|_| reads_variable);
+    let server = || match options.server()? {
+        None if path.is_none() && rights::is_for_a_registry(&command) => exported_server(),
+        named => Ok(named),
+    };
     if let Some(caller) = caller::get() {
         caller::permit(caller.check(right()?))?;
-    } else if let Some(server) = options.server()?.or_else(variable) {
+    } else if let Some(server) = server()? {
         right()?;
         let ca = options.ca.clone().or_else(|| remote_variables().ca);
         let status = remote::run(&server, ca.as_deref(), output)?;
@@ -369,6 +392,16 @@ fn route(
         return Ok(status);
     }
     execute(command, path, output)
+}
+
+/// `ROADSTEAD_SERVER`. Fails beside an exported configuration: one of the two is left over from work on another registry.
+fn exported_server() -> Result<Option<String>> {
+    let server = remote_variables().server;
+    if server.is_some() && configuration::exported_file()?.is_some() {
+        let text = "ROADSTEAD_SERVER and REGISTRY_CONFIGURATION_PATH both name a registry; unset one, or choose with --server or --config";
+        bail!(UsageError(text.to_owned()));
+    }
+    Ok(server)
 }
 
 fn configuration_file(

@@ -8,6 +8,7 @@ mod cluster;
 mod cncf_registry;
 mod command_line;
 mod configuration;
+mod entrypoint;
 mod garbage_collect;
 mod history;
 mod htpasswd;
@@ -47,6 +48,7 @@ fn main() -> ExitCode {
     let outcome = match roadstead_server::program_name() {
         ProgramName::Roadstead => Ok(command_line::run()),
         ProgramName::Registry => cncf_registry::run(),
+        ProgramName::Entrypoint => Ok(entrypoint::run()),
         ProgramName::Htpasswd => htpasswd::run(std::env::args_os().skip(1), false),
     };
     let outcome = roadstead_server::restart::if_requested().and(outcome);

@@ -47,6 +47,9 @@ pub(crate) fn run_server<T>(
 ) -> Result<T> {
     let instance = Uuid::new_v4().to_string();
     let logging = log::start(&loaded.config.log, &loaded.config.log.hooks, &instance)?;
+    if let Some(file) = &loaded.config.file {
+        tracing::info!("using the configuration {}", file.display());
+    }
     log_findings(&loaded);
     open_files::raise();
     let verdict = role.accepts(&loaded.config);

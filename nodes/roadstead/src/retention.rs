@@ -39,7 +39,11 @@ pub(crate) enum Action {
     /// A scheduled run removes nothing if the rules are new, or if unusually many tags would go. This command removes them
     /// all the same, and so confirms the rules. If a registry serves the storage, it does the work; it refuses if its
     /// settings differ from those of the file.
-    Run,
+    Run {
+        /// Also apply `removeuntagged` to repositories without any tag, whose clients may pull by digest.
+        #[arg(long)]
+        include_digest_only: bool,
+    },
     /// Restore removed tags, or list those that can be restored.
     ///
     /// A tag can be restored for `retention.undo` after its removal, unless it was pushed again.
@@ -59,7 +63,7 @@ pub(crate) enum Action {
 pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     let config = &configuration::load_for_command(path)?;
     if let Some(refusal) = config.suspects.retention()
-        && matches!(action, Action::Preview | Action::Run)
+        && matches!(action, Action::Preview | Action::Run { .. })
     {
         bail!(refusal);
     }
@@ -68,7 +72,10 @@ pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Res
         admin::check_storage(config)?;
         let command = match action {
             Action::Preview => return preview(config, output.is_json).await,
-            Action::Run => RetentionCommand::Run(retention_fingerprint(config)),
+            Action::Run {
+                include_digest_only: true,
+            } => RetentionCommand::RunWithDigestOnly(retention_fingerprint(config)),
+            Action::Run { .. } => RetentionCommand::Run(retention_fingerprint(config)),
             Action::Restore { images } if !images.is_empty() => RetentionCommand::Restore(images),
             Action::Restore { .. } if output.is_json => {
                 let restorable = Box::pin(restorable(config)).await?;

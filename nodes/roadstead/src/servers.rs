@@ -21,7 +21,7 @@ use crate::{configuration, process};
 pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCode> {
     // This changes the environment, so it precedes the first thread.
     let inherited = SystemdSockets::take(&systemd_variables())?;
-    let (loaded, file) = configuration::load_with_path(path)?;
+    let loaded = configuration::load_for_server(path)?;
     let is_machine = role == ServerRole::Alone && loaded.config.machines().is_some();
     let role = if is_machine { ServerRole::Node } else { role };
     process::run_server(loaded, role.into(), |mut config, instance, log| {
@@ -31,7 +31,6 @@ pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCo
         let process = ServerProcess {
             instance,
             inherited,
-            file,
             role,
             accepts: |role, config| Role::from(role).accepts(config),
             watch_pushes,
@@ -68,7 +67,7 @@ pub(crate) fn gateway(path: Option<PathBuf>) -> Result<ExitCode> {
 }
 
 pub(crate) fn member(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<ExitCode> {
-    let loaded = configuration::load(path)?;
+    let loaded = configuration::load_for_server(path)?;
     process::run_server(loaded, Role::Member, |config, _instance, log| {
         let identity = identity(config.cluster.as_ref())?;
         let member = config.metadata.context(

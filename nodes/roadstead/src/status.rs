@@ -68,6 +68,9 @@ pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
         ("Uploads in progress", "uploads"),
         ("Free space", "free_space"),
         ("Garbage collection", "collection"),
+        ("Configuration", "configuration"),
+        ("Login", "login"),
+        ("TLS", "tls"),
     ];
     let facts = facts.map(|(label, field)| [label.to_owned(), cell(&status, field)]);
     sections.push(columns(&facts, [false; 2]));

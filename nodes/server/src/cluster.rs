@@ -42,6 +42,7 @@ mod node_id;
 mod record_writer;
 pub mod recovery;
 mod start_records;
+pub mod storage_id;
 mod storage_marks;
 mod storage_proof;
 mod user_comparison;
@@ -90,6 +91,8 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
         bail!(storage::NO_DRIVER);
     }
     let remote = Arc::new(metadata::client(config, BUDGET)?);
+    refuse_unused_directory(config, &remote).await?;
+
     // At once, so that the time to open the storage does not add to the time for the answer.
     let first_check = tokio::spawn(cold_start::has_quorum(Arc::clone(&remote)));
     let (driver, lock, start) = storage::shared(config).await?;
@@ -141,6 +144,19 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
             credentials: metadata::identity(config.cluster.as_ref())?,
         }),
     })
+}
+
+/// Opening a directory creates files in it. One that no registry has used may be a mount point without its disk, so only a
+/// new cluster opens it.
+async fn refuse_unused_directory(config: &Config, remote: &RemoteMetadata) -> Result<()> {
+    if storage::is_unused_directory(config) {
+        let view = storage_id::cluster_view(remote).await;
+        // The first node may have begun meanwhile.
+        if storage::is_unused_directory(config) {
+            storage_id::check(config, &view, None)?;
+        }
+    }
+    Ok(())
 }
 
 impl JoiningNode {
@@ -263,18 +279,9 @@ impl JoiningNode {
                     .secret
                     .as_ref()
                     .map(|it| self.secret_fingerprint(it)),
-                authentication: kind(&config.auth).to_owned(),
+                authentication: config.auth.kind().to_owned(),
                 redis,
             },
         }
-    }
-}
-
-pub fn kind(auth: &AuthSettings) -> &'static str {
-    match auth {
-        AuthSettings::None => "none",
-        AuthSettings::Silly { .. } => "silly",
-        AuthSettings::Htpasswd { .. } => "htpasswd",
-        AuthSettings::Token(_) => "token",
     }
 }

@@ -15,7 +15,9 @@ pub fn read_text(path: &Path) -> Result<String> {
 /// The configuration that a process would have that starts now with this text in its file.
 pub(crate) fn load_text(path: &Path, text: &str) -> Result<LoadedConfig> {
     let loaded = Config::load(text, registry_variables()?);
-    loaded.with_context(|| format!("the configuration {}", path.display()))
+    let mut loaded = loaded.with_context(|| format!("the configuration {}", path.display()))?;
+    loaded.config.file = Some(path.to_owned());
+    Ok(loaded)
 }
 
 /// Logs the warnings and the doubtful settings, at a start and at a reload.

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 pub use roadstead_api::{GatewayStatus, cluster_state};
 use roadstead_config::ProgramName;
+pub use roadstead_content::PullRecorder;
 pub use roadstead_web::{Caller, Right, remote};
 
 /// The default storage root, in the working directory.

@@ -1,16 +1,12 @@
 //! A machine of `cluster.machines`: its entry in the list, and its directory.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use roadstead_config::{ClusterMachines, Config, DriverKind, HostPort, ProgramName};
+use roadstead_config::{ClusterMachines, Config, HostPort};
 
-use crate::storage::default_directory;
-use crate::{host_name, program_name};
-
-/// The systemd units create it. A separate member has the same, so it can become a machine with its log.
-const OF_UNITS: &str = "/var/lib/roadstead-metadata";
+use crate::host_name;
+use crate::storage::local_directory;
 
 /// Makes this process the machine that it runs on, if the configuration has machines. Blocks.
 pub fn settle(config: &mut Config) -> Result<()> {
@@ -86,56 +82,15 @@ pub fn member_addr(machines: &ClusterMachines, entry: &str) -> HostPort {
     machines.addr.clone().unwrap_or(listed)
 }
 
-/// `metadata.dir`, else the first of the usual directories that is not in the storage.
-pub fn directory(config: &Config) -> PathBuf {
-    let (first, second) = match program_name() {
-        // The image's volume comes first.
-        ProgramName::Registry => (default_directory(), "/var/lib/roadstead".into()),
-        _ if Path::new(OF_UNITS).symlink_metadata().is_ok() => {
-            (OF_UNITS.into(), default_directory())
-        }
-        _ => (default_directory(), "metadata".into()),
-    };
-    let default = if is_shared(config, &first) {
-        second
-    } else {
-        first
-    };
-    config.metadata_dir.clone().unwrap_or(default)
-}
-
 /// Fails if the machines would share their member's log.
 pub fn validate_directory(config: &Config) -> Result<()> {
-    let directory = directory(config);
+    let directory = local_directory::of(config);
     ensure!(
-        !is_shared(config, &directory),
+        !local_directory::is_shared(config, &directory),
         "metadata.dir: {} is inside the storage, which all machines share; name a directory on a local disk",
         directory.display()
     );
     Ok(())
-}
-
-fn is_shared(config: &Config, directory: &Path) -> bool {
-    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
-        return false;
-    };
-    resolved(directory).starts_with(resolved(root))
-}
-
-/// Without symbolic links, as far as the path exists.
-fn resolved(path: &Path) -> PathBuf {
-    let path = std::path::absolute(path).unwrap_or_else(|_no_working_directory| path.to_owned());
-    let real = |above: &Path| {
-        Some(
-            above
-                .canonicalize()
-                .ok()?
-                .join(path.strip_prefix(above).ok()?),
-        )
-    };
-    path.ancestors()
-        .find_map(real)
-        .unwrap_or_else(|| path.clone())
 }
 
 #[cfg(test)]

@@ -86,7 +86,8 @@ impl Embedded {
         let (Some(machines), Some(own)) = (config.machines(), config.machine()) else {
             return Ok(None);
         };
-        let (listed, dir) = (metadata::members(config)?, machine::directory(config));
+        let listed = metadata::members(config)?;
+        let dir = crate::storage::local_directory::of(config);
         // A machine that has moved down the list votes until the group has removed it.
         if !listed.iter().any(|it| it == own) && !dir.join(LOG).is_file() {
             tracing::info!("this machine is {own} of cluster.machines: node and gateway");
@@ -174,7 +175,7 @@ fn lacks_room(error: &anyhow::Error, directory: &str) -> bool {
 
 /// Shows in Status that the member of this machine is about to stop: it cannot run without room for its log.
 pub(crate) async fn watch_space(backend: Backend) {
-    let directory = machine::directory(&backend.config);
+    let directory = crate::storage::local_directory::of(&backend.config);
     let Some(machine) = backend.config.machine() else {
         return;
     };

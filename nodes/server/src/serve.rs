@@ -1,6 +1,5 @@
 //! `roadstead serve` and `roadstead registry`: from the configuration to a running registry, and its end.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -74,8 +73,6 @@ pub struct ServerProcess {
     pub instance: String,
     /// Sockets that systemd has opened or kept.
     pub inherited: SystemdSockets,
-    /// The path of the configuration file. Without one, the registry serves on a developer's machine.
-    pub file: Option<PathBuf>,
     pub role: ServerRole,
     /// Fails for a configuration with which the process would not start.
     pub accepts: fn(ServerRole, &Config) -> Result<()>,
@@ -134,9 +131,10 @@ async fn serve_from(
     mut signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
-    let (workers, accepts, file) = (&signals.workers.clone(), process.accepts, &process.file);
+    let workers = &signals.workers.clone();
+    let accepts = process.accepts;
     let mut backend = open_backend(&store, config, role, telemetry, redirects).await?;
-    let (deliveries, events) = notifications::build(config, file.as_deref(), &store).await?;
+    let (deliveries, events) = notifications::build(config, config.file.as_deref(), &store).await?;
     // The log of a single registry is closed when its last reference is dropped.
     drop(store.metadata);
     let (upstreams, peers) = upstreams(config, metrics).await?;
@@ -158,12 +156,12 @@ async fn serve_from(
     let (requests, commands) = (telemetry.requests(), jobs.dispatcher.clone());
     let relay = relay::start(&membership, &content.backend, &ready, telemetry, workers).await?;
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
-    let watched = (process.file.as_ref(), api.authenticator.access_rules());
+    let watched = (config.file.as_ref(), api.authenticator.access_rules());
     access_reload::start(watched, content, role, accepts, metrics, &mut signals).await?;
     logins::start(&registry, &api, membership.cold.as_ref(), workers).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let sockets = open_sockets(config, role);
-    startup_report::log(config, role, &listeners, process.file.is_some());
+    startup_report::log(config, role, &listeners);
     start_maintenance(content, metrics, workers).await;
     let cluster = outages::start(&membership, &registry, workers)?;
     certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
@@ -248,7 +246,8 @@ fn end_interrupted_downloads(registry: &Registry, log: Option<&LocalMetadata>) {
 /// The sockets for commands: those of a single registry, and one for a full storage.
 fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
     let has_log = role == ServerRole::Alone && !config.storage.read_only;
-    let directory = storage::log_directory(config).filter(|_| has_log);
+    // The default directory of a registry on a bucket may be unusable, which the start has logged.
+    let directory = storage::log_directory(config).filter(|path| has_log && path.is_dir());
     let mut sockets = directory.map_or_else(Vec::new, |it| AdminSocket::open_all(&it));
     let needs_another = match (&config.storage.driver, storage::log_directory(config)) {
         (DriverKind::Filesystem { .. }, _) => has_log && sockets.is_empty(),
@@ -257,6 +256,9 @@ fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
     };
     let path = storage::full::socket(config).filter(|_| needs_another);
     sockets.extend(path.and_then(AdminSocket::open_for_full_storage));
+
+    let path = storage::local_directory::fixed_socket(config).filter(|_| has_log);
+    sockets.extend(path.and_then(AdminSocket::open_at));
     sockets
 }
 

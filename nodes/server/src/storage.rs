@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_config::{Config, DriverKind, ProgramName};
+use roadstead_config::{Config, DriverKind};
 use roadstead_content::Content;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
 use roadstead_objects::ObjectDriver;
@@ -18,7 +18,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::cluster::StartingNode;
 use crate::wiring::bucket::{self, Writers};
 pub use crate::wiring::bucket::{BucketLocation, NO_DRIVER};
-use crate::{DEFAULT_ROOT, program_name};
 pub(crate) use bucket_start::{BucketStart, LastStart, store_error};
 pub use root_lock::RootLock;
 use session_directory::SessionDirectory;
@@ -26,6 +25,7 @@ use session_directory::SessionDirectory;
 mod bucket_start;
 pub(crate) mod event_file;
 pub mod full;
+pub mod local_directory;
 pub mod log_copy;
 mod root_lock;
 mod session_directory;
@@ -165,9 +165,18 @@ pub fn log_directory(config: &Config) -> Option<PathBuf> {
         DriverKind::InMemory | DriverKind::Unnamed => None,
         DriverKind::Filesystem { root, .. } => Some(roadstead_storage_driver::home(root)),
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
-            Some(local_directory(config))
+            Some(local_directory::of(config))
         }
     }
+}
+
+/// Whether the storage is a directory that lacks Roadstead's own files, or does not exist. Blocks.
+pub fn is_unused_directory(config: &Config) -> bool {
+    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
+        return false;
+    };
+    let home = roadstead_storage_driver::home(root);
+    matches!(home.try_exists(), Ok(false))
 }
 
 /// Opens the storage without lock or claim: a registry may serve it.
@@ -205,6 +214,9 @@ pub(crate) async fn shared(
         DriverKind::InMemory => bail!(bucket::NOT_SHARED),
         DriverKind::Filesystem { root, .. } => {
             let driver = FilesystemDriver::open(root)?;
+            if !config.storage.read_only {
+                driver.check_atomic_renames()?;
+            }
             let lock = RootLock::shared(root, config.machine().is_some()).await?;
             Ok((Arc::new(driver), Some(lock), None))
         }
@@ -293,11 +305,12 @@ fn claimant(
 /// A command leaves no directory behind in the place where it is run.
 fn session_directory(config: &Config, is_command: bool) -> Result<Option<SessionDirectory>> {
     let named = config.metadata_dir.as_deref();
-    if config.storage.read_only || (is_command && named.is_none() && !default_directory().is_dir())
+    if config.storage.read_only
+        || (is_command && named.is_none() && !local_directory::of(config).is_dir())
     {
         return Ok(None);
     }
-    SessionDirectory::open(named)
+    SessionDirectory::open(config)
 }
 
 async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
@@ -404,22 +417,4 @@ async fn claim_bucket(
     let claim = claim.map(|claim| claim.with_lease(lease));
     start.complete("", "");
     Ok(claim)
-}
-
-/// `metadata.dir`, or its default.
-fn local_directory(config: &Config) -> PathBuf {
-    match config.machines() {
-        Some(_) => crate::machine::directory(config),
-        None => (config.metadata_dir.clone()).unwrap_or_else(default_directory),
-    }
-}
-
-/// In the volume of the CNCF registry's images, or beside the default storage root.
-pub(crate) fn default_directory() -> PathBuf {
-    match program_name() {
-        ProgramName::Roadstead | ProgramName::Htpasswd => {
-            [DEFAULT_ROOT, "roadstead"].iter().collect()
-        }
-        ProgramName::Registry => PathBuf::from("/var/lib/registry/roadstead"),
-    }
 }

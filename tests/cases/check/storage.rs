@@ -171,7 +171,8 @@ fn each_operation_that_a_bucket_refuses_is_named_with_its_permission() {
             "CreateMultipartUpload",
         ),
         ("PUT", "partNumber", "multipart upload", "UploadPart"),
-        ("COPY", "", "copy", "s3:GetObject and s3:PutObject"),
+        ("COPY", ".copy", "copy", "s3:GetObject and s3:PutObject"),
+        ("COPY", "partNumber", "part copy", "UploadPartCopy"),
     ] {
         let name = format!("storage: {name}");
         without(method, text)

@@ -57,7 +57,7 @@ fn check(block: &str) -> Output {
         check = check.env("REGISTRY_HTTP_HOST", "https://registry.example.com");
     }
     if has("cluster") {
-        check = check.env("REGISTRY_CLUSTER_SECRET", "change-me-to-a-long-secret");
+        check = check.env("REGISTRY_CLUSTER_SECRET", roadstead_tests::machines::SECRET);
     }
     let home = scratch();
     let file = home.path().join("config.yml");

@@ -147,10 +147,9 @@ impl Model {
         self.change(name, tagged, "restore");
     }
 
-    pub(super) fn set_guarantee(&mut self, has_guarantee: bool) {
-        self.has_guarantee = has_guarantee;
+    pub(super) fn end_guarantees(&mut self) {
         for loss in &mut self.losses {
-            loss.is_guaranteed &= has_guarantee;
+            loss.is_guaranteed = false;
         }
     }
 

@@ -318,14 +318,16 @@ fn a_stopped_registry_is_filled_and_a_terminal_shows_the_progress() {
         root.display()
     );
     std::fs::write(&config, settings).unwrap();
-    let relative = |flags: &[&str]| {
-        let run = command().dir(home.path());
-        let run = run.env("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY", "second");
-        run.args(["import", "layout", "config.yml"]).args(flags)
+    let import_from = |directory: &Path| {
+        let run = command().dir(directory);
+        let run = run.env("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY", "data");
+        run.arg("import").arg(&layout).arg(&config)
     };
-    assert_fails(relative(&[]), "add --create");
-    assert!(!home.path().join("second").is_dir());
-    relative(&["--create"]).ok();
+    import_from(home.path()).ok();
+    let elsewhere = scratch();
+    assert_fails(import_from(elsewhere.path()), "add --create");
+    assert!(!elsewhere.path().join("data").is_dir());
+    import_from(elsewhere.path()).arg("--create").ok();
     let line = format!("{} import layout config.yml", program().display());
     let terminal =
         Run::new("script").args(["--quiet", "--return", "--command", &line, "typescript"]);

@@ -47,7 +47,7 @@ fn many_untagged_images_wait_alone_and_only_once() {
         let page = registry.client().get("/ui/-/retention").text();
         page.contains("102 untagged images wait for a confirmation.")
     });
-    let printed = retention(&registry.config(), &["run"]);
+    let printed = retention(&registry.config(), &["run", "--include-digest-only"]);
     assert!(
         printed.contains("0 tags and 102 untagged images removed"),
         "{printed}"

@@ -1,8 +1,8 @@
-//! The present `inuse` decides, also for earlier pulls and marks.
+//! A written period decides, also for earlier pulls, marks and removals. A missing one shortens nothing.
 
-use roadstead_tests::{Content, Options, Registry, wait_until};
+use roadstead_tests::{Content, Options, Registry};
 
-use super::runs::{DEADLINE, GC, has_any, push, retention};
+use super::runs::{has_any, push, retention};
 use super::untagged::{collect, digest, image};
 
 fn section(period: &str) -> String {
@@ -50,12 +50,56 @@ fn a_stopped_collection_goes_by_the_period_that_its_file_tells() {
 }
 
 #[test]
-fn a_server_without_the_section_keeps_no_pulled_image() {
+fn a_server_without_the_section_keeps_pulled_images_until_a_period_is_written() {
     let (first, used) = pulled(&section("inuse: 1h"));
-    let _serving = Registry::roadstead(Options::default().root(first.root()).yaml(GC));
-    wait_until("the image is collected", DEADLINE / 6, || {
-        !has_any(first.root(), used.blobs())
-    });
+    for (keys, stays) in [(String::new(), true), (section("inuse: 0"), false)] {
+        let mut next = Registry::roadstead(Options::default().root(first.root()).yaml(&keys));
+        // A pull makes the server rewrite the record.
+        next.repository("team/app")
+            .manifest("latest")
+            .expect_status(200);
+        next.stop();
+
+        collect(&next, &["-m"]);
+        assert_eq!(has_any(first.root(), used.blobs()), stays, "{keys}");
+    }
+}
+
+#[test]
+fn a_start_without_history_undo_ends_no_undo() {
+    // The undo was lengthened after the overwrite.
+    let (first, overwritten) = pulled("history: {undo: 1ms}");
+    for (keys, stays) in [
+        ("history: {undo: 7d}", true),
+        ("", true),
+        ("history: {undo: 0s}", false),
+    ] {
+        let mut next = Registry::roadstead(Options::default().root(first.root()).yaml(keys));
+        next.client().get("/v2/").expect_status(200);
+        next.stop();
+
+        collect(&next, &["-m"]);
+        assert_eq!(has_any(first.root(), overwritten.blobs()), stays, "{keys}");
+    }
+}
+
+#[test]
+fn a_default_shortens_no_written_period() {
+    let written = "inuse: 90d, undo: 30d";
+    let mut registry = Registry::roadstead(Options::default().yaml(&section(written)));
+    push(&registry.client(), &["marked", "removed", "latest"]);
+    let config = &registry.config();
+    retention(config, &["mark", "team/app:marked"]);
+    retention(config, &["run"]);
+    let restorable = retention(config, &["restore", "--json"]);
+
+    registry.stop();
+    edit(&registry, written, "ignorepulls: [scanner]");
+    registry.restart();
+
+    assert_eq!(retention(config, &["restore", "--json"]), restorable);
+    let preview = retention(config, &["preview"]);
+    assert!(preview.contains("89d"), "{preview}");
 }
 
 #[test]

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use roadstead_tests::registry::command;
-use roadstead_tests::{Content, Family, Image, Options, Registry, scratch, wait_until};
+use roadstead_tests::{
+    Client, Content, Family, FaultProxy, Image, Options, ProxyFault, Registry, Seaweed, scratch,
+    seaweed, wait_until,
+};
 
 use super::runs::{DEADLINE, GC, ONLY_V3, has_any, push, retention};
 use crate::cluster::nodes::Cluster;
@@ -152,4 +155,81 @@ fn images_that_run_survive_retention_and_collection() {
     });
     repository.assert_serves("marked", &images[0]);
     repository.assert_serves(&pinned, &images[1]);
+}
+
+const READ_ONLY: &str = "  maintenance: {readonly: {enabled: true}}\n";
+
+fn read_only_directory(root: &Path) -> String {
+    format!(
+        "  filesystem: {{rootdirectory: '{}'}}\n{READ_ONLY}",
+        root.display()
+    )
+}
+
+/// Pulls the tag `prod` until the preview shows that.
+#[track_caller]
+fn assert_pull_counts(client: &Client, config: &Path) {
+    client
+        .repository("team/app")
+        .manifest("prod")
+        .expect_status(200);
+    wait_until("the pull keeps the tag", DEADLINE / 6, || {
+        with_reason(config, "rule 1: pulled ") == ["prod"]
+    });
+}
+
+#[test]
+fn pulls_at_a_read_only_registry_count_with_and_without_its_own_rules() {
+    for keys in [PULLED, ""] {
+        let writer = Registry::roadstead(Options::default().yaml(PULLED));
+        push(&writer.client(), &["prod", "unused"]);
+        retention(&writer.config(), &["run"]);
+        age_tags(writer.root());
+
+        let replica = Registry::roadstead(
+            Options::default()
+                .storage(read_only_directory(writer.root()))
+                .yaml(keys),
+        );
+        assert_pull_counts(&replica.client(), &writer.config());
+    }
+}
+
+#[test]
+fn pulls_at_a_read_only_node_count() {
+    let mut cluster = Cluster::start(0);
+    let keys = format!("http:\n  addr: 127.0.0.1:0\n{PULLED}");
+    cluster.add_with(&keys, None);
+    push(&cluster.node(0).client(), &["prod", "unused"]);
+    age_tags(&cluster.root());
+
+    cluster.store_in(read_only_directory(&cluster.root()));
+    cluster.add_with(&keys, None);
+    assert_pull_counts(&cluster.node(1).client(), &cluster.node_with(&keys, None));
+}
+
+#[test]
+fn start_and_check_warn_if_a_read_only_registry_cannot_save_its_pulls() {
+    const WARNING: &str = "cannot save its pulls";
+    let store = Seaweed::start();
+    let writer = Registry::roadstead(Options::default().storage(store.storage("pulls")));
+    let images = push(&writer.client(), &["prod"]);
+
+    let proxy = FaultProxy::to(store.addr());
+    proxy.set(ProxyFault::Denied("PUT", ""));
+    let storage = seaweed::storage(&proxy.addr().to_string(), "pulls") + READ_ONLY;
+    let replica = Registry::roadstead(Options::default().storage(storage).yaml(PULLED));
+    wait_until("the start warns", DEADLINE / 6, || {
+        replica.log().contains(WARNING)
+    });
+    replica
+        .repository("team/app")
+        .assert_serves("prod", &images[0]);
+
+    let checked = command()
+        .args(["check", "--connect", "--json"])
+        .arg(replica.config())
+        .ok()
+        .text();
+    assert!(checked.contains(WARNING), "{checked}");
 }

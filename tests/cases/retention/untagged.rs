@@ -243,3 +243,27 @@ fn an_overwritten_image_that_a_rule_removed_can_be_restored() {
     let tag = format!("untagged-{}", unused.root().digest.hex().split_at(12).0);
     registry.repository("team/app").assert_serves(&tag, &unused);
 }
+
+#[test]
+fn a_run_empties_a_repository_without_tags_only_on_request() {
+    let keys = "gc: {window: 1ms}\nretention: {interval: 0, undo: 0s, rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 1}, removeuntagged: true}]}\n";
+    let mut registry = Registry::roadstead(Options::default().yaml(keys));
+    let pinned = image(1);
+    registry
+        .repository("team/app")
+        .push(&digest(&pinned), &pinned);
+    registry.stop();
+
+    let printed = command()
+        .args(["retention", "run"])
+        .arg(registry.config())
+        .ok()
+        .printed();
+    collect(&registry, &[]);
+    assert!(has_any(registry.root(), pinned.blobs()), "{printed}");
+    assert!(printed.contains("--include-digest-only"), "{printed}");
+
+    retention(&registry.config(), &["run", "--include-digest-only"]);
+    collect(&registry, &[]);
+    assert!(!has_any(registry.root(), pinned.blobs()));
+}

@@ -1,4 +1,4 @@
-//! A registry on `MinIO` and Garage. The suite of the drivers runs on them in the crate `s3`.
+//! A registry on `MinIO`, Garage and Ceph. The suite of the drivers runs on them in the crate `s3`.
 
 use roadstead_tests::real_store::RealStore;
 use roadstead_tests::{
@@ -74,4 +74,30 @@ fn without_presigned_requests_only_a_single_registry_writes_to_garage() {
     let single = Registry::roadstead(Options::default().storage(storage("single")));
     single.repository("app").push("v1", &image);
     single.repository("app").assert_serves("v1", &image);
+}
+
+#[test]
+#[ignore = "needs tests/setup --long"]
+fn a_cluster_on_ceph_takes_large_layers_and_moves_tags() {
+    let ceph = RealStore::ceph();
+    let mut cluster = Cluster::start(0);
+    cluster.share(&ceph, "large");
+    cluster.add();
+    cluster.add();
+    let [first, second] = [0, 1].map(|n| cluster.node(n).repository("app"));
+
+    // Above 32 MiB, the store copies a layer in parts.
+    for (seed, size) in [(1, 1000), (2, 36 << 20), (3, 70 << 20)] {
+        let image = Image::new(seed).layers(1).layer_size(size).build();
+        first.push("latest", &image);
+        second.assert_serves("latest", &image);
+    }
+
+    let config = cluster.node_with("", None);
+    let checked = registry::command()
+        .args(["check", "--connect"])
+        .arg(config)
+        .ok()
+        .text();
+    assert!(checked.contains("part copy"), "{checked}");
 }

@@ -30,6 +30,89 @@ fn the_image_and_its_shipped_files_work() {
     the_dockerfile_makes_the_same_image(&machine);
 }
 
+#[test]
+fn the_server_and_the_commands_in_a_container_use_one_file() {
+    let machine = Machine::with_registry(&["registry:2"]);
+    machine.write(
+        "/srv/login.yml",
+        "version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}\nhttp: {addr: ':5000'}\n\
+         auth: {htpasswd: {realm: r, path: /tmp/users}}\n",
+    );
+
+    for (file, rest) in [
+        ("/etc/roadstead/config.yml", "registry:2"),
+        (
+            "/named.yml",
+            "-e REGISTRY_CONFIGURATION_PATH=/named.yml registry:2",
+        ),
+        ("/argument.yml", "registry:2 /argument.yml"),
+        (
+            "/wrapped.yml",
+            "registry:2 sh -c 'sh /entrypoint.sh serve /wrapped.yml; exit'",
+        ),
+    ] {
+        machine.run(&format!(
+            "docker run -d -p 5000:5000 --name registry -v /srv/login.yml:{file} {rest}"
+        ));
+        machine.until("the registry answers", "curl -sf http://localhost:5000/");
+        assert_eq!(
+            status(&machine, "http://localhost:5000/v2/"),
+            "401",
+            "{rest}"
+        );
+
+        for command in [
+            "logs registry",
+            "exec registry roadstead check",
+            "exec -w /tmp registry roadstead status",
+        ] {
+            let printed = machine.run(&format!("docker {command}")).printed();
+            let expected = if command.ends_with("check") {
+                "login by htpasswd"
+            } else {
+                file
+            };
+            assert!(printed.contains(expected), "{rest}: {printed}");
+        }
+        machine.run("docker rm --force --volumes registry");
+    }
+}
+
+#[test]
+fn variables_and_health_checks_for_the_cncf_registrys_image_work() {
+    let machine = Machine::with_registry(&["registry:2"]);
+    machine.run(
+        "docker run -d -p 5000:5000 --name registry -e 'REGISTRY_HTTP_HEADERS_Access-Control-Allow-Origin=[http://ui]' registry:2",
+    );
+    answers(&machine, "http://localhost:5000/v2/");
+    machine.run(
+        "curl -sI http://localhost:5000/v2/ | grep -i '^access-control-allow-origin: http://ui'",
+    );
+
+    for check in [
+        "pgrep registry",
+        "pidof registry",
+        "nc -z localhost 5000",
+        "nc -vz -w 2 127.0.0.1 5000",
+        "wget --quiet --tries=1 --spider http://localhost:5000/v2/",
+        "wget --no-verbose --timeout=3 -O /dev/null http://127.0.0.1:5000/",
+        "wget -q -T 3 -O - http://localhost:5000/v2/",
+        "registry --version",
+    ] {
+        machine.run(&format!(
+            "docker exec registry {check}; docker exec registry /bin/sh -c '{check} || exit 1'"
+        ));
+    }
+    let without_server = "docker run --rm registry:2 sh -c 'pgrep -x registry || nc -z localhost 5000 || echo unhealthy'";
+    assert_eq!(machine.run(without_server).text(), "unhealthy");
+
+    let checked = machine.run("docker run --rm registry:2 check").text();
+    assert!(
+        checked.contains("storing in /var/lib/registry"),
+        "{checked}"
+    );
+}
+
 fn the_entry_point_accepts_all_argument_forms(machine: &Machine) {
     let output_of = |arguments: &str| {
         machine
@@ -238,22 +321,31 @@ fn the_shipped_haproxy_takes_an_open_registry_out(machine: &Machine) {
     assert_eq!(status(machine, alice), "200");
 }
 
-/// The base images cannot be pulled here. Their replacement has a `cargo` that provides the built program, and none of
-/// the files that the Dockerfile adds.
+/// The base image cannot be pulled here. Its replacement has the tools of this machine, and a `cargo` that provides the built
+/// program.
 fn the_dockerfile_makes_the_same_image(machine: &Machine) {
     machine.run(
         r#"mkdir base; cd base
-        bare=$(docker create registry:2); docker export $bare | docker import - bare; docker rm --volumes $bare
-        printf '#!/bin/sh\nmkdir -p target/dist\nmv /program target/dist/roadstead\n' > cargo
-        printf '#!/bin/sh\n' > apt-get
-        chmod +x cargo apt-get
-        placed='/bin/registry /usr/bin/htpasswd /entrypoint.sh /etc/docker /etc/distribution /usr/share/roadstead /usr/local/share'
-        printf '%s\n' 'FROM bare' "RUN mv /usr/local/bin/roadstead /program; rm -r $placed" \
-          'COPY cargo apt-get /usr/local/bin/' > Dockerfile
-        DOCKER_BUILDKIT=0 docker build --tag rust:1-bookworm --tag debian:bookworm-slim ."#,
+        bare=$(docker create registry:2); docker export $bare | tar --extract; docker rm --volumes $bare
+        mv usr/local/bin/roadstead program
+        for tool in grep install ldd mv od realpath; do
+          cp "/usr/bin/$tool" usr/local/bin/
+          for library in $(ldd "/usr/bin/$tool" | grep --only-matching '/[^ ]*'); do install -D "$library" ".$library"; done
+        done
+        printf '#!/bin/sh\nmkdir -p target/dist\nmv /program target/dist/roadstead\n' > usr/local/bin/cargo
+        printf '#!/bin/sh\n' > usr/local/bin/apt-get
+        chmod +x usr/local/bin/*
+        tar --create . | docker import - rust:1-bookworm"#,
     );
     machine.build("deploy/image/Dockerfile", "made:by-dockerfile");
-    let fields = ["Entrypoint", "Cmd", "Volumes", "ExposedPorts", "User"];
+    let fields = [
+        "Entrypoint",
+        "Cmd",
+        "Volumes",
+        "ExposedPorts",
+        "User",
+        "Env",
+    ];
     let fields = fields
         .map(|field| format!("{{{{json .Config.{field}}}}}"))
         .join(" ");
@@ -261,7 +353,7 @@ fn the_dockerfile_makes_the_same_image(machine: &Machine) {
         let inspected = machine.run(&format!("docker image inspect --format '{fields}' {image}"));
         let placed = machine.run(&format!(
             "docker run --rm {image} sh -c 'cd /; \
-               find entrypoint.sh etc/docker etc/distribution usr/share/roadstead usr/local/share -type f | sort | xargs sha256sum; \
+               find bin entrypoint.sh etc/docker etc/distribution usr/share/roadstead usr/local/share -type f | sort | xargs sha256sum; \
                readlink /bin/registry /usr/bin/htpasswd; registry --version; htpasswd -nb a b | cut -c 1-8'"
         ));
         (inspected.text(), placed.text())

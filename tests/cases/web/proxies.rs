@@ -8,7 +8,13 @@ use super::{Guarded, Visitor, assert_in_order, token_in};
 
 #[test]
 fn links_keep_the_prefix_that_a_trusted_proxy_has_removed() {
-    let start = |yaml: &str| Registry::roadstead(Options::default().yaml(yaml));
+    let start = |yaml: &str| {
+        Registry::roadstead(
+            Options::default()
+                .yaml(yaml)
+                .env("REGISTRY_UI_ENABLED", "true"),
+        )
+    };
     let get = |registry: &Registry, path: &str, prefix: &str| {
         let client = registry.client();
         client
@@ -16,7 +22,7 @@ fn links_keep_the_prefix_that_a_trusted_proxy_has_removed() {
             .header("x-forwarded-prefix", prefix)
             .send()
     };
-    let registry = Registry::roadstead(Options::default());
+    let registry = start("");
     for (prefix, location) in [
         ("/registry/", "/registry/ui/"),
         ("/a/b", "/a/b/ui/"),

@@ -9,7 +9,7 @@ use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 
 use super::operation::{Operation, Refusal, RefusalKind};
 use super::trial::{self, BucketTrial, OF_PUSHES};
-use super::{READ_ONLY, redirect};
+use super::{READ_ONLY, pulls, redirect};
 use crate::finding::{Finding, failed, skipped, warning};
 
 const LIST: &str = "storage: list";
@@ -55,6 +55,9 @@ async fn all(config: &Config, limit: Duration) -> Vec<Finding> {
     } else if config.storage.read_only {
         findings.extend(Box::pin(read_existing(config, &driver, limit)).await);
         findings.push(Finding::of("storage: write", skipped(READ_ONLY)));
+        if config.retention.is_some() {
+            findings.push(Box::pin(pulls::in_bucket(&driver, limit)).await);
+        }
     } else {
         findings.extend(Box::pin(read_and_write(config, &driver, limit)).await);
     }
@@ -68,8 +71,10 @@ fn finding(operation: Operation, driver: &str, ended: Result<(), Refusal>) -> Fi
         return Finding::passed(&name, purpose);
     };
     let detail = format!("{}; this operation {purpose}", refusal.error);
-    if operation == Operation::ConditionalWrite
-        && refusal.kind == RefusalKind::Unsupported
+    if matches!(
+        operation,
+        Operation::ConditionalWrite | Operation::ConditionalReplace
+    ) && refusal.kind == RefusalKind::Unsupported
         && driver == "s3aws"
     {
         let remedy = "none is needed, the registry works without it; a newer release of the store may have it";
@@ -93,13 +98,19 @@ async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration)
     }
     let mut operations = OF_PUSHES.to_vec();
     operations.extend([Operation::Join, Operation::ConditionalWrite]);
-    // Azure and Google remove unfinished uploads themselves.
+    // Azure and Google have reliable conditions, join blobs of all sizes alike, and remove unfinished uploads themselves.
     if name == "s3aws" {
-        operations.extend([Operation::Abort, Operation::ListUploads]);
+        operations.extend([
+            Operation::ConditionalReplace,
+            Operation::PartCopy,
+            Operation::Abort,
+            Operation::ListUploads,
+        ]);
     }
     let (mut has_parts, mut is_silent) = (true, false);
     for operation in operations {
-        if is_silent || (operation == Operation::Abort && !has_parts) {
+        let needs_parts = matches!(operation, Operation::PartCopy | Operation::Abort);
+        if is_silent || (needs_parts && !has_parts) {
             let checked = skipped("an earlier operation has failed");
             findings.push(Finding::of(
                 format!("storage: {}", operation.name()),

@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use roadstead_config::Config;
+use roadstead_server::wiring::metadata::is_cluster;
 use roadstead_storage_driver::{
     Driver, FencedPut, FencingToken, FilesystemDriver, PublishAttempt, Put, StoreError, StorePath,
     layout, possible_homes, unwritable_directories,
@@ -23,12 +25,14 @@ use crate::{DISK_HANGS, on_disk, within};
 const LIST: &str = "storage: list";
 const PERMISSIONS: &str = "storage: permissions";
 const WRITE: &str = "storage: write";
+const RENAME: &str = "storage: rename";
 const DELETE: &str = "storage: delete";
 
 /// The entries of Roadstead's directory that a server writes to.
 const OWN: [&str; 5] = ["tmp", "uploads", "epochs", "sessions.redb", "events.redb"];
 
-pub(super) async fn check(root: &Path, is_read_only: bool, limit: Duration) -> Vec<Finding> {
+pub(super) async fn check(root: &Path, config: &Config, limit: Duration) -> Vec<Finding> {
+    let is_read_only = config.storage.read_only;
     let path = root.to_owned();
     let listing = move || vec![Finding::of(LIST, listed(&path, is_read_only))];
     let mut findings = on_disk(LIST, limit, listing).await;
@@ -56,6 +60,11 @@ pub(super) async fn check(root: &Path, is_read_only: bool, limit: Duration) -> V
         }
     };
     findings.extend(Box::pin(operations(scratch.path.clone(), limit)).await);
+    if is_cluster(config) {
+        let path = scratch.path.clone();
+        findings
+            .extend(on_disk(RENAME, limit, move || Vec::from_iter(unsafe_renames(&path))).await);
+    }
     findings.extend(on_disk(DELETE, limit, move || vec![scratch.remove()]).await);
     findings
 }
@@ -228,6 +237,16 @@ async fn operations(root: PathBuf, limit: Duration) -> Vec<Finding> {
             uploaded,
         ),
     ]
+}
+
+fn unsafe_renames(root: &Path) -> Option<Finding> {
+    let driver = FilesystemDriver::open(root).ok()?;
+    let refusal = driver.check_atomic_renames().err()?;
+    Some(Finding::failed(
+        RENAME,
+        refusal,
+        "use another file system; a node would not start on this one",
+    ))
 }
 
 async fn holds(driver: &dyn Driver, path: &StorePath, expected: &[u8]) -> Result<(), StoreError> {

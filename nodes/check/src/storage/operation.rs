@@ -10,6 +10,8 @@ pub(super) enum Operation {
     Multipart,
     Copy,
     Join,
+    PartCopy,
+    ConditionalReplace,
     ConditionalWrite,
     Abort,
     ListUploads,
@@ -25,6 +27,8 @@ impl Operation {
             Self::Multipart => "multipart upload",
             Self::Copy => "copy",
             Self::Join => "join",
+            Self::PartCopy => "part copy",
+            Self::ConditionalReplace => "conditional replace",
             Self::ConditionalWrite => "conditional write",
             Self::Abort => "abort upload",
             Self::ListUploads => "list uploads",
@@ -41,6 +45,8 @@ impl Operation {
             Self::Multipart => "stores large layers",
             Self::Copy => "moves an uploaded layer into place",
             Self::Join => "assembles a layer from its chunks",
+            Self::PartCopy => "moves a large layer into place",
+            Self::ConditionalReplace => "keeps a late write from moving a tag back",
             Self::ConditionalWrite => "keeps a late write from replacing a newer tag",
             Self::Abort => "removes the parts of abandoned uploads",
             Self::ListUploads => "finds the parts of abandoned uploads",
@@ -76,6 +82,10 @@ impl Operation {
             }
             (_, Self::Copy) => "allow s3:GetObject and s3:PutObject for CopyObject",
             (_, Self::Join) => "allow s3:GetObject and s3:PutObject",
+            (_, Self::PartCopy) => "allow s3:GetObject and s3:PutObject for UploadPartCopy",
+            (_, Self::ConditionalReplace) => {
+                "allow s3:GetObject, and s3:PutObject with the header If-Match"
+            }
             (_, Self::Abort) => "allow s3:AbortMultipartUpload",
             (_, Self::ListUploads) => "allow s3:ListBucketMultipartUploads",
             (_, Self::Delete) => "allow s3:DeleteObject",

@@ -17,6 +17,9 @@ use super::operation::{Operation, Refusal, RefusalKind};
 
 pub(super) const CONTENT: &[u8] = b"written by a check of Roadstead; may be removed\n";
 
+/// S3 copies parts only of objects above 5 MiB. Pushes read and upload smaller ones.
+const PART_SOURCE_BYTES: usize = (5 << 20) + 1;
+
 /// The operations without which a push fails, apart from the first write.
 pub(super) const OF_PUSHES: [Operation; 4] = [
     Operation::Read,
@@ -64,6 +67,12 @@ impl BucketTrial {
             Operation::Multipart => self.multipart(&key).boxed(),
             Operation::Copy => self.join(&key, 1).boxed(),
             Operation::Join => self.join(&key, 2).boxed(),
+            Operation::PartCopy => {
+                let source = format!("{key}-source");
+                self.written.push(source.clone());
+                self.part_copy(source, &key).boxed()
+            }
+            Operation::ConditionalReplace => self.conditional_replace(&key).boxed(),
             Operation::ConditionalWrite => self.conditional_write(&key).boxed(),
             Operation::Abort => self.abort(&key).boxed(),
             Operation::Read => return self.read().boxed().await,
@@ -149,6 +158,27 @@ impl BucketTrial {
         let sources = vec![self.within(self.service.head(&source)).await?; sources];
         let joining = Arc::clone(&self.service).join(&sources, key, PublishAttempt::First);
         self.within(joining).await
+    }
+
+    async fn part_copy(&self, source: String, key: &str) -> Result<(), Refusal> {
+        let content = Bytes::from(vec![0; PART_SOURCE_BYTES]);
+        self.within(self.service.put(&source, content, &PutCondition::None))
+            .await?;
+
+        let sources = [self.within(self.service.head(&source)).await?];
+        self.within(Arc::clone(&self.service).join_as_large(&sources, key))
+            .await
+    }
+
+    /// Some releases of Ceph refuse the condition although the object has the version.
+    async fn conditional_replace(&self, key: &str) -> Result<(), Refusal> {
+        self.write(key).await?;
+        let written = self.within(self.service.head(key)).await?;
+
+        let unchanged = PutCondition::HasVersion(written.version);
+        self.within(self.service.put(key, CONTENT.into(), &unchanged))
+            .await
+            .map(drop)
     }
 
     async fn conditional_write(&self, key: &str) -> Result<(), Refusal> {

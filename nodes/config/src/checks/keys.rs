@@ -29,7 +29,12 @@ impl StrictSection {
             Self::Gc => &["garbage"],
             Self::History => &["histor"],
             Self::UploadPurging => &["upload", "purg"],
-            Self::Proxy | Self::Mirrors | Self::Auth | Self::Access | Self::Protection(_) => &[],
+            Self::Proxy
+            | Self::Mirrors
+            | Self::Auth
+            | Self::Access
+            | Self::Secret
+            | Self::Protection(_) => &[],
         };
         let (own_parent, own_name) = self.parent_and_name();
         let name = name.to_lowercase();
@@ -55,6 +60,7 @@ impl StrictSection {
             | Self::UploadPurging
             | Self::Auth
             | Self::Access
+            | Self::Secret
             | Self::Protection(_) => &[],
         };
         let is_above = parent.is_empty() || is_within(self.key(), parent);

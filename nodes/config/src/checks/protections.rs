@@ -20,6 +20,10 @@ const CLIENTS: [&str; 5] = ["database", "redis", "proxy", "mirrors", "replicatio
 const IN_DATABASE: &str = "GitLab's metadata database is not read, so its images are not served; copy them to a new storage by \
     replication, or remove this if GitLab never used the database";
 
+/// Harbor has its tags in a database, so its storage has outdated tags or none, and its images look untagged.
+const OF_HARBOR: &str = "is that of Harbor, whose tags are in its database: this storage has outdated tags or none; copy the \
+    images to a new storage by replication, or change this value if Harbor never used this storage";
+
 pub(super) const NO_LOGIN: &str = "every client may do everything without a login";
 
 pub(crate) fn words(name: &str) -> Vec<String> {
@@ -124,6 +128,15 @@ pub(crate) fn ignored(
         let mistake = Mistake::new(name, value.origin.clone(), fault);
         findings.protections.push((key, mistake));
     });
+}
+
+/// Stops the garbage collection for a configuration that Harbor has written.
+pub(crate) fn guard_harbor_storage(root: &ConfigNode, findings: &mut Findings) {
+    let realm = root.at("auth.htpasswd.realm");
+    if let Some(realm) = realm.filter(|realm| realm.text() == Some("harbor-registry-basic-realm")) {
+        let mistake = Mistake::new("auth.htpasswd.realm", realm.origin.clone(), OF_HARBOR);
+        findings.suspects.push((StrictSection::Gc, mistake));
+    }
 }
 
 /// Records the protections under their correct keys, to notice one that is empty, or that a later key or variable removes.

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 pub enum RetentionCommand {
     /// Removes tags now, if the process has these settings: also if the rules are new, and any number.
     Run(RetentionFingerprint),
+    /// As `Run`, also in repositories that have only untagged images.
+    RunWithDigestOnly(RetentionFingerprint),
     /// Lists the tags that can be restored.
     List,
     /// Restores removed tags.

@@ -45,6 +45,10 @@ impl AdminSocket {
         all.map_while(open).collect()
     }
 
+    pub fn open_at(path: PathBuf) -> Option<Self> {
+        Self::open(path, Codec::Json)
+    }
+
     pub fn open_for_full_storage(path: PathBuf) -> Option<Self> {
         std::fs::create_dir_all(path.parent()?).ok()?;
         let mut socket = Self::open(path, Codec::Json)?;

@@ -16,7 +16,7 @@ use crate::multipart_ranges::MultipartRanges;
 use crate::request::{ApiRequest, etag_matches};
 use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, set_shared, with_content};
 use crate::state::Api;
-use crate::{read_through, stale};
+use crate::{blocked, read_through, stale};
 
 /// The content of a digest never changes: a year, as in the CNCF registry.
 const ONE_YEAR: &str = "max-age=31536000";
@@ -49,7 +49,7 @@ pub(crate) async fn answer(
 }
 
 async fn get(api: &Api, request: &ApiRequest, name: &Name, digest: &Digest) -> HandlerResult {
-    api.backend().blocked.check(name, digest)?;
+    blocked::check_blob(api, request, name, digest)?;
     let known = &api.registry.last_known;
     // The client would not upload the blob. No client pushes to a mirror.
     let is_promise = request.is_head() && request.mirrored.is_none();

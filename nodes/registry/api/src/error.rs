@@ -48,7 +48,8 @@ impl ErrorResponse {
         }
     }
 
-    pub(crate) fn with_status(self, status: StatusCode) -> Self {
+    #[must_use]
+    pub fn with_status(self, status: StatusCode) -> Self {
         Self {
             status: status.as_u16(),
             ..self

@@ -9,6 +9,7 @@ mod admission;
 mod announcer;
 pub mod authorize;
 mod blobs;
+mod blocked;
 mod budget;
 pub mod cluster_state;
 mod debug;

@@ -20,7 +20,7 @@ use crate::error::{ErrorResponse, HandlerResult};
 use crate::request::{ApiRequest, etag_matches};
 use crate::responses::{empty, set, set_digest, with_content};
 use crate::state::Api;
-use crate::{location, quota, read_through, stale};
+use crate::{blocked, location, quota, read_through, stale};
 
 const OCI_SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
 const OCI_TAG: HeaderName = HeaderName::from_static("oci-tag");
@@ -73,9 +73,7 @@ async fn delete(
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
 /// lists.
 async fn get(api: &Api, request: &ApiRequest, name: &Name, requested: &Reference) -> HandlerResult {
-    if let Reference::Digest(digest) = requested {
-        api.backend().blocked.check(name, digest)?;
-    }
+    blocked::check_reference(api, request, name, requested)?;
     let fresh = pin!(async {
         let found = resolve(api, request, name, requested).await?;
         send(api, request, name, requested, found).await
@@ -120,8 +118,7 @@ async fn send(
     requested: &Reference,
     (reference, stored): (Reference, StoredManifest),
 ) -> HandlerResult {
-    let blocked = &api.backend().blocked;
-    blocked.check_manifest(name, &stored.digest, &stored.content)?;
+    blocked::check_manifest(api, request, name, requested, &stored)?;
     if !request.is_from_peer() {
         let pulls = &api.registry.content.pulls;
         pulls.record(request.granted.as_ref(), name, requested, &stored.digest);

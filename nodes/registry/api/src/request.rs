@@ -43,7 +43,7 @@ pub struct RequestContext {
     pub method: Method,
     /// The request target, not decoded.
     pub uri: Uri,
-    pub(crate) version: Version,
+    pub version: Version,
     /// Also sent to the client.
     pub id: Uuid,
     /// The path, if it has escapes. Empty if it is not text.

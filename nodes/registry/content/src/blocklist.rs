@@ -11,7 +11,9 @@ use futures::StreamExt as _;
 use parking_lot::RwLock;
 use roadstead_config::BlockedDigests;
 use roadstead_disk_cache::DiskCache;
-use roadstead_oci::{Algorithm, Child, Digest, Hasher, Manifest, MediaType, Name, References};
+use roadstead_oci::{
+    Algorithm, Child, Digest, Hasher, Manifest, MediaType, Name, References, Shape,
+};
 use roadstead_storage_driver::{Driver, StoreError, layout};
 use tokio::sync::Notify;
 
@@ -47,6 +49,8 @@ struct BlocklistState {
     all: HashMap<Digest, Digest>,
     /// The digests of blocked bytes in the other algorithm, each with the blocked digest.
     aliases: HashMap<Digest, Digest>,
+    /// For each blocked digest, the blobs without which its images cannot be copied.
+    essentials: HashMap<Digest, HashSet<Digest>>,
 }
 
 impl BlocklistState {
@@ -63,6 +67,8 @@ impl BlocklistState {
             }
         }
         self.platforms.retain(|it, _| self.all.contains_key(it));
+        self.essentials
+            .retain(|blocked, _| self.all.contains_key(blocked));
         self.aliases.retain(|_, it| self.all.contains_key(it));
     }
 }
@@ -132,11 +138,70 @@ impl Blocklist {
         refuse(name, self.find_manifest(digest, bytes))
     }
 
+    /// As [`check_manifest`](Self::check_manifest), for a client that has to read a manifest to delete it. It gets the manifest
+    /// if a copy would fail later: at a blocked platform, or at [`check_essential`](Self::check_essential).
+    pub fn check_manifest_for_deletion(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        bytes: &[u8],
+    ) -> Result<(), RegistryError> {
+        let Some(blocked) = self.find_manifest(digest, bytes) else {
+            return Ok(());
+        };
+
+        let manifest = Manifest::parse(bytes, None).ok();
+        let stops_copies = manifest.is_some_and(|manifest| match &manifest.shape {
+            Shape::Index { manifests } => manifests
+                .iter()
+                .all(|platform| self.find(&platform.digest).is_some()),
+            Shape::Image { .. } => self.add_essentials(&blocked.listed, &manifest),
+        });
+        refuse(name, (!stops_copies).then_some(blocked))
+    }
+
+    /// Refuses such a client a blob that it needs to copy a blocked image.
+    pub fn check_essential(&self, name: &Name, blob: &Digest) -> Result<(), RegistryError> {
+        let state = self.state.read();
+        let image = state
+            .essentials
+            .iter()
+            .find(|(_, blobs)| blobs.contains(blob));
+        let image = image.map(|(image, _)| image.clone());
+        drop(state);
+
+        image.map_or(Ok(()), |image| self.check(name, &image))
+    }
+
+    /// Records the configuration of an image, which a copy reads even if it has all layers. Artifacts share the configuration
+    /// `{}`, so their layers count instead. Returns whether there is such a blob.
+    fn add_essentials(&self, blocked: &Digest, manifest: &Manifest) -> bool {
+        let blobs = match &manifest.shape {
+            Shape::Image { config, .. } if config.size > 2 => std::slice::from_ref(config),
+            Shape::Image { layers, .. } => layers,
+            Shape::Index { .. } => return false,
+        };
+
+        let digests = blobs.iter().map(|blob| blob.digest.clone());
+        self.state
+            .write()
+            .essentials
+            .entry(blocked.clone())
+            .or_default()
+            .extend(digests);
+        !blobs.is_empty()
+    }
+
     fn add_platforms(&self, digest: &Digest, bytes: &[u8]) {
         if self.state.read().platforms.contains_key(digest) {
             return;
         }
         let manifest = Manifest::parse(bytes, None).ok();
+        if let Some(manifest) = &manifest {
+            // Another node may have sent the manifest.
+            self.add_essentials(digest, manifest);
+        }
+
         let children = manifest.iter().flat_map(Manifest::children);
         // The index of a build cache lists layers, which other images share.
         let platforms = children.filter_map(|child| match child {

@@ -3,14 +3,19 @@
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use roadstead_metadata_client::{GcObject, Timestamp};
+use roadstead_metadata_client::{GcObject, SessionOrigin, Timestamp};
 use roadstead_oci::Name;
 use tokio::sync::Notify;
 
 /// Layers of recent pushes that a node remembers. They take a megabyte, and cover ten minutes at a hundred layers a second.
 const REMEMBERED_LAYERS: usize = 1 << 16;
+
+/// Ended uploads that a node remembers. A quicker one needs no entry, since its link shows when it took place.
+const REMEMBERED_UPLOADS: usize = 4096;
+const QUICK_UPLOAD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Default)]
 pub struct InFlightRequests(Arc<InFlightState>);
@@ -22,12 +27,40 @@ struct InFlightState {
     hasher: RandomState,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct RequestTable {
     next_id: u64,
     by_id: HashMap<u64, RequestObjects>,
     /// Hashes of the links that pushes have uploaded, mounted or looked up, the oldest first.
     layers: VecDeque<(u64, Timestamp)>,
+    /// `layers` has all links from this time on.
+    layers_since: Timestamp,
+    /// The uploads whose bytes are arriving, by the id of the request.
+    running_uploads: HashMap<u64, UploadActivity>,
+    ended_uploads: VecDeque<UploadActivity>,
+}
+
+impl Default for RequestTable {
+    fn default() -> Self {
+        Self {
+            next_id: 0,
+            by_id: HashMap::new(),
+            layers: VecDeque::new(),
+            layers_since: now(),
+            running_uploads: HashMap::new(),
+            ended_uploads: VecDeque::new(),
+        }
+    }
+}
+
+/// An upload that has sent bytes to this node.
+#[derive(Debug, Clone)]
+pub struct UploadActivity {
+    pub repository: Name,
+    /// When the client opened it, at whichever node.
+    pub opened: Timestamp,
+    /// The end of its last chunk at this node. `None` while the chunk arrives; `limits.bodyidle` ends one that stalls.
+    pub ended: Option<Timestamp>,
 }
 
 #[derive(Debug)]
@@ -41,14 +74,14 @@ impl InFlightRequests {
     pub(crate) fn register(&self, objects: Arc<[GcObject]>, is_write: bool) -> InFlightGuard {
         let mut requests = self.lock();
         if let (true, [link @ GcObject::Layer { .. }, _data]) = (is_write, &*objects) {
-            if requests.layers.len() == REMEMBERED_LAYERS {
-                requests.layers.pop_front();
+            if requests.layers.len() == REMEMBERED_LAYERS
+                && let Some((_, forgotten_at)) = requests.layers.pop_front()
+            {
+                requests.layers_since = forgotten_at;
             }
-            let (hash, now) = (
-                self.0.hasher.hash_one(link),
-                roadstead_util::system_clock()(),
-            );
-            requests.layers.push_back((hash, now.into()));
+            requests
+                .layers
+                .push_back((self.0.hasher.hash_one(link), now()));
         }
         let id = requests.next_id;
         requests.next_id += 1;
@@ -58,6 +91,37 @@ impl InFlightRequests {
             requests: self.clone(),
             id,
         }
+    }
+
+    /// Registers the arrival of a chunk until the returned guard is dropped.
+    pub(crate) fn register_chunk(&self, upload: &SessionOrigin) -> ChunkGuard<'_> {
+        let activity = UploadActivity {
+            repository: upload.repository.clone(),
+            opened: upload.opened,
+            ended: None,
+        };
+
+        let mut requests = self.lock();
+        let id = requests.next_id;
+        requests.next_id += 1;
+        requests.running_uploads.insert(id, activity);
+        ChunkGuard { requests: self, id }
+    }
+
+    /// The uploads that are sending bytes to this node, and the latest slow ones that did.
+    pub fn uploads(&self) -> Vec<UploadActivity> {
+        let requests = self.lock();
+        requests
+            .running_uploads
+            .values()
+            .chain(&requests.ended_uploads)
+            .cloned()
+            .collect()
+    }
+
+    /// The time since which [`layer_times`](Self::layer_times) is complete.
+    pub fn layers_known_since(&self) -> Timestamp {
+        self.lock().layers_since
     }
 
     /// Tells when a push last uploaded, mounted or looked up a layer at this node.
@@ -116,6 +180,38 @@ fn manifest_repository(object: &GcObject) -> Option<&Name> {
     match object {
         GcObject::Revision { repository, .. } => Some(repository),
         GcObject::Layer { .. } | GcObject::Data { .. } => None,
+    }
+}
+
+fn now() -> Timestamp {
+    roadstead_util::system_clock()().into()
+}
+
+/// Keeps an upload registered as running.
+#[derive(Debug)]
+pub(crate) struct ChunkGuard<'a> {
+    requests: &'a InFlightRequests,
+    id: u64,
+}
+
+impl Drop for ChunkGuard<'_> {
+    fn drop(&mut self) {
+        let now = now();
+        let mut requests = self.requests.lock();
+        let ended = requests.running_uploads.remove(&self.id);
+        let Some(mut upload) = ended.filter(|upload| upload.opened.plus(QUICK_UPLOAD) < now) else {
+            return;
+        };
+        upload.ended = Some(now);
+
+        // The entry of an earlier chunk says nothing more.
+        requests
+            .ended_uploads
+            .retain(|other| other.opened != upload.opened || other.repository != upload.repository);
+        if requests.ended_uploads.len() == REMEMBERED_UPLOADS {
+            requests.ended_uploads.pop_front();
+        }
+        requests.ended_uploads.push_back(upload);
     }
 }
 

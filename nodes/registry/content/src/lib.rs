@@ -52,7 +52,7 @@ pub use collection_tracker::{CollectionTracker, CollectionView};
 pub use content::Content;
 pub use error::{BlockedContent, RegistryError};
 pub use images::{ImageReader, RepositoryImages, UntaggedImage};
-pub use in_flight::{InFlightGuard, InFlightRequests};
+pub use in_flight::{InFlightGuard, InFlightRequests, UploadActivity};
 pub use journal::activity::{Activity, ActivityWatch};
 pub use journal::batches::{Batch, PendingAction, PendingChange, PendingEdit, changes_in};
 pub use journal::entry::JournalEntry;

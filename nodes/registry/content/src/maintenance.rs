@@ -5,7 +5,7 @@ mod log_time;
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::UploadPurging;
-use roadstead_metadata_client::{Command, Outcome, Timestamp};
+use roadstead_metadata_client::{Command, Outcome, SessionId, SessionStatus, Timestamp};
 use roadstead_oci::Name;
 use roadstead_storage_driver::layout;
 use roadstead_telemetry::metrics::Metrics;
@@ -90,6 +90,10 @@ impl Maintenance {
         let idle_since = self.backend.metadata.now_for_ages().await?.minus(idle_for);
         // The CNCF registry's uploads go first, since that needs no free space. A failure does not stop the other purges.
         let of_reference = Box::pin(self.purge_reference_uploads(idle_since.into())).await;
+
+        // The log learns of a chunk only at its end, so the session of a long one looks idle.
+        let idle_since = Box::pin(self.before_receiving_uploads(idle_since)).await?;
+
         let ended = match self
             .backend
             .metadata
@@ -117,6 +121,45 @@ impl Maintenance {
         Ok(ended + of_reference?)
     }
 
+    /// Moves `idle_since` back to the opening of each upload whose bytes are arriving, at this node or at another one.
+    async fn before_receiving_uploads(
+        &self,
+        idle_since: Timestamp,
+    ) -> Result<Timestamp, RegistryError> {
+        let Backend {
+            store, metadata, ..
+        } = &self.backend;
+        let uploads = self.backend.collection.in_flight().uploads();
+        let running = uploads.iter().filter(|upload| upload.ended.is_none());
+        let mut oldest = running
+            .map(|upload| upload.opened)
+            .fold(idle_since, Timestamp::min);
+
+        // Of a chunk at another node, the storage has bytes that no session holds yet.
+        let until_now = metadata.now().await?.plus(ORPHANED_AFTER).into();
+        let mut after: Option<String> = None;
+        while !self.backend.lease.is_unlimited() {
+            let staging_keys = store.staged(until_now, after.as_deref(), PAGE).await?;
+            let Some(last) = staging_keys.last() else {
+                break;
+            };
+            after = Some(last.clone());
+
+            for staging_key in metadata.unheld(staging_keys).await? {
+                if let Some(session) = session_of(&staging_key)
+                    && session.opened() < oldest
+                    && matches!(
+                        metadata.session(session).await?,
+                        Some(SessionStatus::Receiving { .. })
+                    )
+                {
+                    oldest = session.opened();
+                }
+            }
+        }
+        Ok(oldest)
+    }
+
     async fn purge_reference_uploads(&self, before: SystemTime) -> Result<usize, RegistryError> {
         let store = &*self.backend.store;
         let mut idle = reference_uploads::all(store).await?;
@@ -132,12 +175,12 @@ impl Maintenance {
     pub async fn end_idle_uploads(&self, idle_for: Duration) -> Result<u64, RegistryError> {
         let store = &*self.backend.store;
         let before = unfinished_bytes(store).await.unwrap_or_default();
-        self.purge_uploads(idle_for).await?;
         // Not in a bucket, which shows only when a transfer began, not whether it is still running.
         if !self.backend.is_on_bucket() {
             let now = self.backend.metadata.now_for_ages().await?;
             self.reclaim(now.minus(idle_for)).await?;
         }
+        self.purge_uploads(idle_for).await?;
         Ok(before.saturating_sub(unfinished_bytes(store).await?))
     }
 
@@ -237,6 +280,12 @@ impl Maintenance {
             _without_a_lease => false,
         }
     }
+}
+
+/// A staging key begins with the id of its session.
+fn session_of(staging_key: &str) -> Option<SessionId> {
+    let (session, _random) = staging_key.split_once('.')?;
+    Some(SessionId(uuid::Uuid::try_parse(session).ok()?.into_bytes()))
 }
 
 #[cfg(test)]

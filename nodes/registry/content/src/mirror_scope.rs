@@ -2,7 +2,7 @@
 
 use roadstead_config::Config;
 use roadstead_oci::Name;
-use roadstead_repository::{HoldPeriods, MirrorScope};
+use roadstead_repository::{HoldPeriod, HoldPeriods, MirrorScope};
 
 /// The repositories that cache another registry, by the configuration.
 pub fn mirror_scope(config: &Config) -> MirrorScope {
@@ -18,15 +18,39 @@ pub fn mirror_scope(config: &Config) -> MirrorScope {
     }
 }
 
-/// How long pulls and undo lists keep images. A period is unknown if its section is missing or seems mistyped.
+/// How long pulls and undo lists keep images.
 pub fn hold_periods(config: &Config) -> HoldPeriods {
-    let is_certain =
-        config.suspects.retention().is_none() && config.suspects.collection().is_none();
-    let settings = config.retention.as_ref().filter(|_| is_certain);
-    let history = config.history.undo.filter(|_| is_certain);
+    if config.suspects.retention().is_some() || config.suspects.collection().is_some() {
+        return HoldPeriods::default();
+    }
+
+    let history = config
+        .history
+        .undo
+        .map_or(HoldPeriod::Stored, HoldPeriod::Written);
+    let Some(retention) = &config.retention else {
+        // The lists may stem from a longer `retention.undo`.
+        let undo = config
+            .history
+            .undo
+            .map_or(HoldPeriod::Stored, HoldPeriod::AtLeast);
+        return HoldPeriods {
+            in_use: HoldPeriod::Stored,
+            undo,
+            history,
+        };
+    };
+
+    let period = |duration, is_omitted| {
+        if is_omitted {
+            HoldPeriod::AtLeast(duration)
+        } else {
+            HoldPeriod::Written(duration)
+        }
+    };
     HoldPeriods {
-        in_use: settings.map(|it| it.in_use),
-        undo: settings.map(|it| it.undo).or(history),
+        in_use: period(retention.in_use, config.omitted.retention_in_use),
+        undo: period(retention.undo, config.omitted.retention_undo),
         history,
     }
 }

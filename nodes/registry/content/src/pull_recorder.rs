@@ -15,7 +15,8 @@ use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::{
-    CollectError, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls, store_time,
+    CollectError, HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls,
+    store_time,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
@@ -59,9 +60,10 @@ pub struct PullRecorder {
     format: PullFormat,
     clock: Clock,
     rules: Option<RetentionRules>,
-    in_use: Duration,
-    /// `in_use`, unless the settings seem mistyped. A save recomputes from it how long earlier pulls keep their manifests.
-    period: Option<Duration>,
+    /// `retention.inuse`. A save recomputes from it how long earlier pulls keep their manifests.
+    period: HoldPeriod,
+    /// A read-only registry writes only if retention depends on its pulls.
+    is_read_only: bool,
     ignored: Vec<String>,
     /// Other nodes or sites read the pulls.
     is_shared: bool,
@@ -86,14 +88,17 @@ struct RecentPull {
 }
 
 impl PullRecorder {
+    pub const UNSAVED_WHILE_READ_ONLY: &str = "this read-only registry cannot save its pulls, so retention may remove images that clients pull only here";
+    pub const READ_ONLY_REMEDY: &str = "let it write below roadstead/ in the storage, or protect these images with `roadstead retention mark`";
+
     pub fn new(store: Arc<dyn Driver>, format: PullFormat, clock: Clock) -> Self {
         Self {
             store,
             format,
             clock,
             rules: None,
-            in_use: Duration::ZERO,
-            period: None,
+            period: HoldPeriod::Stored,
+            is_read_only: false,
             ignored: Vec::new(),
             is_shared: false,
             activity: None,
@@ -108,12 +113,20 @@ impl PullRecorder {
     pub(crate) fn for_retention(store: Arc<dyn Driver>, config: &Config) -> Self {
         let (settings, cluster) = (config.retention.as_ref(), config.cluster.as_ref());
         let is_node = cluster.is_some_and(|it| !it.metadata.is_empty());
+        let is_read_only = config.storage.read_only;
+
+        // A read-only registry leaves it to the writing one to shorten the period.
+        let period = match hold_periods(config).in_use {
+            written @ HoldPeriod::Written(_) if !is_read_only => written,
+            _ => HoldPeriod::AtLeast(settings.map_or(Duration::ZERO, |settings| settings.in_use)),
+        };
+
         Self {
             rules: settings.map(|it| RetentionRules::new(&it.rules)),
-            in_use: settings.map_or(Duration::ZERO, |it| it.in_use),
-            period: settings.map_or(Some(Duration::ZERO), |_| hold_periods(config).in_use),
+            period,
+            is_read_only,
             ignored: settings.map_or_else(Vec::new, |it| it.ignore_pulls.clone()),
-            is_shared: config.replication.is_some() || is_node,
+            is_shared: config.replication.is_some() || is_node || is_read_only,
             activity: (is_node && config.replication.is_some()).then(Activity::default),
             ..Self::new(store, PullFormat::Manifests, system_clock())
         }
@@ -211,17 +224,18 @@ impl PullRecorder {
             PullFormat::Mirror => ((self.clock)(), PullTimes::clone(&self.saved())),
         };
         let now = Timestamp::from(now);
+        let in_use = times.period();
         let pulls = recent.iter().map(|(key, pull)| {
             let pulled = now.minus(taken - pull.at);
             let used = ManifestUse {
                 pulled: Some(pulled),
-                pinned_until: pull.pins.then(|| pulled.plus(self.in_use)),
+                pinned_until: pull.pins.then(|| pulled.plus(in_use)),
                 marked_until: None,
             };
             (*key, used)
         });
         let mark = ManifestUse {
-            marked_until: Some(now.plus(self.in_use)),
+            marked_until: Some(now.plus(in_use)),
             ..ManifestUse::default()
         };
         let marks = marked.iter().map(|key| (*key, mark));
@@ -248,7 +262,12 @@ impl PullRecorder {
     /// Rewrites the pull records for this server's `inuse`. Release 1.0.0 and processes without that setting rely on
     /// them.
     pub async fn apply_period(&self) -> Result<(), CollectError> {
-        if PullTimes::has_other_period(&*self.store, self.in_use).await? {
+        let stored = PullTimes::stored_periods(&*self.store).await?;
+        // A save also tells this process of a longer period that stays in force.
+        if stored
+            .iter()
+            .any(|period| *period != self.period.duration())
+        {
             self.save(&[]).await?;
         }
         Ok(())
@@ -281,8 +300,17 @@ impl PullRecorder {
 
     /// Saves pulls until cancelled, and then once more. With retention rules, it writes the first record at once.
     pub async fn keep_saving(&self, cancelled: &CancellationToken) {
+        if self.is_read_only
+            && cancelled
+                .run_until_cancelled(self.until_retention_is_used())
+                .await
+                .is_none()
+        {
+            return;
+        }
+
         let saving = async {
-            let mut last = self.rules.is_none().then(Instant::now);
+            let mut last = (self.rules.is_none() && !self.is_read_only).then(Instant::now);
             let failures = FailureStreak::default();
             loop {
                 if last.is_none_or(|last| self.is_due(last.elapsed())) {
@@ -314,16 +342,40 @@ impl PullRecorder {
         }
     }
 
+    /// Returns once this registry has rules, or the stored record shows that another one has.
+    async fn until_retention_is_used(&self) {
+        while self.rules.is_none() {
+            let stored = PullTimes::stored_periods(&*self.store)
+                .await
+                .unwrap_or_default();
+            if stored.iter().flatten().any(|period| !period.is_zero()) {
+                return;
+            }
+            sleep(SAVE_INTERVAL).await;
+        }
+    }
+
+    /// The period for which a pull by digest keeps its manifest.
+    fn in_use(&self) -> Duration {
+        self.saved()
+            .period()
+            .max(self.period.duration().unwrap_or_default())
+    }
+
     fn report(&self, error: &dyn std::fmt::Display) {
+        if self.is_read_only {
+            return tracing::warn!(%error, "{}; {}", Self::UNSAVED_WHILE_READ_ONLY, Self::READ_ONLY_REMEDY);
+        }
         tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
     }
 
     /// The manifests that are in use by pulls which are not saved yet. Call it before reading the saved pulls.
     pub fn unsaved_uses(&self) -> Vec<ManifestKey> {
-        let soon = Some(Timestamp::from((self.clock)()).plus(self.in_use / 2));
+        let in_use = self.in_use();
+        let soon = Some(Timestamp::from((self.clock)()).plus(in_use / 2));
         let (saved, unsaved) = (self.saved(), self.unsaved.lock());
         let uses = unsaved.iter();
-        let uses = uses.filter(|(_, it)| it.pins && it.at.elapsed() < self.in_use);
+        let uses = uses.filter(|(_, it)| it.pins && it.at.elapsed() < in_use);
         let uses = uses.filter(|(key, _)| saved.find(**key).pinned_until < soon);
         uses.map(|(key, _)| *key).collect()
     }
@@ -344,6 +396,7 @@ impl PullRecorder {
 
     /// Whether to save now. A pull that may affect retention is saved at once: the first after half of a retention period.
     fn is_due(&self, since_last: Duration) -> bool {
+        let in_use = self.in_use();
         let saved = self.saved();
         let unsaved = self.unsaved.lock();
         if !self.at_peers.lock().is_empty() || (!unsaved.is_empty() && since_last >= SAVE_INTERVAL)
@@ -359,16 +412,19 @@ impl PullRecorder {
         if self.is_shared && since_last >= RELOAD_AFTER && unsaved.iter().any(is_news) {
             return true;
         }
-        let Some(rules) = &self.rules else {
-            return false;
-        };
-        let pulled_after = rules.shortest_pull_period().map(|it| now.minus(it / 2));
-        let pinned_after = (!self.in_use.is_zero()).then(|| now.plus(self.in_use / 2));
+        let pull_period = self
+            .rules
+            .as_ref()
+            .and_then(RetentionRules::shortest_pull_period);
+        let pulled_after = pull_period.map(|period| now.minus(period / 2));
+        let pinned_after = (!in_use.is_zero()).then(|| now.plus(in_use / 2));
         let matters = |(key, pull): (&ManifestKey, &RecentPull)| {
             let known = saved.find(*key);
             known.pulled < pulled_after || (pull.pins && known.pinned_until < pinned_after)
         };
-        since_last >= IDLE_INTERVAL || unsaved.iter().any(matters)
+        let has_rules = self.rules.is_some();
+        (has_rules && since_last >= IDLE_INTERVAL)
+            || ((has_rules || !in_use.is_zero()) && unsaved.iter().any(matters))
     }
 
     /// Reads the pulls of other nodes for [`last_pull`](Self::last_pull), unless that happened moments ago.
@@ -408,7 +464,9 @@ mod tests {
         let shutdown = CancellationToken::new();
         shutdown.cancel();
         recorder.keep_saving(&shutdown).await;
-        let saved = PullTimes::load(&*store, None).await.expect("the pulls");
+        let saved = PullTimes::load(&*store, HoldPeriod::Stored)
+            .await
+            .expect("the pulls");
         assert!(saved.find(key).pulled.is_some());
     }
 }

@@ -277,7 +277,7 @@ impl Uploads {
         }
         let hasher = Hasher::new(digest.algorithm());
         let taken = self
-            .store_chunk(origin.session, 0, hasher.clone(), Chunk::of(body))
+            .store_chunk(&origin, 0, hasher.clone(), Chunk::of(body))
             .await?;
         let (segments, hasher) = match taken {
             None => (Vec::new(), hasher),
@@ -308,7 +308,7 @@ impl Uploads {
         chunk: Chunk,
     ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
         let fresh = hasher.save();
-        let mut storing = std::pin::pin!(self.store_chunk(origin.session, offset, hasher, chunk));
+        let mut storing = std::pin::pin!(self.store_chunk(origin, offset, hasher, chunk));
         if offset == 0 {
             let on_record_by = origin.opened.plus(EMPTY_SESSION_LIFETIME / 2);
             let now = self.backend.metadata.now().await?;
@@ -334,7 +334,7 @@ impl Uploads {
     /// are kept.
     async fn store_chunk(
         &self,
-        session: SessionId,
+        origin: &SessionOrigin,
         offset: u64,
         hasher: Hasher,
         mut chunk: Chunk,
@@ -347,7 +347,8 @@ impl Uploads {
                 Err(RegistryError::SizeInvalid)
             };
         }
-        let (store, hint) = (&*self.backend.store, session.to_string());
+        let _arriving = self.backend.collection.in_flight().register_chunk(origin);
+        let (store, hint) = (&*self.backend.store, origin.session.to_string());
         let (disk, algorithm) = (&self.backend.disk, hasher.algorithm());
         let copy = disk.copy_chunk(&hint, offset, algorithm);
         let beside = (chunk.observer.as_deref(), copy);

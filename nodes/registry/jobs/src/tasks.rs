@@ -120,10 +120,14 @@ impl Jobs {
             let drain = dispatcher.drain.clone();
             tasks.spawn_graceful("mailbox", drain.run_until_cancelled_owned(answering));
         }
+        let content = Arc::clone(&dispatcher.repairer.content);
         if !writes {
+            let served = tasks.stop.clone();
+            tasks.spawn_graceful("accounting", async move {
+                content.pulls.keep_saving(&served).await;
+            });
             return Ok(tasks);
         }
-        let content = Arc::clone(&dispatcher.repairer.content);
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));
         let retention = dispatcher.retention.clone();

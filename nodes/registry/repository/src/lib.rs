@@ -5,6 +5,7 @@ mod collect_events;
 mod digest_ids;
 mod fetched;
 mod graph;
+mod hold_period;
 mod holdings;
 mod holds;
 mod implied;
@@ -34,6 +35,7 @@ pub use collect_events::{CollectEvent, CollectOptions, HeldManifests};
 pub use digest_ids::{DigestId, DigestIds, DigestSet};
 pub use fetched::FetchRecord;
 pub use graph::ManifestGraph;
+pub use hold_period::{HoldPeriod, HoldPeriods};
 pub use holdings::{MirrorHoldings, UnmanagedContent};
 pub use holds::{Depth, MarkRules, holds, manifests_to_delete};
 pub use implied::halves;
@@ -45,9 +47,7 @@ pub use pull_times::{ManifestKey, ManifestUse, PullFormat, PullTimes};
 pub use records::HoldRecords;
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
-pub use removed_tags::{
-    HoldPeriods, ListKind, RemovedTag, RemovedTagList, removed_tags, store_time,
-};
+pub use removed_tags::{ListKind, RemovedTag, RemovedTagList, removed_tags, store_time};
 pub use revisions::{last_change, list_revisions, read_revisions, revision_times, revisions_like};
 pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;

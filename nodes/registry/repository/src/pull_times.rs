@@ -11,6 +11,7 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use sha2::{Digest as _, Sha256};
 
+use crate::hold_period::HoldPeriod;
 use crate::node_files::{NodeFiles, is_of_earlier_release, is_superseded};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::removed_tags::files_in;
@@ -107,7 +108,7 @@ impl ManifestUse {
 pub struct PullTimes {
     format: PullFormat,
     /// The `inuse` period from which `pinned_until` and `marked_until` in `uses` were computed, if it is known.
-    in_use: Option<Duration>,
+    in_use: HoldPeriod,
     since: Timestamp,
     written: Timestamp,
     /// Ordered by key.
@@ -130,17 +131,19 @@ impl PullTimes {
         }
     }
 
-    /// Whether a stored file was written for another `inuse` period than this one.
-    pub async fn has_other_period(
-        store: &dyn Driver,
-        in_use: Duration,
-    ) -> Result<bool, StoreError> {
+    /// The `inuse` periods for which the stored files were written. Release 1.0.0 stores none.
+    pub async fn stored_periods(store: &dyn Driver) -> Result<Vec<Option<Duration>>, StoreError> {
         let files = files_in(store, &own::PULL_TIMES).await?;
-        Ok(files.iter().any(|it| period_of(it) != Some(in_use)))
+        Ok(files.iter().map(period_of).collect())
+    }
+
+    /// The period for which a new pull or mark keeps its manifest.
+    pub fn period(&self) -> Duration {
+        self.in_use.duration().unwrap_or_default()
     }
 
     /// Reads all files in [`PullFormat::Manifests`]. With a period, it recomputes until when each manifest is in use.
-    pub async fn load(store: &dyn Driver, in_use: Option<Duration>) -> Result<Self, CollectError> {
+    pub async fn load(store: &dyn Driver, in_use: HoldPeriod) -> Result<Self, CollectError> {
         let mut times = Self {
             in_use,
             ..Self::default()
@@ -179,6 +182,13 @@ impl PullTimes {
         let (mut attempt, mut has_new) = (1, false);
         'listing: loop {
             let mut paths = files_in(store, &directory).await?;
+            if let HoldPeriod::AtLeast(period) = &mut self.in_use {
+                // The last written period stays in force.
+                *period = paths
+                    .iter()
+                    .filter_map(period_of)
+                    .fold(*period, Duration::max);
+            }
             self.node_files.retain(|it| paths.contains(it));
             let is_merged =
                 |it: &StorePath| self.files.contains(it) || self.node_files.contains(it);
@@ -218,7 +228,10 @@ impl PullTimes {
         let (path, limit) = match self.format {
             PullFormat::Manifests => {
                 let id = uuid::Uuid::new_v4().simple().to_string();
-                let name = self.in_use.map(|it| format!("{id}-{}", it.as_millis()));
+                let name = self
+                    .in_use
+                    .duration()
+                    .map(|it| format!("{id}-{}", it.as_millis()));
                 (own::PULL_TIMES.join(&name.unwrap_or(id))?, Self::LIMIT)
             }
             PullFormat::Mirror => (
@@ -329,7 +342,7 @@ impl PullTimes {
         // Recomputes an end for the present period. If the file's is unknown, assumes the latest possible pull or mark.
         let moved = |end: Timestamp, latest: Timestamp| {
             let event = stored.map_or_else(|| end.min(latest), |it| end.minus(it));
-            present.map_or(end, |it| event.plus(it))
+            present.end(event, end)
         };
         self.add(entries.iter().map(|[key, pulled, pinned, marked]| {
             let used = ManifestUse {

@@ -8,9 +8,10 @@ use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestIds;
+use crate::hold_period::HoldPeriods;
 use crate::pull_times::{ManifestKey, ManifestUse, PullTimes};
 use crate::refusal::CollectError;
-use crate::removed_tags::{HoldPeriods, ListKind, RemovedTag, removed_tags, store_time};
+use crate::removed_tags::{ListKind, RemovedTag, removed_tags, store_time};
 use crate::store_copy::StoreCopy;
 use crate::view::{Hold, RepositoryView};
 
@@ -53,7 +54,10 @@ impl HoldRecords {
 
     /// Counts these manifests as pulled by digest just now. Without a period, they are kept for a day.
     pub fn add_unsaved_uses(&mut self, keys: &[ManifestKey], periods: HoldPeriods) {
-        let period = periods.in_use.unwrap_or(Duration::from_hours(24));
+        let period = periods
+            .in_use
+            .duration()
+            .unwrap_or(Duration::from_hours(24));
         let used = ManifestUse {
             pinned_until: Some(self.now.plus(period)),
             ..ManifestUse::default()

@@ -19,6 +19,7 @@ use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
+use crate::hold_period::HoldPeriods;
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::side_by_side;
 
@@ -27,15 +28,6 @@ const HEADER: &str = "roadstead removed tags 1\n";
 /// Bytes after which another list begins, and the limit of a list: one line has all manifests of an index.
 const LIST_SIZE: usize = 1 << 20;
 const LIST_LIMIT: usize = 64 << 20;
-
-/// How long pulls and undo lists keep images. `None` if the configuration does not say: then the stored expiry times apply.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct HoldPeriods {
-    pub in_use: Option<Duration>,
-    pub undo: Option<Duration>,
-    /// `history.undo`
-    pub history: Option<Duration>,
-}
 
 /// The kind of an undo list. It is part of the file's name, not its content, so that earlier releases read all lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,6 +138,8 @@ pub struct RemovedTagList {
     path: StorePath,
     pub kind: ListKind,
     pub tags: Vec<RemovedTag>,
+    /// The present settings give an entry a longer undo than the file says.
+    pub is_extended: bool,
 }
 
 impl RemovedTagList {
@@ -178,10 +172,19 @@ impl RemovedTagList {
         } else {
             periods.undo
         };
+        let mut is_extended = false;
         for tag in &mut tags {
-            tag.until = period.map_or(tag.until, |it| tag.removed.plus(it));
+            let until = period.end(tag.removed, tag.until);
+            // 0 marks an entry that another one has ended.
+            is_extended |= until > tag.until && tag.until != Timestamp(0);
+            tag.until = until;
         }
-        Ok(Some(Self { path, kind, tags }))
+        Ok(Some(Self {
+            path,
+            kind,
+            tags,
+            is_extended,
+        }))
     }
 
     /// Replaces the file by these tags; without any, removes it.

@@ -6,6 +6,7 @@ use roadstead_content::RegistryError;
 use roadstead_oci::Name;
 
 use crate::planner::{RepositoryDecisions, RetentionPlanner};
+use crate::waiting::WaitReason;
 
 /// Warnings about repositories that a count collects.
 const WARNINGS: usize = 20;
@@ -36,6 +37,8 @@ pub struct TagCount {
     pub unattended: BTreeMap<Name, Removals>,
     /// Sentences about the first repositories that wait for one, or cannot be read.
     pub warnings: Vec<String>,
+    /// Whether images would go from a repository that has no tags.
+    pub has_digest_only: bool,
     /// Sentences about patterns.
     pub unmatched: Vec<String>,
 }
@@ -46,6 +49,7 @@ impl TagCount {
         let going = Removals { tags, untagged };
         self.all += decided.images.len();
         self.to_remove = self.to_remove.plus(going);
+        self.has_digest_only |= decided.wait_reason() == Some(WaitReason::Untagged);
         if let Some(warning) = decided.warning() {
             self.warnings.push(warning);
             self.warnings.truncate(WARNINGS);

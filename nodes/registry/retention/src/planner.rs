@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::{
     History, ImageReader, Journal, ManifestReader, RegistryError, RepositoryFilter,
-    RepositoryNames, mirror_scope,
+    RepositoryNames, hold_periods, mirror_scope,
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
@@ -131,7 +131,7 @@ impl KnownPulls {
     async fn read(planner: &RetentionPlanner) -> Result<Self, RegistryError> {
         let store = &*planner.store;
         let now = store_time(store).await?;
-        let times = PullTimes::load(store, Some(planner.scope.settings.in_use)).await?;
+        let times = PullTimes::load(store, hold_periods(&planner.scope.config).in_use).await?;
         let pulls_since = if planner.knows_pulls {
             times.recorded_since(Timestamp::from(now)).into()
         } else {

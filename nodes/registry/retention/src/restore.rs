@@ -15,7 +15,7 @@ use roadstead_repository::{ListKind, RemovedTag, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 
 use crate::restored::{Restoration, TAGS_IN_RECORD};
-use crate::run::RetentionOutput;
+use crate::run::{DigestOnly, RetentionOutput};
 use crate::{AT_ONCE, INTERRUPTED, Retention};
 use losses::Loss;
 
@@ -27,7 +27,12 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         let ended = match command {
-            RetentionCommand::Run(settings) => Box::pin(self.run_on_request(settings, print)).await,
+            RetentionCommand::Run(settings) => {
+                Box::pin(self.run_on_request(settings, DigestOnly::Skip, print)).await
+            }
+            RetentionCommand::RunWithDigestOnly(settings) => {
+                Box::pin(self.run_on_request(settings, DigestOnly::Clean, print)).await
+            }
             RetentionCommand::List => self.list_restorable(print).await,
             RetentionCommand::Restore(selected) => self.restore(selected, print).await,
             RetentionCommand::Mark(images) => self.mark(images, print).await,

@@ -26,8 +26,16 @@ enum RunMode {
     /// Skips the repositories that wait or exceed the limit: the tags were counted a moment ago, and a clock
     /// may have jumped since.
     Scheduled { limit: usize },
-    /// An operator confirms all decisions.
-    Requested,
+    /// An operator confirms the decisions.
+    Requested(DigestOnly),
+}
+
+/// What a requested run does with a repository that has only untagged images. A plain `retention run` skips it: scripts call that
+/// command unattended, and rely on release 1.0.0, which never emptied such a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DigestOnly {
+    Skip,
+    Clean,
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +118,7 @@ impl Retention {
     pub(crate) async fn run_on_request(
         &self,
         expected: &RetentionFingerprint,
+        digest_only: DigestOnly,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         if let Some(refusal) = self.config().suspects.retention() {
@@ -129,7 +138,9 @@ impl Retention {
             saved => saved?,
         }
         let mut state = self.begin_run().await?;
-        let result = self.pass(&planner, RunMode::Requested, print).await?;
+        let result = self
+            .pass(&planner, RunMode::Requested(digest_only), print)
+            .await?;
         let advice = full::advice(settings, planner.knows_pulls, result.failure.as_ref());
         advice.map(RetentionReply::Warning).for_each(print);
         let rules = Some(identity(settings, &self.config().immutable));
@@ -162,7 +173,11 @@ impl Retention {
             result.counted.add(&decided);
             let name = &decided.name;
             if decided.failure.is_none() {
-                unreliable.set(name, &decided.unreliable, mode == RunMode::Requested);
+                unreliable.set(
+                    name,
+                    &decided.unreliable,
+                    matches!(mode, RunMode::Requested(_)),
+                );
                 decided.failure = self.clean(&decided, mode, &mut result, print).await.err();
             }
             if let Some(error) = decided.failure.filter(|_| !self.interrupted.is_cancelled()) {
@@ -198,6 +213,13 @@ impl Retention {
             (RunMode::DryRun | RunMode::Scheduled { .. }, Some(reason)) => {
                 report_repository(decided, reason);
                 result.waiting += reason.tags() + untagged.len();
+            }
+            (RunMode::Requested(DigestOnly::Skip), Some(reason @ WaitReason::Untagged)) => {
+                let command = reason.confirming_command();
+                print(RetentionReply::Warning(format!(
+                    "{name} skipped: {reason}. To remove them, run `{command}`"
+                )));
+                result.waiting += untagged.len();
             }
             (RunMode::DryRun, None) => {}
             (RunMode::Scheduled { limit }, None) if result.removed + going > limit => {
@@ -271,6 +293,6 @@ fn report_waiting(repository: &Name, going: usize, limit: usize) {
 fn report_repository(decided: &RepositoryDecisions, reason: WaitReason) {
     tracing::warn!(
         repository = %decided.name,
-        "retention: waiting for a confirmation for this repository, since {reason}; `roadstead retention preview` lists the decisions, `roadstead retention run` confirms them"
+        "retention: waiting for a confirmation for this repository, since {reason}; `roadstead retention preview` lists the decisions, `{}` confirms them", reason.confirming_command()
     );
 }

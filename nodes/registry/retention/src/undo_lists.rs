@@ -61,20 +61,6 @@ impl Retention {
         Ok(removed_tags(self.store(), hold_periods(self.config())).await?)
     }
 
-    /// Removes clients' undo lists if `history.undo` is unset. Only a server may: a command's file may lack it by
-    /// mistake.
-    pub(crate) async fn end_unset_undo(&self) -> Result<(), RegistryError> {
-        let (store, config) = (self.store(), self.config());
-        if config.history.undo.is_none() && config.suspects.collection().is_none() {
-            let mut paths = RemovedTagList::paths(store).await?;
-            paths.retain(|it| ListKind::of(it) == ListKind::Undo);
-            for paths in paths.chunks(AT_ONCE) {
-                try_join_all(paths.iter().map(|it| store.remove_if_exists(it))).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Moves the entries of these lists into the last one, where a reader finds those of a list that has just gone.
     async fn merge(
         &self,
@@ -110,6 +96,15 @@ impl Retention {
             return Ok(());
         }
         let now = Timestamp::from(store_time(store).await?);
+
+        // The stored ends apply if the setting is removed later.
+        for list in lists
+            .iter()
+            .filter(|list| list.is_extended && list.kind != ListKind::Forgotten)
+        {
+            list.save(store).await?;
+        }
+
         let mut undo: Vec<_> = lists
             .extract_if(.., |it| it.kind == ListKind::Undo)
             .collect();
@@ -163,7 +158,11 @@ impl Retention {
         let check = async {
             StoreCopy::record(self.store()).await?;
             Box::pin(self.content.pulls.apply_period()).await?;
-            Box::pin(self.end_unset_undo()).await
+            // In a cluster, only the leader rewrites lists.
+            if self.content.backend.lease.is_unlimited() {
+                Box::pin(self.clean_up(false)).await?;
+            }
+            Ok::<_, RegistryError>(())
         };
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,

@@ -22,6 +22,13 @@ pub(crate) enum WaitReason {
 }
 
 impl WaitReason {
+    pub(crate) fn confirming_command(self) -> &'static str {
+        match self {
+            Self::UnreliableTimes(..) | Self::Emptied(_) => "roadstead retention run",
+            Self::Untagged => "roadstead retention run --include-digest-only",
+        }
+    }
+
     pub(crate) fn tags(self) -> usize {
         match self {
             Self::UnreliableTimes(_, tags) | Self::Emptied(tags) => tags,

@@ -9,6 +9,7 @@ mod form;
 mod images;
 mod manual;
 mod oidc;
+mod proxied;
 mod replication;
 mod restore;
 mod retention;
@@ -138,6 +139,10 @@ async fn answer(
         let answered = Box::pin(commands.answer(api, request, body)).await;
         return answered.unwrap_or_else(ErrorResponse::into_response);
     }
+    if let Some(refusal) = proxied::refusal(api.registry.config(), &request) {
+        return refusal;
+    }
+
     let path = PagePath::parse(path);
     // "Not found" links to the history by this query, since that page must be the same for all names.
     let wants_history = request.query.get("show") == Some("history");

@@ -23,7 +23,7 @@ use super::output::{Action, Printer};
 use crate::admin::{self, Executor};
 use crate::output::Output;
 use crate::token::store::check_user;
-use crate::{log, process};
+use crate::{configuration, log, process};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
@@ -38,7 +38,7 @@ pub(crate) struct ImportArguments {
     /// Move existing tags to the imported images, unless they are immutable.
     #[arg(long)]
     overwrite: bool,
-    /// Create a storage directory with a relative path if no registry has used it yet.
+    /// Create a storage directory with a relative path, although this machine seems to have another storage.
     #[arg(long)]
     create: bool,
     /// Check the layout and list the images, without changing the registry.
@@ -154,13 +154,12 @@ fn check_writable(config: &Config) -> Result<()> {
     used_directory(root).map_or(Ok(()), |it| check_user(&it))
 }
 
-/// An import may fill a directory before the registry's first start. A relative path needs the request: from another
-/// working directory, or without `--config`, it names a second storage.
+/// An import may fill a directory before the registry's first start. Only a probable second storage needs `--create`.
 fn check_new_storage(config: &Config, create: bool) -> Result<()> {
     if let DriverKind::Filesystem { root, .. } = &config.storage.driver
         && used_directory(root).is_none()
     {
-        let is_asked = create || root.is_absolute();
+        let is_asked = create || !may_be_second_storage(config, root);
         let root = serve::storage_location(&config.storage);
         ensure!(
             is_asked,
@@ -171,6 +170,14 @@ fn check_new_storage(config: &Config, create: bool) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// From another working directory, a relative path misses the installed registry's storage, or the one beside the file.
+fn may_be_second_storage(config: &Config, root: &Path) -> bool {
+    let directory_of_file = config.file.as_deref().and_then(Path::parent);
+    let is_beside_file =
+        directory_of_file.is_some_and(|directory| used_directory(&directory.join(root)).is_some());
+    root.is_relative() && (is_beside_file || configuration::has_installation())
 }
 
 fn used_directory(root: &Path) -> Option<PathBuf> {

@@ -24,7 +24,7 @@ pub(crate) fn config() -> Arg {
         .value_hint(ValueHint::FilePath)
         .action(ArgAction::Append)
         .display_order(LAST)
-        .help("The configuration file. Default: the file that `REGISTRY_CONFIGURATION_PATH` names; except for servers, else the installed one")
+        .help("The configuration file. Default: `REGISTRY_CONFIGURATION_PATH`, then the installed file, such as /etc/roadstead/config.yml")
 }
 
 pub(crate) fn json() -> Arg {

@@ -27,7 +27,7 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
         | C::Verify(_) => Right::Administer,
         C::Token { .. } => Right::Tokens,
         C::GarbageCollect(it) => removing(!it.dry_run && !it.cancel),
-        C::Retention { action } => removing(matches!(action, Action::Run)),
+        C::Retention { action } => removing(matches!(action, Action::Run { .. })),
         C::Mirror { command } => removing(matches!(
             command,
             MirrorSubcommand::Evict { .. } | MirrorSubcommand::Adopt { .. }

@@ -185,7 +185,9 @@ fn compare(
     );
     let is_other_period = config.retention.is_some() && keys.contains(&"retention.inuse");
     match command {
-        RetentionCommand::Run(_) => bail!("nothing was removed: {differs}; {RESTART}"),
+        RetentionCommand::Run(_) | RetentionCommand::RunWithDigestOnly(_) => {
+            bail!("nothing was removed: {differs}; {RESTART}")
+        }
         RetentionCommand::Mark(_) if is_other_period => {
             bail!("the images are not marked for this file's period: {differs}; {RESTART}")
         }

@@ -1,6 +1,7 @@
 //! Finds the log with the access tokens: the metadata service of a cluster, a running registry, or the file of a stopped
 //! one.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +114,11 @@ async fn of_registry(
     let directory = storage::log_directory(config)
         .context("storage: a registry in memory stores no access tokens")?;
     // If no registry listens, none has the log open, or the lock will report it.
-    if let Ok(socket) = AdminClient::connect(&directory, true).await {
+    let socket = match fixed_socket(config).await {
+        Some(socket) => Ok(socket),
+        None => AdminClient::connect(&directory, true).await,
+    };
+    if let Ok(socket) = socket {
         return Ok(TokenLog::new(SocketLog(socket), files.ok(), true));
     }
     let file = directory.join(storage::SESSIONS);
@@ -125,7 +130,7 @@ async fn of_registry(
         }
         Ok(_) => return Ok(TokenLog::new(of_file(file).await?, files.ok(), false)),
         Err(error) => format!(
-            "{}: {error}; check the path, or start the registry once with this configuration: it creates the file",
+            "{}: {error}; check the path, or start the registry once with this configuration: it creates the file. If the registry runs, run this command on its machine and as its user",
             std::path::absolute(&file)
                 .as_ref()
                 .unwrap_or(&file)
@@ -149,6 +154,13 @@ async fn of_registry(
         warn(&format!("{UNREAD} ({error})"));
     }
     Ok(TokenLog::new(copy, files, false).detached(detached))
+}
+
+async fn fixed_socket(config: &Config) -> Option<AdminClient> {
+    // Any user may have created a socket of this name.
+    let path = storage::local_directory::fixed_socket(config)?;
+    let is_own = path.symlink_metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
+    AdminClient::at(is_own.then_some(path)?).await
 }
 
 async fn of_file(file: PathBuf) -> Result<Arc<dyn Metadata>> {

@@ -21,12 +21,11 @@ use uuid::Uuid;
 
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
-use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_marks};
+use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_id, storage_marks};
 use crate::storage::{BucketLocation, BucketStart, LastStart, full, store_error};
 
-/// Of several nodes that write an object at the same time, one succeeds. In a bucket that ignores conditions all do,
-/// and the last write stays: after this time, all have written.
-const SETTLE: Duration = Duration::from_secs(2);
+/// Time for a probe of a bucket that has refused a write.
+const PROBED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The steps before a node may write to the storage.
 pub(super) struct StorageClaiming {
@@ -91,9 +90,9 @@ impl StorageClaiming {
     /// The id of the storage, if this cluster has served it.
     async fn known_store(&self, cluster: ClusterId) -> Option<String> {
         // Reads are refused until a probe has shown that only writes fail.
-        let _or_refused = timeout(SETTLE, self.driver.health().until_working()).await;
+        let _or_refused = timeout(PROBED_WITHIN, self.driver.health().until_working()).await;
         let found = self.driver.get(&own::CLUSTER_ID, MARK_BYTES).await.ok()?;
-        let mark = mark(&*self.driver).await.ok()?;
+        let mark = storage_id::read(&*self.driver).await.ok()??;
         (found == cluster.to_string()).then(|| self.store_id(&mark))
     }
 
@@ -138,7 +137,7 @@ impl StorageClaiming {
         let (claim, mark, proof) = match outcome {
             Err(error) if self.config.storage.read_only && is_write_refused(&error) => return Err(error.context(
                 "storage.maintenance.readonly: a node of a cluster writes below roadstead/ also in read-only mode; allow that, \
-                 or serve pulls with `roadstead serve`, which writes nothing",
+                 or serve pulls with `roadstead serve`, which needs no writes",
             )),
             outcome => outcome?,
         };
@@ -170,6 +169,11 @@ impl StorageClaiming {
             liveness: liveness(kind),
             is_command: false,
         };
+
+        let view = storage_id::cluster_view(&*self.remote).await;
+        let found = storage_id::read(&*driver).await.context(setting.clone())?;
+        storage_id::check(&self.config, &view, found.as_deref())?;
+
         let mut proof = self.proof();
         match driver.get(&own::CLUSTER_ID, MARK_BYTES).await {
             Ok(found) if found == name => proof.before_joining().await?,
@@ -181,7 +185,7 @@ impl StorageClaiming {
             }
             // A failed read does not show that the proof is needless.
             Err(error @ StoreError::Io { .. }) => return Err(error).context(setting),
-            // Any other storage is refused later, for its ids.
+            // A new storage, or a restored backup.
             Err(_absent) => {}
         }
         let claim = match joined_as {
@@ -190,8 +194,11 @@ impl StorageClaiming {
         };
         let claim = claim.context(setting.clone())?;
         let marked = async {
-            let marked = mark(&*driver).await;
-            marked.context("could not write the id of the storage")
+            let proposed = storage_id::proposal(kind, cluster);
+            let marked = read_or_create(&*driver, &own::STORE_ID, &proposed).await;
+            marked
+                .map(|id| storage_id::parse(&id))
+                .context("could not write the id of the storage")
         };
         let (mark, ()) = tokio::try_join!(marked, check_cluster(&*driver, &name))?;
         ensure!(
@@ -261,13 +268,6 @@ fn other_cluster(name: &str, found: &[u8]) -> anyhow::Error {
     )
 }
 
-/// The id of the storage. The first node creates it.
-async fn mark(store: &dyn Driver) -> Result<String, StoreError> {
-    let proposed = Uuid::new_v4().simple().to_string();
-    let mark = read_or_create(store, &own::STORE_ID, &proposed).await?;
-    Ok(String::from_utf8_lossy(&mark).escape_debug().collect())
-}
-
 /// The content of an object, created with `proposed` if it does not exist.
 async fn read_or_create(
     store: &dyn Driver,
@@ -276,10 +276,7 @@ async fn read_or_create(
 ) -> Result<Bytes, StoreError> {
     if let Err(StoreError::NotFound(_)) = store.get(path, MARK_BYTES).await {
         let (path, content) = (path.clone(), Bytes::from(proposed.to_owned()));
-        if store.put_new(Put { path, content }).await? {
-            // For stores that ignore conditions.
-            tokio::time::sleep(SETTLE).await;
-        }
+        store.put_new(Put { path, content }).await?;
     }
     // Another node may have written it.
     store.get_settled(path, MARK_BYTES).await

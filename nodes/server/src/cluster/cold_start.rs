@@ -25,7 +25,7 @@ use super::recovery::RECOVERY;
 use super::start_records::{
     AUTH, NO_AUTH, RecordKey, RecordName, SECRETS, SecretsCopy, TOKENS, decode_secrets,
 };
-use super::{MARK_BYTES, RETRY_INTERVAL, kind};
+use super::{MARK_BYTES, RETRY_INTERVAL};
 
 /// Longer than an election, or the timeouts for two members that hang; short enough to serve within 5 s of the start.
 const QUORUM_WITHIN: Duration = Duration::from_secs(3);
@@ -164,7 +164,7 @@ impl ColdNode {
             .into_iter()
             .filter(|it| it.cluster == self.cluster)
             .collect();
-        check_auth(&names, kind(&self.config.auth))?;
+        check_auth(&names, self.config.auth.kind())?;
 
         let keys = RecordKey::all_of(&self.config).await?;
         let readable = |kind: &str| {

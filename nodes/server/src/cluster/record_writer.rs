@@ -12,11 +12,11 @@ use roadstead_util::{FailureStreak, spawn_worker};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::RETRY_INTERVAL;
 use super::start_records::{
     AUTH, NO_AUTH, RecordContent, RecordKey, RecordName, SECRETS, SecretsCopy, TOKENS,
     secrets_version,
 };
-use super::{RETRY_INTERVAL, kind};
 
 /// Changes are saved at once. This finds records that were lost.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -205,7 +205,7 @@ impl RecordWriter {
         if self.backend.auth_status.superseded_for().is_some() {
             return None;
         }
-        let (epoch, own) = (self.backend.lease.epoch()?, kind(&self.backend.config.auth));
+        let (epoch, own) = (self.backend.lease.epoch()?, self.backend.config.auth.kind());
         let view = timeout(ANSWER_WITHIN, self.backend.metadata.cluster_view());
         let view = view.await.ok()?.ok()?;
         let records = found

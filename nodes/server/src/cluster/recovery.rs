@@ -44,6 +44,9 @@ pub fn founding_check(config: &Config) -> FoundingCheck {
     Arc::new(move || {
         let config = Arc::clone(&config);
         Box::pin(async move {
+            if storage::is_unused_directory(&config) {
+                return Ok(());
+            }
             let reading = async { cluster_of(&*storage::open_unclaimed(&config).await?).await };
             let reason = match reading.await {
                 Ok(None) => return Ok(()),

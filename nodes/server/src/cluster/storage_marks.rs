@@ -1,5 +1,5 @@
 //! Rewrites the marks of a storage directory that is emptied while a cluster serves it. Otherwise a node that starts
-//! later would write new marks, and be refused for having another storage.
+//! later would be refused for having another storage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use roadstead_util::Supervisor;
 
-use super::MARK_BYTES;
+use super::{MARK_BYTES, storage_id};
 
 const EVERY: Duration = Duration::from_secs(5);
 
@@ -28,7 +28,7 @@ pub(super) fn keep(store: Arc<dyn Driver>, store_id: String, cluster_id: String)
 /// All nodes with a lease have the same marks.
 async fn rewrite(store: &dyn Driver, path: &StorePath, mark: &str) -> Result<(), StoreError> {
     let found = store.get_optional(path, MARK_BYTES).await?;
-    if found.is_some_and(|found| found == mark) {
+    if found.is_some_and(|found| storage_id::parse(&found) == mark) {
         return Ok(());
     }
     store.put_one(path, mark.to_owned().into()).await?;

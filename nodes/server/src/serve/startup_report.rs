@@ -10,9 +10,9 @@ use super::ServerRole;
 use crate::storage::BucketLocation;
 
 /// Logs addresses, storage and permissions, and settings that should be there.
-pub(super) fn log(config: &Config, role: ServerRole, listeners: &[Listener], has_file: bool) {
+pub(super) fn log(config: &Config, role: ServerRole, listeners: &[Listener]) {
     log_summary(config, listeners);
-    if has_file {
+    if config.file.is_some() {
         log_unshared_settings(config, role);
     }
     warn_of_single_server(config, role);

@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::{NO_DRIVER, full};
-use crate::cluster;
 use crate::wiring::bucket::{self, Writers};
 
 /// In `storage.cache.disk.dir`.
@@ -249,7 +248,7 @@ fn fingerprint(config: &Config, writers: Writers) -> String {
         DriverKind::Gcs(gcs) => vec!["gcs", &gcs.bucket, &gcs.root],
         DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => Vec::new(),
     };
-    let of_node = (writers == Writers::Several).then(|| cluster::kind(&config.auth));
+    let of_node = (writers == Writers::Several).then(|| config.auth.kind());
     let all = format!("{}\n{}", parts.join("\n"), of_node.unwrap_or_default());
     let digest = SigningKeys::key_of(&Secret::from(all), "last start, 1");
     format!(

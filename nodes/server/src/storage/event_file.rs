@@ -14,7 +14,7 @@ pub(crate) fn of_node(config: &Config) -> Result<Option<PathBuf>> {
         return Ok(None);
     }
     let named = config.metadata_dir.as_deref();
-    let path = local_directory(config);
+    let path = local_directory::of(config);
     match (usable(&path), named) {
         (Ok(()), _) => Ok(Some(path.join(EVENTS))),
         (Err(error), Some(_)) => {

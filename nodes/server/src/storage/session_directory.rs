@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_config::Config;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, LogOpenError};
 use roadstead_util::system_clock;
 
-use super::{SESSIONS, default_directory};
+use super::{SESSIONS, local_directory};
 
 /// The file with the id of the server that owns the directory. The lock on the log beside it proves ownership.
 const OWNER: &str = "owner";
@@ -21,10 +22,10 @@ pub(super) struct SessionDirectory {
 
 impl SessionDirectory {
     /// `None` if the default directory cannot be used.
-    pub(super) fn open(named: Option<&Path>) -> Result<Option<Self>> {
-        let path = named.map_or_else(default_directory, Path::to_owned);
+    pub(super) fn open(config: &Config) -> Result<Option<Self>> {
+        let path = local_directory::of(config);
         let opened = Self::open_at(path.clone());
-        match (opened, named) {
+        match (opened, &config.metadata_dir) {
             (Ok(directory), _) => Ok(Some(directory)),
             (Err(error), _) if error.downcast_ref().is_some_and(LogOpenError::is_in_use) => bail!(
                 "metadata.dir: {} is in use by another roadstead; give each its own directory",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use async_trait::async_trait;
-use roadstead_config::{Config, DriverKind, is_release_2_path};
+use roadstead_config::{Config, DriverKind, RELEASE_2_CONFIG};
 use roadstead_listen::Listener;
 use roadstead_metadata_client::Metadata;
 use roadstead_util::system_clock;
@@ -106,7 +106,7 @@ pub(crate) fn notifier(
 
 /// The media type that receivers know from the registry that had this configuration before.
 fn envelope_type(configuration: Option<&Path>) -> EnvelopeType {
-    if configuration.is_some_and(is_release_2_path) {
+    if configuration == Some(Path::new(RELEASE_2_CONFIG)) {
         EnvelopeType::V1
     } else {
         EnvelopeType::V2

@@ -1,6 +1,7 @@
 //! The callers and the commands that `roadstead --server` refuses.
 
 use roadstead_mock_http::{MockServer, Response};
+use roadstead_tests::registry::command;
 use roadstead_tests::{Options, Registry};
 use serde_json::json;
 
@@ -230,4 +231,54 @@ fn a_login_goes_only_to_its_own_host_and_follows_no_redirect() {
         "no login for",
     );
     assert_eq!(target.connections(), 0);
+}
+
+#[test]
+fn a_long_command_is_refused_before_it_is_parsed_and_logged() {
+    let guarded = with_an_image();
+    let url = &guarded.registry.url();
+    let listing = |items| {
+        format!(
+            "token create x --expires=1d --repositories={}a",
+            "a,".repeat(items)
+        )
+    };
+
+    assert_fails(Laptop::of("bob", url).run(&listing(5000)), "larger than");
+    assert_fails(Laptop::of("root", url).run(&listing(50_000)), "split it");
+    let images = " team/app:v1".repeat(2000);
+    assert_fails(
+        Laptop::of("root", url).run(&format!("retention mark{images}")),
+        "retention",
+    );
+
+    let longest = guarded.registry.log().lines().map(str::len).max();
+    assert!(longest < Some(4000), "{longest:?}");
+}
+
+#[test]
+fn an_exported_server_beside_an_exported_configuration_is_refused() {
+    let guarded = with_an_image();
+    let other = Registry::roadstead(Options::default());
+    let url = &guarded.registry.url();
+    let laptop = Laptop::of("root", url);
+    let status = || {
+        let run = command()
+            .args(["status", "--json"])
+            .env("DOCKER_CONFIG", laptop.docker.path());
+        run.env("ROADSTEAD_SERVER", url)
+            .env("REGISTRY_CONFIGURATION_PATH", other.config())
+    };
+    assert_fails(status(), "both name a registry");
+
+    // An option is a choice, and the answer names the registry's file.
+    let remote = status().args(["--server", url]).ok().json();
+    assert_eq!(remote["configuration"], json!(guarded.registry.config()));
+    assert_eq!(remote["login"], "htpasswd");
+    let local = status().arg(other.config()).ok().json();
+    assert_eq!(local["configuration"], json!(other.config()));
+    assert!(other.log().contains(&format!(
+        "using the configuration {}",
+        other.config().display()
+    )));
 }

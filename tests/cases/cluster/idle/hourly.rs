@@ -8,11 +8,20 @@ use roadstead_tests::site::EVERYTHING;
 use super::*;
 
 /// The first runs of the jobs read all repositories, and so does the count of a quota that follows them after 15 minutes.
-/// A slow first count puts that off, so this needs an optimized program.
 const SETTLING: Duration = Duration::from_mins(20);
 /// The daily purge of uploads begins at a random time in the first hour.
 const NO_PURGE: &str = "  maintenance: {uploadpurging: {enabled: false}}\n";
 const COUNTED: Duration = Duration::from_mins(30);
+
+/// The second count of a quota waits twenty times as long as the first took. Only an optimized program counts 500
+/// repositories quickly enough for [`SETTLING`].
+fn repositories() -> usize {
+    if std::env::var_os("ROADSTEAD_SOAK").is_some() {
+        500
+    } else {
+        50
+    }
+}
 
 fn fill(bucket: &MockBucket, root: &str) {
     let (image, layout) = (Image::new(1).build(), format!("{root}/docker/registry/v2"));
@@ -21,7 +30,7 @@ fn fill(bucket: &MockBucket, root: &str) {
     let blobs = image.blobs();
     contents.extend(blobs.iter().map(|it| ("_layers", &it.digest, &it.bytes)));
     let link = |path: &str, digest: &str| {
-        for n in 0..500 {
+        for n in 0..repositories() {
             bucket.put(
                 &format!("{layout}/repositories/team/r{n}/{path}/link"),
                 digest,
@@ -60,12 +69,16 @@ fn report(server: &str, requests: &[String]) -> u64 {
         *kinds.entry(kind).or_insert(0) += hourly;
     }
     println!("{server}, in an hour: {kinds:?}\n    {listed:?}");
+
+    // With few repositories, a walk through all of them could stay within the limit.
+    let walked = listed.get("docker/registry/v2/repositories");
+    assert_eq!(walked, None, "{server} lists repositories while idle");
     listed.values().sum()
 }
 
 #[test]
 #[ignore = "a long run: tests/README.md"]
-fn servers_with_all_features_and_500_pinned_repositories_list_little() {
+fn servers_with_all_features_and_pinned_repositories_list_little() {
     let bucket = MockBucket::start(BucketOptions::default());
     let (upstream, home, mut us) = (MockUpstream::start(), scratch(), Site::new("us"));
     us.start(Options::default(), &[]);

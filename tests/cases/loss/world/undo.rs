@@ -37,12 +37,16 @@ impl World {
     pub(super) fn set_undo(&mut self, (period, is_long): (Option<&'static str>, bool)) {
         self.note(format!("history.undo: {period:?}"));
         self.undo = period;
-        // Until the restart, only the shorter period counts.
-        self.model
-            .set_guarantee(self.model.has_guarantee && is_long);
+
+        // Until the restart, only the shorter period counts. A missing one leaves earlier losses as they are.
+        self.model.has_guarantee &= is_long;
+        if period.is_some() && !is_long {
+            self.model.end_guarantees();
+        }
+
         self.write_settings();
         self.restart();
-        self.model.set_guarantee(is_long);
+        self.model.has_guarantee = is_long;
     }
 
     pub(super) fn make_any_mistake(&mut self) {

@@ -35,7 +35,10 @@ fn load(key: &str, value: Option<&str>) -> Result<Config, Mistakes> {
     let path = key.replace("[]", ".0").replace('*', "x");
     let path: Vec<String> = path.split('.').map(str::to_owned).collect();
     let variable = value.map(|value| (environment_name(&path), value.to_owned()));
-    Config::load(&text, variable).map(|loaded| loaded.config)
+    let mut config = Config::load(&text, variable)?.config;
+    // It tells whether a key is written, not its value.
+    config.omitted = crate::OmittedSettings::default();
+    Ok(config)
 }
 
 /// Whether some value changes the configuration. Otherwise every value would pass for the default.

@@ -79,7 +79,9 @@ fn write_retention(command: &RetentionCommand) -> io::Result<String> {
         RetentionCommand::List => "list".to_owned(),
         RetentionCommand::Mark(images) => format!("mark {}", words(images)),
         RetentionCommand::Restore(tags) => format!("restore {}", words(tags)),
-        RetentionCommand::Undo(..) | RetentionCommand::Forget(..) => {
+        RetentionCommand::RunWithDigestOnly(_)
+        | RetentionCommand::Undo(..)
+        | RetentionCommand::Forget(..) => {
             return Err(io::Error::other(
                 "its release may be older than this command",
             ));

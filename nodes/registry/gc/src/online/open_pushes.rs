@@ -1,22 +1,31 @@
-//! Finds the links of pushes in progress: a client has recently written or looked them up, and no later manifest names them.
+//! Finds the links of pushes in progress: a client has written or looked them up, and no later manifest names them.
+//!
+//! Requests do not say which push they belong to. So a repository counts as a whole: its pushes make progress as long as
+//! bytes arrive or such links appear, without a pause longer than the [`period`].
 
+mod ended;
+
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_content::{Backend, CollectionView};
 use roadstead_metadata_client::{GcObject, Timestamp};
-use roadstead_oci::{Digest, Name, Reference, References};
-use roadstead_repository::manifests::READ_LIMIT;
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_oci::{Digest, Name};
 
-/// Most pushes end within this time. A longer one keeps more of the pushes that have failed on a full disk.
+use ended::EndedPushes;
+
+/// A push without progress for this time has failed. A longer time keeps more of the pushes that a full disk has ended.
 pub(super) const PERIOD: Duration = Duration::from_mins(10);
+
+/// Builds that fail one after the other look like one endless push. Its links go at this age, or after `gc.window` if that is longer.
+const LONGEST_PUSH: Duration = Duration::from_hours(24);
 
 /// The times of files may be ahead of the journal's by this much.
 const CLOCK_SKEW: Duration = Duration::from_secs(2);
 
-/// How long a link counts as part of a push in progress: never longer than the wait of an ordinary run.
+/// The longest pause of a push in progress: never longer than the wait of an ordinary run.
 pub(super) fn period(backend: &Backend) -> Duration {
     PERIOD.min(backend.config.gc.window.max(backend.config.gc.grace))
 }
@@ -26,7 +35,7 @@ pub(super) async fn vetoes(backend: &Backend, view: Arc<CollectionView>) -> Vec<
     if view.wait >= period(backend) {
         return Vec::new();
     }
-    let objects = view.condemned.iter().map(|it| (it, None)).collect();
+    let objects = view.condemned.iter().map(|object| (object, None)).collect();
     Vec::from_iter(links(backend, objects).await)
 }
 
@@ -35,96 +44,157 @@ pub(super) async fn links(
     backend: &Backend,
     objects: Vec<(&GcObject, Option<SystemTime>)>,
 ) -> HashSet<GcObject> {
-    let since = Timestamp::from(roadstead_util::system_clock()()).minus(period(backend));
-    let (requested, mut recent) = (
-        backend.collection.in_flight().layer_times(),
-        HashMap::<_, Vec<_>>::new(),
-    );
+    let now = Timestamp::from(roadstead_util::system_clock()());
+    let in_flight = backend.collection.in_flight();
+    let requested = in_flight.layer_times();
+
+    let mut repositories = HashMap::<Name, Repository<'_>>::new();
     for (object, written) in objects {
-        let written = written.map(|it| Timestamp::from(it).minus(CLOCK_SKEW));
         if let GcObject::Layer { repository, digest } | GcObject::Revision { repository, digest } =
             object
-            && let Some(at) = written.max(requested(object)).filter(|at| *at > since)
         {
-            recent
-                .entry(repository)
+            let written = written
+                .map(|time| Timestamp::from(time).minus(CLOCK_SKEW))
+                .unwrap_or_default();
+            let used = written.max(requested(object).unwrap_or_default());
+            let link = Link {
+                object,
+                digest,
+                written,
+                used,
+            };
+            repositories
+                .entry(repository.clone())
                 .or_default()
-                .push((object, digest, at));
+                .links
+                .push(link);
         }
     }
+    for upload in in_flight.uploads() {
+        if let Some(repository) = repositories.get_mut(&upload.repository) {
+            repository.uploads.push(Activity {
+                began: upload.opened,
+                ended: upload.ended.unwrap_or(now),
+            });
+        }
+    }
+
     let mut open = HashSet::new();
-    for (name, links) in recent {
-        let ended = ended_pushes(backend, name, since).await.unwrap_or_else(|error| {
-tracing::warn!(%error, repository = %name, "garbage collection: could not read the history; recent content stays");
-HashMap::new()
-});
-        let links = links
-            .into_iter()
-            .filter(|(_, digest, at)| ended.get(*digest) <= Some(at));
-        open.extend(links.map(|it| it.0.clone()));
+    for (name, repository) in repositories {
+        open.extend(repository.open_links(backend, &name, now).await);
     }
     open
 }
 
-/// For each digest, when the last push that needed it ended. A manifest without a tag waits for its index, unless the
-/// image that it refers to was removed afterwards.
-async fn ended_pushes(
-    backend: &Backend,
-    name: &Name,
-    since: Timestamp,
-) -> Result<HashMap<Digest, Timestamp>, StoreError> {
-    let (mut pushed, mut removed, mut untagged) = (Vec::new(), Vec::new(), Vec::new());
-    for entry in backend.journal.read(name, None).await?.entries {
-        match entry.reference {
-            _ if entry.at < since => {}
-            Reference::Digest(digest) if entry.new.is_some() => untagged.push((entry.at, digest)),
-            Reference::Digest(digest) => removed.push((entry.at, digest)),
-            Reference::Tag(_) => {
-                pushed.extend(entry.new.map(|it| (entry.at, it)));
-                removed.extend(entry.old.map(|it| (entry.at, it)));
+/// A link that no image needs. An unknown time is 0.
+#[derive(Debug, Clone, Copy)]
+struct Link<'a> {
+    object: &'a GcObject,
+    digest: &'a Digest,
+    written: Timestamp,
+    /// When it was written, or last looked up at this node.
+    used: Timestamp,
+}
+
+impl Link<'_> {
+    fn is_layer(&self) -> bool {
+        matches!(self.object, GcObject::Layer { .. })
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Activity {
+    began: Timestamp,
+    ended: Timestamp,
+}
+
+#[derive(Debug, Default)]
+struct Repository<'a> {
+    links: Vec<Link<'a>>,
+    uploads: Vec<Activity>,
+}
+
+impl Repository<'_> {
+    async fn open_links(&self, backend: &Backend, name: &Name, now: Timestamp) -> Vec<GcObject> {
+        let pause = period(backend);
+        let window = backend.config.gc.window;
+        let oldest = now.minus(window.max(LONGEST_PUSH));
+
+        // The journal is read only as far as it can matter: each entry costs the read of a manifest.
+        let earliest = self.progress_since(&self.links, pause, now).max(oldest);
+        let may_be_open = |link: &&Link<'_>| {
+            link.used > earliest || (!link.is_layer() && link.used > now.minus(window))
+        };
+        let mut open: Vec<Link<'_>> = self.links.iter().filter(may_be_open).copied().collect();
+
+        let mut pushes = EndedPushes::default();
+        if let Some(first) = open.iter().map(|link| link.used).min() {
+            match EndedPushes::read(backend, name, first.minus(pause)).await {
+                Ok(read) => pushes = read,
+                Err(error) => {
+                    tracing::warn!(%error, repository = %name, "garbage collection: could not read the history; recent content stays");
+                    return open.iter().map(|link| link.object.clone()).collect();
+                }
             }
         }
-    }
-    let mut ended = with_parts(backend, pushed).await?;
-    removed.retain(|_| !untagged.is_empty());
-    let removed = with_parts(backend, removed).await?;
-    for (at, digest) in untagged {
-        let mut parts = references(backend, &digest).await?;
-        if parts.subjects.iter().any(|it| removed.get(it) > Some(&at)) {
-            parts.manifests.push(digest);
-        } else if ended.get(&digest) < Some(&at) {
-            ended.remove(&digest);
-        }
-        for part in parts.blobs.into_iter().chain(parts.manifests) {
-            let last = ended.entry(part).or_default();
-            *last = at.max(*last);
-        }
-    }
-    Ok(ended)
-}
+        open.retain(|link| !pushes.has_ended(link.digest, link.used));
 
-/// These manifests and all below them, each with the latest time of a manifest above it.
-async fn with_parts(
-    backend: &Backend,
-    mut pending: Vec<(Timestamp, Digest)>,
-) -> Result<HashMap<Digest, Timestamp>, StoreError> {
-    let mut times = HashMap::new();
-    pending.sort_unstable();
-    while let Some((at, digest)) = pending.pop() {
-        if times.contains_key(&digest) {
-            continue;
-        }
-        let parts = references(backend, &digest).await?;
-        pending.extend(parts.manifests.into_iter().map(|it| (at, it)));
-        for part in parts.blobs.into_iter().chain([digest]) {
-            times.entry(part).or_insert(at);
-        }
-    }
-    Ok(times)
-}
+        // The next platform of an index may be built for hours, while the registry sees no request.
+        let since = self.progress_since(&open, pause, now);
+        open.retain(|link| {
+            link.used > since
+                || (!link.is_layer() && pushes.awaits_index(link.digest, now.minus(window)))
+        });
 
-async fn references(backend: &Backend, digest: &Digest) -> Result<References, StoreError> {
-    let path = layout::blob_data(digest);
-    let bytes = backend.store.get_lenient(&path, READ_LIMIT).await?;
-    Ok(References::of(&bytes.unwrap_or_default()))
+        // A slow push may have looked up any layer long ago: at another node, or before this process started.
+        if let Some(began) = self.start_of_slow_push(&open, pause, since)
+            && (!backend.lease.is_unlimited()
+                || began < backend.collection.in_flight().layers_known_since())
+        {
+            open.extend(self.links.iter().filter(|link| link.is_layer()));
+        }
+        open.iter().map(|link| link.object.clone()).collect()
+    }
+
+    /// The time since which the uploads and these links show no pause of this length.
+    fn progress_since(&self, links: &[Link<'_>], pause: Duration, now: Timestamp) -> Timestamp {
+        let of_links = links.iter().map(|link| Activity {
+            began: link.used,
+            ended: link.used,
+        });
+        let mut activities: Vec<_> = of_links.chain(self.uploads.iter().copied()).collect();
+        activities.sort_unstable_by_key(|activity| Reverse(activity.ended));
+
+        let mut since = now.minus(pause);
+        for activity in activities {
+            if activity.ended > since {
+                since = since.min(activity.began.minus(pause));
+            }
+        }
+        since
+    }
+
+    /// A push is slow after a quarter of the pause. So some node notices it before another one lets go of its look-ups: the node
+    /// that takes a long upload, or else the leader, which sees the links of many short ones.
+    fn start_of_slow_push(
+        &self,
+        open: &[Link<'_>],
+        pause: Duration,
+        since: Timestamp,
+    ) -> Option<Timestamp> {
+        let layers = open
+            .iter()
+            .filter(|link| link.is_layer() && link.written > since);
+        let times = layers.map(|link| link.written);
+        let series = times
+            .clone()
+            .min()
+            .zip(times.max())
+            .map(|(began, ended)| Activity { began, ended });
+
+        let activities = self.uploads.iter().copied().chain(series);
+        let slow = activities
+            .filter(|activity| activity.ended > since.max(activity.began.plus(pause / 4)));
+        slow.map(|activity| activity.began).min()
+    }
 }

@@ -8,7 +8,7 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
 use crate::removed_tags::files_in;
-use crate::{ManifestKey, ManifestUse, PullFormat, PullTimes};
+use crate::{HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes};
 
 const HOUR: Duration = Duration::from_hours(1);
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -37,7 +37,10 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
     };
     times.add([(key, used)]);
     times.save(&store, Timestamp(NOW.0 + 1)).await.unwrap();
-    assert_eq!(PullTimes::load(&store, None).await.unwrap(), times);
+    assert_eq!(
+        PullTimes::load(&store, HoldPeriod::Stored).await.unwrap(),
+        times
+    );
     let path = files_in(&store, &DIRECTORY.parse().unwrap())
         .await
         .unwrap()
@@ -53,7 +56,10 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
 
     let content = stored.slice(..stored.len() - 8);
     store.put(vec![Put { path, content }]).await.unwrap();
-    let refused = PullTimes::load(&store, None).await.unwrap_err().to_string();
+    let refused = PullTimes::load(&store, HoldPeriod::Stored)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("not a file with pull times"), "{refused}");
 }
 
@@ -61,13 +67,13 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
 async fn a_paused_node_loses_no_pull_of_another() {
     let store = MemoryDriver::new();
     PullTimes::default().save(&store, NOW).await.unwrap();
-    let mut paused = PullTimes::load(&store, None).await.unwrap();
+    let mut paused = PullTimes::load(&store, HoldPeriod::Stored).await.unwrap();
     let mut other = paused.clone();
     other.add([pulled(1, 9), pulled(2, 2)]);
     other.save(&store, NOW).await.unwrap();
     paused.add([pulled(1, 1), pulled(3, 3)]);
     paused.save(&store, NOW).await.unwrap();
-    let mut all = PullTimes::load(&store, None).await.unwrap();
+    let mut all = PullTimes::load(&store, HoldPeriod::Stored).await.unwrap();
     for (key, used) in [pulled(1, 9), pulled(2, 2), pulled(3, 3)] {
         assert_eq!(all.find(key), used);
     }
@@ -117,9 +123,14 @@ async fn the_ends_follow_the_present_period() {
         marked_until: Some(at(marked)),
     };
     let load = async |hours: Option<u32>| {
-        PullTimes::load(&store, hours.map(|it| it * HOUR))
-            .await
-            .unwrap()
+        PullTimes::load(
+            &store,
+            hours.map_or(HoldPeriod::Stored, |hours| {
+                HoldPeriod::Written(hours * HOUR)
+            }),
+        )
+        .await
+        .unwrap()
     };
     let (key, mut times) = (ManifestKey(1), load(Some(10)).await);
     times.add([(key, used(11, 12))]);

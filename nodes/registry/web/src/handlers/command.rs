@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::IntoResponse as _;
 use futures::stream;
-use http::{Method, Response, header};
+use http::{Method, Response, StatusCode, header};
 use roadstead_admin::{AdminClient, AdminError, AdminReply, Envelope};
 use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
@@ -36,8 +36,12 @@ const OF_OTHERS: usize = 8;
 /// The stack of a program's main thread, on which commands run otherwise.
 const STACK: usize = 8 << 20;
 
-/// Room for the thousands of images that `retention mark` may name.
-const FORM_BYTES: usize = 1 << 20;
+/// An administrator's `retention mark` may name thousands of images. Other users name one image, or the repositories of a token.
+const BYTES_OF_ADMINISTRATORS: usize = 1 << 20;
+const BYTES_OF_OTHERS: usize = 16 << 10;
+
+/// Words, and items of lists with commas. The parser takes about 300 bytes for each, however short it is.
+const VALUES: usize = 20_000;
 
 /// Events that wait for a slow client. The command pauses until there is room for the next one.
 const QUEUED: usize = 256;
@@ -78,8 +82,7 @@ impl Commands {
         };
         let slot = Arc::clone(slots).try_acquire_owned();
         let slot = slot.map_err(|_none| RegistryError::Busy("too many commands are running"))?;
-        let form = read_form(body, FORM_BYTES).await?;
-        let words: Vec<String> = form.all(WORD).map(str::to_owned).collect();
+        let words = read_words(body, frame.shows_status).await?;
         let (events, queued) = mpsc::channel(QUEUED);
         let caller = Arc::new(Caller {
             visit: Visit::new(api, request, frame),
@@ -97,6 +100,24 @@ impl Commands {
         started.map_err(|_no_thread| RegistryError::Busy("could not start the command"))?;
         Ok(response(queued))
     }
+}
+
+/// Bounds the command before it is parsed or logged, which both come before the check of its rights.
+async fn read_words(body: Incoming, is_administrator: bool) -> Result<Vec<String>, ErrorResponse> {
+    let limit = if is_administrator {
+        BYTES_OF_ADMINISTRATORS
+    } else {
+        BYTES_OF_OTHERS
+    };
+    let form = read_form(body, limit).await?;
+
+    let values: usize = form.all(WORD).map(|word| word.split(',').count()).sum();
+    if values > VALUES {
+        let reason = format!("the command has {values} values, and {VALUES} are allowed; split it");
+        return Err(ErrorResponse::new(ErrorCode::Denied, reason)
+            .with_status(StatusCode::PAYLOAD_TOO_LARGE));
+    }
+    Ok(form.all(WORD).map(str::to_owned).collect())
 }
 
 /// Only a user's own `Authorization` header counts, and only from a program: a browser adds cookies and a cached password

@@ -117,7 +117,14 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         };
         return Ok(page(&question));
     }
-    run(visit, web).await
+
+    // The visitor has seen the warning about such a repository. Without one, a leader of 1.1.0 knows the command, too.
+    let command = if counted.has_digest_only {
+        RetentionCommand::RunWithDigestOnly(retention.fingerprint())
+    } else {
+        RetentionCommand::Run(retention.fingerprint())
+    };
+    run(visit, web, command).await
 }
 
 pub(super) fn requester(request: &ApiRequest) -> Requester {
@@ -130,9 +137,9 @@ pub(super) fn requester(request: &ApiRequest) -> Requester {
     }
 }
 
-async fn run(visit: &Visit, web: &Web) -> PageResult {
+async fn run(visit: &Visit, web: &Web, command: RetentionCommand) -> PageResult {
     let commands = visit.api.options.commands.clone();
-    let run = AdminCommand::Retention(RetentionCommand::Run(commands.retention.fingerprint()));
+    let run = AdminCommand::Retention(command);
     let envelope = Envelope::new(run, Some(requester(&visit.request)));
     let running = async move {
         let (mut last, mut untagged) = (String::new(), 0);

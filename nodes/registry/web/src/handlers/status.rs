@@ -1,6 +1,7 @@
 //! The state of the registry, for visitors who may do everything.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_api::cluster_state::{
@@ -70,6 +71,7 @@ pub(super) async fn status<'a>(
         frame,
         problems,
         replication,
+        config: Arc::clone(&backend.config),
         disk: disk.ok().flatten(),
         is_read_only: backend.is_read_only(),
         is_degraded,

@@ -1,10 +1,12 @@
 //! The state of the registry, for people who run it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
 use roadstead_api::GatewayStatus;
 use roadstead_api::cluster_state::NodeStatus;
+use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_replication::{PeerReport, SiteReport};
 use roadstead_storage_driver::DiskSpace;
@@ -43,6 +45,8 @@ pub(crate) struct StatusView<'a> {
     pub frame: &'a Frame,
     /// Sentences about problems that the other fields do not show.
     pub problems: Vec<String>,
+    /// The settings of the process that answers.
+    pub config: Arc<Config>,
     pub is_read_only: bool,
     pub disk: Option<DiskSpace>,
     /// The storage of this process fails.
@@ -95,8 +99,16 @@ impl StatusView<'_> {
             "uploads": self.uploads,
             "free_space": self.disk.map(|it| it.to_string()),
             "collection": self.collection,
+            "configuration": self.file(),
+            "login": self.config.auth.kind(),
+            "tls": self.config.http.tls.is_some(),
             "parts": parts,
         })
+    }
+
+    fn file(&self) -> Option<String> {
+        let path = std::path::absolute(self.config.file.as_ref()?).ok()?;
+        Some(path.display().to_string())
     }
 
     fn peers(&self) -> &[PeerReport] {

@@ -1,0 +1,82 @@
+//! The id of a cluster's storage, in `roadstead/store`.
+//!
+//! The first node writes it, and its join enters it in the log. From then on, a node refuses each storage without that id
+//! before it writes there. Otherwise a machine that starts first, and without its mount, would serve an empty directory.
+
+use anyhow::{Result, bail};
+use roadstead_config::{Config, DriverKind};
+use roadstead_metadata_client::{ClusterId, ClusterView, Metadata};
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::FailureStreak;
+use uuid::Uuid;
+
+use super::{MARK_BYTES, RETRY_INTERVAL};
+use crate::serve::storage_location;
+use crate::storage::BucketLocation;
+
+/// The id that this storage has.
+pub async fn read(store: &dyn Driver) -> Result<Option<String>, StoreError> {
+    let found = store.get_optional(&own::STORE_ID, MARK_BYTES).await?;
+    Ok(found.as_deref().map(parse))
+}
+
+/// An operator may have written the file, with a line end or a byte order mark.
+pub(super) fn parse(content: &[u8]) -> String {
+    let text = String::from_utf8_lossy(content);
+    let id = text.trim_start_matches('\u{feff}').trim();
+    id.escape_debug().collect()
+}
+
+/// The id that a node of a new cluster writes, unless the storage has one.
+pub(super) fn proposal(driver: &DriverKind, cluster: ClusterId) -> String {
+    match BucketLocation::of(driver) {
+        // Some buckets ignore conditions, and keep the last write. So all nodes write the same.
+        Some(bucket) => {
+            let hash = Digest::of(Algorithm::Sha256, format!("{cluster} {bucket}").as_bytes());
+            format!("{:.32}", hash.hex())
+        }
+        // One path can be a different directory on each machine. In a shared one, only the first write succeeds.
+        None => Uuid::new_v4().simple().to_string(),
+    }
+}
+
+/// Waits for a quorum, without a time limit.
+pub(super) async fn cluster_view(metadata: &dyn Metadata) -> ClusterView {
+    let failures = FailureStreak::default();
+    loop {
+        match metadata.cluster_view().await {
+            Ok(view) => return view,
+            Err(error) if failures.begin() => {
+                tracing::warn!(%error, "waiting for the metadata service");
+            }
+            Err(_repeated) => {}
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Fails if the cluster has served another storage. Read `found` after `view`: the first node may be writing the id.
+pub fn check(config: &Config, view: &ClusterView, found: Option<&str>) -> Result<()> {
+    let has_served = view.authentication.is_some();
+    let remedy = match &view.storage {
+        Some(id) if found == Some(id) => return Ok(()),
+        Some(id) => format!("write {id} into its file roadstead/store"),
+        // A leader of 1.1.0 does not tell the id, but each storage of a cluster has one.
+        None if has_served && found.is_none() => {
+            "copy the file roadstead/store from the former storage".to_owned()
+        }
+        None => return Ok(()),
+    };
+
+    let difference = match found {
+        Some(_) => "its file roadstead/store has another id",
+        None => "it has no file roadstead/store",
+    };
+    bail!(
+        "storage: {} is another storage than this cluster's: {difference}. Mount the shared storage, or correct the setting: \
+         storage must be the same on all nodes. If you have restored or replaced the storage on purpose, stop all nodes, and {remedy}",
+        storage_location(&config.storage)
+    )
+}
