@@ -221,9 +221,9 @@ fn either_configuration_starts(machine: &Machine) {
         assert!(deletes(&mounted(one), "serve"), "{one} is replaced");
     }
     let reported = machine.run(&format!(
-        "docker run --rm {} {} registry:2 garbage-collect 2>&1 || echo ended with $?",
-        mounted(v2),
-        mounted(v3)
+        "sed s/5000/5002/ /srv/own.yml >/srv/other.yml
+         docker run --rm {} -v /srv/other.yml:{v3} registry:2 garbage-collect 2>&1 || echo ended with $?",
+        mounted(v2)
     ));
     assert!(reported.text().contains("there are two configurations"));
     assert!(
