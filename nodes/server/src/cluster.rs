@@ -18,7 +18,7 @@ use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{
     BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, LeaseHooks, LeaseRenewer,
-    NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
+    Metadata as _, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
@@ -150,7 +150,7 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
 /// new cluster opens it.
 async fn refuse_unused_directory(config: &Config, remote: &RemoteMetadata) -> Result<()> {
     if storage::is_unused_directory(config) {
-        let view = storage_id::cluster_view(remote).await;
+        let view = storage_id::cluster_view(remote).await?;
         // The first node may have begun meanwhile.
         if storage::is_unused_directory(config) {
             storage_id::check(config, &view, None)?;
@@ -180,7 +180,9 @@ impl JoiningNode {
             epochs: Some(Arc::new(backend.collection.clone())),
         };
         loop {
+            let mut may_be_left_over = false;
             let joining = async {
+                may_be_left_over = self.has_only_unrenewed_leases(address).await?;
                 if hooks.secrets.is_some() {
                     // The first node of a cluster creates the secret.
                     SigningKeys::adopt(&*self.claiming.remote).await?;
@@ -194,6 +196,17 @@ impl JoiningNode {
                     tracing::warn!(%error, "waiting for the metadata service");
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
+                // A machine that exited now would take its member along, and the leases would never expire.
+                // Another `auth` may be a mistake, and gets no such help.
+                Err(JoinError::Differs { settings, .. })
+                    if may_be_left_over && !settings.iter().any(|setting| setting == "auth") =>
+                {
+                    tracing::info!(
+                        settings = settings.join(", "),
+                        "nodes with other settings hold leases, but have not renewed them: waiting until they expire"
+                    );
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
                 joined => {
                     let member = joined?;
                     self.compare_users(backend, address.to_owned());
@@ -201,6 +214,13 @@ impl JoiningNode {
                 }
             }
         }
+    }
+
+    /// Whether other nodes hold leases, and the leader has heard none of them, as after a power cut.
+    async fn has_only_unrenewed_leases(&self, own_address: &str) -> Result<bool, JoinError> {
+        let view = self.claiming.remote.cluster_view().await?;
+        let has_others = view.nodes.values().any(|node| node.address != own_address);
+        Ok(has_others && view.last_renewed.is_empty())
     }
 
     /// Whether the node joins before it has claimed the storage.

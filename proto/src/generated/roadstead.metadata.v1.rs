@@ -1043,6 +1043,9 @@ pub struct LastKnownResponse {
     /// The ids of the revoked access tokens, 16 bytes each, if they were requested.
     #[prost(bytes = "vec", tag = "5")]
     pub revoked_tokens: ::prost::alloc::vec::Vec<u8>,
+    /// As in `NodesResponse`.
+    #[prost(string, optional, tag = "6")]
+    pub storage: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceRequest {

@@ -36,7 +36,7 @@ fn logs(machines: &mut Machines, n: usize, words: &str) {
     machines.process(n).wait_for_log(words, DEADLINE, is_logged);
 }
 
-fn takes_pushes(client: &Client) {
+pub(super) fn takes_pushes(client: &Client) {
     let repository = client.repository("after");
     wait_until("the node takes pushes", DEADLINE, || {
         client.post(&repository.path("blobs/uploads/")).status == 202

@@ -3,10 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use roadstead_mock_http::{BucketOptions, MockBucket};
+use roadstead_tests::machines::Machines;
 use roadstead_tests::registry::command;
-use roadstead_tests::{Content, Image, Run, Seaweed, scratch, wait_until};
+use roadstead_tests::{Content, Image, Run, Seaweed, scratch, seaweed, wait_until};
 
 use super::nodes::{Cluster, DEADLINE};
+use super::regrouping::takes_pushes;
 
 const NODE: &str = "http:\n  addr: 127.0.0.1:0\n";
 const REFUSAL: &str = "is another storage than this cluster's";
@@ -114,4 +117,63 @@ fn a_backup_without_the_id_is_served_after_the_remedy_in_the_refusal() {
             .repository("app")
             .assert_serves("v1", &image);
     }
+}
+
+fn machines_after_a_power_cut() -> Machines {
+    let mut machines = Machines::start(3, "");
+    for n in 0..3 {
+        takes_pushes(&machines.client(n));
+    }
+    for n in 0..3 {
+        machines.process(n).kill();
+    }
+    machines
+}
+
+/// Otherwise it would be among the first to join after `cluster recover`.
+#[test]
+fn one_surviving_member_is_enough_to_refuse_a_machine_without_its_mount() {
+    let mut machines = machines_after_a_power_cut();
+    let mount_point = scratch();
+    machines.storage = format!(
+        "  filesystem: {{rootdirectory: {}}}\n",
+        mount_point.path().display()
+    );
+    machines.list(0..3);
+
+    machines.spawn(0);
+    wait_until("the machine is refused", DEADLINE, || {
+        machines.process(0).log().contains(REFUSAL)
+    });
+    assert_eq!(fs::read_dir(mount_point.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn machines_move_to_a_bucket_although_their_former_leases_have_not_expired() {
+    let mut machines = machines_after_a_power_cut();
+    let bucket = MockBucket::start(BucketOptions::default());
+    let id = fs::read_to_string(machines.home().join("root/roadstead/store")).unwrap();
+    bucket.put("copy/roadstead/store", id.as_str());
+
+    machines.storage = seaweed::storage(&bucket.server.addr().to_string(), "copy");
+    machines.list(0..3);
+    machines.run(0..3);
+    for n in 0..3 {
+        takes_pushes(&machines.client(n));
+    }
+}
+
+#[test]
+fn a_storage_whose_id_was_removed_is_not_served_without_a_quorum() {
+    let mut machines = machines_after_a_power_cut();
+    fs::remove_file(machines.home().join("root/roadstead/store")).unwrap();
+
+    machines.spawn(0);
+    wait_until("the machine names the file", DEADLINE, || {
+        machines
+            .process(0)
+            .log()
+            .contains("no file roadstead/store")
+    });
+    assert!(!machines.process(0).log().contains("serving pulls"));
 }

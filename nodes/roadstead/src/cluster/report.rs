@@ -183,7 +183,7 @@ fn member_problems(view: &ClusterReport) -> Vec<String> {
         }
     }
     if view.best().is_some() && view.answers.iter().any(|(_, answer)| answer.is_err()) {
-        let hint = "A member with a full disk or a damaged log ends at its start; its last line names the remedy.";
+        let hint = "A member with a full disk or a damaged log ends at its start, as does a machine without its mount; its last line names the remedy.";
         problems.push(hint.to_owned());
     }
     problems

@@ -170,7 +170,7 @@ impl StorageClaiming {
             is_command: false,
         };
 
-        let view = storage_id::cluster_view(&*self.remote).await;
+        let view = storage_id::cluster_view(&self.remote).await?;
         let found = storage_id::read(&*driver).await.context(setting.clone())?;
         storage_id::check(&self.config, &view, found.as_deref())?;
 

@@ -25,7 +25,7 @@ use super::recovery::RECOVERY;
 use super::start_records::{
     AUTH, NO_AUTH, RecordKey, RecordName, SECRETS, SecretsCopy, TOKENS, decode_secrets,
 };
-use super::{MARK_BYTES, RETRY_INTERVAL};
+use super::{MARK_BYTES, RETRY_INTERVAL, storage_id};
 
 /// Longer than an election, or the timeouts for two members that hang; short enough to serve within 5 s of the start.
 const QUORUM_WITHIN: Duration = Duration::from_secs(3);
@@ -150,11 +150,17 @@ impl ColdNode {
     /// Fails with the reason if this node may not serve.
     async fn load(&mut self) -> Result<()> {
         let (store, id_path) = (&*self.store, own::CLUSTER_ID);
-        let (cluster, names) = tokio::try_join!(
+        let (storage, cluster, names) = tokio::try_join!(
+            storage_id::read(store),
             store.get_optional(&id_path, MARK_BYTES),
             RecordName::list(store)
         )?;
         self.cluster = String::from_utf8_lossy(&cluster.context(NO_RECORDS)?).into_owned();
+        ensure!(
+            storage.is_some(),
+            "the storage has no file roadstead/store, so the cluster may have moved to another one"
+        );
+
         let is_claimed = Claim::is_made_by(store, &self.cluster).await;
         ensure!(
             is_claimed.with_context(|| root_setting(&self.config.storage.driver))?,

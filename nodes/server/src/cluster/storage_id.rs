@@ -5,7 +5,7 @@
 
 use anyhow::{Result, bail};
 use roadstead_config::{Config, DriverKind};
-use roadstead_metadata_client::{ClusterId, ClusterView, Metadata};
+use roadstead_metadata_client::{BUDGET, ClusterId, ClusterView, Metadata as _, RemoteMetadata};
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
@@ -42,29 +42,40 @@ pub(super) fn proposal(driver: &DriverKind, cluster: ClusterId) -> String {
     }
 }
 
-/// Waits for a quorum, without a time limit.
-pub(super) async fn cluster_view(metadata: &dyn Metadata) -> ClusterView {
+/// Waits without a time limit until the members tell whether the cluster has served a storage.
+pub(super) async fn cluster_view(remote: &RemoteMetadata) -> Result<ClusterView> {
     let failures = FailureStreak::default();
     loop {
-        match metadata.cluster_view().await {
-            Ok(view) => return view,
+        match remote.cluster_view().await {
+            Ok(view) => return Ok(view),
             Err(error) if failures.begin() => {
                 tracing::warn!(%error, "waiting for the metadata service");
             }
             Err(_repeated) => {}
         }
+        remote.check_releases(BUDGET).await?;
+
+        // The id never changes, so one member's word is enough. If this node waited on, a recovery would give it a new log
+        // that takes any storage.
+        let mut answers = remote.last_known(false).await.into_iter();
+        if let Some(known) = answers.find(|known| has_served(&known.view)) {
+            return Ok(known.view);
+        }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
+fn has_served(view: &ClusterView) -> bool {
+    view.authentication.is_some()
+}
+
 /// Fails if the cluster has served another storage. Read `found` after `view`: the first node may be writing the id.
 pub fn check(config: &Config, view: &ClusterView, found: Option<&str>) -> Result<()> {
-    let has_served = view.authentication.is_some();
     let remedy = match &view.storage {
         Some(id) if found == Some(id) => return Ok(()),
         Some(id) => format!("write {id} into its file roadstead/store"),
         // A leader of 1.1.0 does not tell the id, but each storage of a cluster has one.
-        None if has_served && found.is_none() => {
+        None if has_served(view) && found.is_none() => {
             "copy the file roadstead/store from the former storage".to_owned()
         }
         None => return Ok(()),

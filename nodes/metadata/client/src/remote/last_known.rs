@@ -44,6 +44,7 @@ impl RemoteMetadata {
                 view: ClusterView {
                     nodes: decode_nodes(&answer.nodes).ok()?,
                     authentication: answer.authentication,
+                    storage: answer.storage,
                     ..ClusterView::default()
                 },
                 announced: answer.announced,

@@ -135,6 +135,7 @@ impl Replayed {
             state: wire::LastKnownResponse {
                 nodes: encode_nodes(machine.nodes())?,
                 authentication: machine.authentication().map(ToOwned::to_owned),
+                storage: machine.storage_id().map(ToOwned::to_owned),
                 announced: Vec::new(),
                 certificates: SealedRecords::of(machine).encode(),
                 revoked_tokens: revoked.flat_map(|(id, _)| id.0).collect(),
