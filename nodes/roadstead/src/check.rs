@@ -128,7 +128,10 @@ fn note_missing_files(loaded: &LoadedConfig) {
 fn warnings(loaded: &LoadedConfig) -> Vec<String> {
     let mut all: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
     all.extend(crate::mirror::unmanaged_warnings(&loaded.config));
-    all.extend(roadstead_check::unsaved_pulls_warning(&loaded.config));
+    if loaded.config.storage.read_only {
+        let reading = async { Ok(roadstead_check::unsaved_pulls_warning(&loaded.config).await) };
+        all.extend(crate::process::block_on(reading).unwrap_or_default());
+    }
     all
 }
 

@@ -173,7 +173,7 @@ fn assert_pull_counts(client: &Client, config: &Path) {
         .repository("team/app")
         .manifest("prod")
         .expect_status(200);
-    wait_until("the pull keeps the tag", DEADLINE / 6, || {
+    wait_until("the pull keeps the tag", DEADLINE / 2, || {
         with_reason(config, "rule 1: pulled ") == ["prod"]
     });
 }
@@ -196,6 +196,20 @@ fn pulls_at_a_read_only_registry_count_with_and_without_its_own_rules() {
 }
 
 #[test]
+fn pulls_at_a_read_only_registry_count_when_the_rules_come_later() {
+    let mut plain = Registry::roadstead(Options::default());
+    push(&plain.client(), &["prod", "unused"]);
+    let replica =
+        Registry::roadstead(Options::default().storage(read_only_directory(plain.root())));
+    plain.stop();
+
+    let writer = Registry::roadstead(Options::default().root(plain.root()).yaml(PULLED));
+    retention(&writer.config(), &["run"]);
+    age_tags(writer.root());
+    assert_pull_counts(&replica.client(), &writer.config());
+}
+
+#[test]
 fn pulls_at_a_read_only_node_count() {
     let mut cluster = Cluster::start(0);
     let keys = format!("http:\n  addr: 127.0.0.1:0\n{PULLED}");
@@ -212,13 +226,20 @@ fn pulls_at_a_read_only_node_count() {
 fn start_and_check_warn_if_a_read_only_registry_cannot_save_its_pulls() {
     const WARNING: &str = "cannot save its pulls";
     let store = Seaweed::start();
-    let writer = Registry::roadstead(Options::default().storage(store.storage("pulls")));
+    let writer = Registry::roadstead(
+        Options::default()
+            .storage(store.storage("pulls"))
+            .yaml(PULLED),
+    );
     let images = push(&writer.client(), &["prod"]);
+    wait_until("the writer has begun the record", DEADLINE, || {
+        !store.keys("pulls/roadstead/retention/pulls").is_empty()
+    });
 
     let proxy = FaultProxy::to(store.addr());
     proxy.set(ProxyFault::Denied("PUT", ""));
     let storage = seaweed::storage(&proxy.addr().to_string(), "pulls") + READ_ONLY;
-    let replica = Registry::roadstead(Options::default().storage(storage).yaml(PULLED));
+    let replica = Registry::roadstead(Options::default().storage(storage));
     wait_until("the start warns", DEADLINE / 6, || {
         replica.log().contains(WARNING)
     });

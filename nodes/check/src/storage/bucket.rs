@@ -55,7 +55,7 @@ async fn all(config: &Config, limit: Duration) -> Vec<Finding> {
     } else if config.storage.read_only {
         findings.extend(Box::pin(read_existing(config, &driver, limit)).await);
         findings.push(Finding::of("storage: write", skipped(READ_ONLY)));
-        if config.retention.is_some() {
+        if Box::pin(pulls::are_needed(config, &driver)).await {
             findings.push(Box::pin(pulls::in_bucket(&driver, limit)).await);
         }
     } else {

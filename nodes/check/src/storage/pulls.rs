@@ -6,6 +6,7 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_objects::ObjectDriver;
 use roadstead_server::PullRecorder;
 use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, FilesystemDriver};
 
 use super::operation::Operation;
 use super::trial::BucketTrial;
@@ -15,11 +16,11 @@ use crate::finding::Finding;
 const NAME: &str = "storage: pulls";
 
 /// A warning if this user may not write the record of pulls into the directory of a read-only registry. Writes nothing. Blocks.
-pub fn unsaved_pulls_warning(config: &Config) -> Option<String> {
+pub async fn unsaved_pulls_warning(config: &Config) -> Option<String> {
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         return None;
     };
-    if !config.storage.read_only || config.retention.is_none() || !root.is_dir() {
+    if !config.storage.read_only || !root.is_dir() {
         return None;
     }
 
@@ -30,12 +31,21 @@ pub fn unsaved_pulls_warning(config: &Config) -> Option<String> {
     let refused = directories
         .iter()
         .find(|directory| writable(directory).is_err())?;
-    Some(format!(
-        "{} cannot be written: {}; {}",
-        refused.display(),
-        PullRecorder::UNSAVED_WHILE_READ_ONLY,
-        PullRecorder::READ_ONLY_REMEDY
-    ))
+
+    let store = FilesystemDriver::open_read_only(root).ok()?;
+    are_needed(config, &store).await.then(|| {
+        format!(
+            "{} cannot be written: {}; {}",
+            refused.display(),
+            PullRecorder::UNSAVED_WHILE_READ_ONLY,
+            PullRecorder::READ_ONLY_REMEDY
+        )
+    })
+}
+
+/// The rules may be only in the file of the server that writes.
+pub(super) async fn are_needed(config: &Config, store: &dyn Driver) -> bool {
+    config.retention.is_some() || PullRecorder::is_retention_used(store).await
 }
 
 pub(super) async fn in_bucket(driver: &ObjectDriver, limit: Duration) -> Finding {

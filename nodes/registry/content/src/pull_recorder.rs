@@ -342,16 +342,22 @@ impl PullRecorder {
         }
     }
 
-    /// Returns once this registry has rules, or the stored record shows that another one has.
+    /// Whether the stored record shows that some server applies retention to this storage.
+    pub async fn is_retention_used(store: &dyn Driver) -> bool {
+        let stored = PullTimes::stored_periods(store).await.unwrap_or_default();
+        stored.iter().flatten().any(|period| !period.is_zero())
+    }
+
+    /// Returns once this registry or another one has rules. Without pulls to save, it asks the storage only once.
     async fn until_retention_is_used(&self) {
-        while self.rules.is_none() {
-            let stored = PullTimes::stored_periods(&*self.store)
-                .await
-                .unwrap_or_default();
-            if stored.iter().flatten().any(|period| !period.is_zero()) {
-                return;
+        while self.rules.is_none() && !Self::is_retention_used(&*self.store).await {
+            let asked = Instant::now();
+            let is_due = |pull: &RecentPull| pull.at > asked || asked.elapsed() >= SAVE_INTERVAL;
+
+            sleep(RELOAD_AFTER).await;
+            while !self.unsaved.lock().values().any(is_due) {
+                sleep(RELOAD_AFTER).await;
             }
-            sleep(SAVE_INTERVAL).await;
         }
     }
 
