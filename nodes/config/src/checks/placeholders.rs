@@ -25,7 +25,7 @@ const PREVIOUS_SECRETS: [&str; 2] = ["http.previoussecret", "cluster.previoussec
 /// Each kind as a pattern and its description. No pattern may match the output of a password generator.
 const KINDS: [(&str, &str); 3] = [
     (
-        r"\$\{[A-Za-z_][A-Za-z0-9_.]+([:?-].*)?\}|\{\{.+\}\}|^(\$([A-Z][A-Z0-9_]+|[a-z][a-z_]+)|\$\(.+\)|`.+`|(%|@|__)[A-Z_]+(%|@|__)|<%.+%>)$",
+        r"\$\{[A-Za-z_][A-Za-z0-9_.]+([:?-].*)?\}|\{\{.+\}\}|^(\$+\{.+\}|_?(env|vault):\S+|\$+([A-Z][A-Z0-9_]+|[a-z][a-z_]+)|\$\(.+\)|`.+`|(%|@|__)[A-Z_]+(%|@|__)|<%.+%>)$",
         "looks like a variable or a template, which is not expanded",
     ),
     (
@@ -87,6 +87,10 @@ mod tests {
             "${CLUSTER_SECRET}",
             "${CLUSTER_SECRET:-none}",
             "prefix-${secret}",
+            "${S:-x}",
+            "$$REGISTRY_PASS",
+            "env:CLUSTER_SECRET",
+            "vault:secret/data/registry#key",
             "$REGISTRY_CLUSTER_SECRET",
             "$(cat /root/secret)",
             "{{ vault_registry_secret }}",
