@@ -235,6 +235,7 @@ fn a_token_is_created_from_another_directory_than_that_of_a_registry_on_a_bucket
         "ci",
         "--expires=1d",
         "--repositories=app",
+        "--actions=pull",
         "--config",
     ]);
     let token = creation.arg(registry.config()).ok().text();

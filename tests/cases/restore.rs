@@ -204,9 +204,11 @@ fn collections_spare_deleted_and_overwritten_images_until_they_are_forgotten() {
     bare.env("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY", registry.root())
         .ok();
     assert!(has_any(registry.root(), image(9).blobs()));
-    let mut unset = Registry::roadstead(Options::default().root(registry.root()));
-    unset.stop();
-    collect(&unset, &["-m"]);
+
+    let options = Options::default().root(registry.root());
+    let mut ended = Registry::roadstead(options.yaml("history: {undo: 0s}"));
+    ended.stop();
+    collect(&ended, &["-m"]);
     assert!(!has_any(registry.root(), image(9).blobs()));
 }
 

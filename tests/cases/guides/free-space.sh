@@ -33,9 +33,10 @@ same "$(tags ci/app)" "$(seq 2 21 | sort | xargs)"
 follow keep-it-free.2
 /usr/local/bin/roadstead garbage-collect --cancel
 
+configure garbage-collection.2
 crane delete "$registry/team/app@$(digest team/app:latest)"
 age
-configure garbage-collection.2
+restart
 # The collection takes a day, so the reader interrupts the command.
 roadstead() {
     if [ "$*" != garbage-collect ]; then

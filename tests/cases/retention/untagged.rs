@@ -210,7 +210,7 @@ fn a_rule_frees_overwritten_images_of_its_repositories() {
     registry.stop();
     let tag = "docker/registry/v2/repositories/team/damaged/_manifests/tags/v1/current/link";
     std::fs::write(registry.root().join(tag), digest(&image(9))).expect("a link");
-    let printed = retention(&registry.config(), &["run"]);
+    let printed = retention(&registry.config(), &["run", "--include-digest-only"]);
     assert_eq!(printed.matches("removed: untagged").count(), 2, "{printed}");
     collect(&registry, &[]);
     registry.restart();

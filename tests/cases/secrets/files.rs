@@ -190,7 +190,7 @@ fn hidden_for(first: &[&str]) {
                 let (subcommand, config) = reader(&setting.key, &file, good.path());
                 let output = output_of(subcommand, &config, home.path());
                 assert!(
-                    !output.contains("the configuration /"),
+                    !output.contains("roadstead: the configuration /"),
                     "{case}: the file was not read:\n{output}"
                 );
                 assert_hidden(&case, &output);

@@ -264,7 +264,7 @@ fn an_exported_server_beside_an_exported_configuration_is_refused() {
     let laptop = Laptop::of("root", url);
     let status = || {
         let run = command()
-            .args(["status", "--json"])
+            .arg("status")
             .env("DOCKER_CONFIG", laptop.docker.path());
         run.env("ROADSTEAD_SERVER", url)
             .env("REGISTRY_CONFIGURATION_PATH", other.config())
@@ -272,10 +272,10 @@ fn an_exported_server_beside_an_exported_configuration_is_refused() {
     assert_fails(status(), "both name a registry");
 
     // An option is a choice, and the answer names the registry's file.
-    let remote = status().args(["--server", url]).ok().json();
+    let remote = status().args(["--json", "--server", url]).ok().json();
     assert_eq!(remote["configuration"], json!(guarded.registry.config()));
     assert_eq!(remote["login"], "htpasswd");
-    let local = status().arg(other.config()).ok().json();
+    let local = status().arg("--json").arg(other.config()).ok().json();
     assert_eq!(local["configuration"], json!(other.config()));
     assert!(other.log().contains(&format!(
         "using the configuration {}",
