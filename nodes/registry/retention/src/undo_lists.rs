@@ -96,14 +96,7 @@ impl Retention {
             return Ok(());
         }
         let now = Timestamp::from(store_time(store).await?);
-
-        // The stored ends apply if the setting is removed later.
-        for list in lists
-            .iter()
-            .filter(|list| list.is_extended && list.kind != ListKind::Forgotten)
-        {
-            list.save(store).await?;
-        }
+        self.save_extended(&lists).await?;
 
         let mut undo: Vec<_> = lists
             .extract_if(.., |it| it.kind == ListKind::Undo)
@@ -127,6 +120,16 @@ impl Retention {
             list.tags = kept;
             if list.tags.len() < before {
                 list.save(store).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the ends that a longer period has moved, since they apply if the setting is removed later.
+    async fn save_extended(&self, lists: &[RemovedTagList]) -> Result<(), RegistryError> {
+        for list in lists {
+            if list.is_extended && list.kind != ListKind::Forgotten {
+                list.save(self.store()).await?;
             }
         }
         Ok(())
@@ -160,7 +163,8 @@ impl Retention {
             Box::pin(self.content.pulls.apply_period()).await?;
             // In a cluster, only the leader rewrites lists.
             if self.content.backend.lease.is_unlimited() {
-                Box::pin(self.clean_up(false)).await?;
+                let lists = Box::pin(self.undo_lists()).await?;
+                Box::pin(self.save_extended(&lists)).await?;
             }
             Ok::<_, RegistryError>(())
         };
