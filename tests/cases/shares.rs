@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Image, Options, Registry, Repository};
+use roadstead_tests::{Image, Options, Registry, Repository, wait_until};
+use tokio::time::Instant;
 
-use crate::cluster::nodes::Cluster;
+use crate::cluster::nodes::{Cluster, DEADLINE};
 
 const NODE: &str = "http:\n  addr: 127.0.0.1:0\n";
 
@@ -80,7 +81,24 @@ fn a_cluster_is_refused_on_smb() {
 #[test]
 #[ignore = "needs tests/shares"]
 fn a_single_registry_on_smb_loses_no_tag_that_is_being_pulled() {
-    let [root, _] = mounts("smb", "single");
+    let [root, other_mount] = mounts("smb", "single");
     let registry = Registry::roadstead(Options::default().root(root));
     move_tag(&[registry.repository("app"), registry.repository("app")]);
+
+    // A slow reader, such as a backup, keeps the tag's file open during a push.
+    let app = registry.repository("app");
+    let image = Image::new(1).build();
+    let link =
+        other_mount.join("docker/registry/v2/repositories/app/_manifests/tags/latest/current/link");
+    let open_file = std::fs::File::open(link).unwrap();
+    let opened = Instant::now();
+
+    std::thread::scope(|scope| {
+        let pushing = scope.spawn(|| app.push_manifest("latest", image.root()).expect_status(201));
+        wait_until("the reader is done", DEADLINE, || {
+            pushing.is_finished() || opened.elapsed().as_secs() >= 4
+        });
+        drop(open_file);
+    });
+    app.assert_serves("latest", &image);
 }

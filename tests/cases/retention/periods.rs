@@ -100,6 +100,15 @@ fn a_default_shortens_no_written_period() {
     assert_eq!(retention(config, &["restore", "--json"]), restorable);
     let preview = retention(config, &["preview"]);
     assert!(preview.contains("89d"), "{preview}");
+
+    // Nor does the period for the deletions of clients, once the section is missing.
+    registry.stop();
+    let options = Options::default().root(registry.root());
+    let next = Registry::roadstead(options.yaml("history: {undo: 1h}"));
+    assert_eq!(
+        retention(&next.config(), &["restore", "--json"]),
+        restorable
+    );
 }
 
 #[test]

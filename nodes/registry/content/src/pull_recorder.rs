@@ -16,7 +16,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::{
     CollectError, HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls,
-    store_time,
+    has_had_retention, store_time,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
@@ -344,8 +344,7 @@ impl PullRecorder {
 
     /// Whether the stored record shows that some server applies retention to this storage.
     pub async fn is_retention_used(store: &dyn Driver) -> bool {
-        let stored = PullTimes::stored_periods(store).await.unwrap_or_default();
-        stored.iter().flatten().any(|period| !period.is_zero())
+        has_had_retention(store).await.unwrap_or(false)
     }
 
     /// Returns once this registry or another one has rules. Without pulls to save, it asks the storage only once.

@@ -325,13 +325,14 @@ fn report_losers(site: &Replication) {
         });
     }
     // The period may have changed since a conflict was saved.
-    let undo = hold_periods(&site.content.backend.config).undo;
-    for peer in &site.peers {
-        site.status.update(&peer.name, |status| {
-            for it in &mut status.conflicts {
-                it.restorable_until = it.restorable_until.map(|until| undo.end(it.at, until));
-            }
-        });
+    if let Some(undo) = hold_periods(&site.content.backend.config).undo.duration() {
+        for peer in &site.peers {
+            site.status.update(&peer.name, |status| {
+                for it in &mut status.conflicts {
+                    it.restorable_until = it.restorable_until.map(|_| it.at.plus(undo));
+                }
+            });
+        }
     }
 }
 

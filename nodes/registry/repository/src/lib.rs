@@ -35,7 +35,7 @@ pub use collect_events::{CollectEvent, CollectOptions, HeldManifests};
 pub use digest_ids::{DigestId, DigestIds, DigestSet};
 pub use fetched::FetchRecord;
 pub use graph::ManifestGraph;
-pub use hold_period::{HoldPeriod, HoldPeriods};
+pub use hold_period::{HoldPeriod, HoldPeriods, has_had_retention};
 pub use holdings::{MirrorHoldings, UnmanagedContent};
 pub use holds::{Depth, MarkRules, holds, manifests_to_delete};
 pub use implied::halves;

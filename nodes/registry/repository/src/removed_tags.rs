@@ -239,7 +239,7 @@ impl ListKind {
 /// Reads all lists in the order of their names, and adjusts the end of each undo to the present settings.
 pub async fn removed_tags(
     store: &dyn Driver,
-    periods: HoldPeriods,
+    mut periods: HoldPeriods,
 ) -> Result<Vec<RemovedTagList>, CollectError> {
     let (mut lists, mut before) = (Vec::new(), Vec::new());
     loop {
@@ -247,6 +247,13 @@ pub async fn removed_tags(
         if paths == before {
             break;
         }
+        if paths
+            .iter()
+            .any(|path| ListKind::of(path) == ListKind::Retention)
+        {
+            periods = Box::pin(periods.for_storage(store)).await?;
+        }
+
         let reads = paths.clone().into_iter();
         let reads = side_by_side(reads.map(|it| RemovedTagList::read(store, it, periods)));
         let read: Vec<_> = reads.try_collect().await?;
