@@ -3,10 +3,6 @@
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, StoreError};
-
-use crate::pull_times::PullTimes;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HoldPeriods {
@@ -16,30 +12,6 @@ pub struct HoldPeriods {
     pub undo: HoldPeriod,
     /// `history.undo`
     pub history: HoldPeriod,
-}
-
-impl HoldPeriods {
-    /// Without `retention`, a written `history.undo` also decides for the tags that replication has replaced. That is safe
-    /// only if the storage has never had that section: its entries are in the same lists, and may have a longer period.
-    pub(crate) async fn for_storage(mut self, store: &dyn Driver) -> Result<Self, StoreError> {
-        if let (HoldPeriod::AtLeast(_), HoldPeriod::Written(_)) = (self.undo, self.history)
-            && !has_had_retention(store).await?
-        {
-            self.undo = self.history;
-        }
-        Ok(self)
-    }
-}
-
-/// Whether a server has had rules for this storage. One with `inuse: 0s` shows only by its runs.
-pub async fn has_had_retention(store: &dyn Driver) -> Result<bool, StoreError> {
-    let periods = PullTimes::stored_periods(store).await?;
-    if periods.iter().flatten().any(|period| !period.is_zero()) {
-        return Ok(true);
-    }
-
-    let state = [own::RETENTION_STATE];
-    Ok(store.which_exist(&state).await?.contains(&true))
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

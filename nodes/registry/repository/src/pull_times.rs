@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use crate::hold_period::HoldPeriod;
 use crate::node_files::{NodeFiles, is_of_earlier_release, is_superseded};
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::removed_tags::files_in;
+use crate::walk::files_in;
 
 const HEADER: &[u8] = b"roadstead pull times 1\n";
 const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
@@ -370,6 +370,17 @@ impl PullTimes {
 fn period_of(file: &StorePath) -> Option<Duration> {
     let (_id, millis) = file.as_str().rsplit_once('-')?;
     millis.parse().ok().map(Duration::from_millis)
+}
+
+/// Whether a server has had rules for this storage. One with `inuse: 0s` shows only by its runs.
+pub async fn has_had_retention(store: &dyn Driver) -> Result<bool, StoreError> {
+    let periods = PullTimes::stored_periods(store).await?;
+    if periods.iter().flatten().any(|period| !period.is_zero()) {
+        return Ok(true);
+    }
+
+    let state = [own::RETENTION_STATE];
+    Ok(store.which_exist(&state).await?.contains(&true))
 }
 
 #[cfg(test)]

@@ -19,9 +19,10 @@ use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
-use crate::hold_period::HoldPeriods;
+use crate::hold_period::{HoldPeriod, HoldPeriods};
+use crate::pull_times::has_had_retention;
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::walk::side_by_side;
+use crate::walk::{files_in, side_by_side};
 
 const HEADER: &str = "roadstead removed tags 1\n";
 
@@ -251,7 +252,7 @@ pub async fn removed_tags(
             .iter()
             .any(|path| ListKind::of(path) == ListKind::Retention)
         {
-            periods = Box::pin(periods.for_storage(store)).await?;
+            periods.undo = Box::pin(period_of_removals(store, periods)).await?;
         }
 
         let reads = paths.clone().into_iter();
@@ -301,14 +302,18 @@ fn end_forgotten(lists: &mut [RemovedTagList]) {
     }
 }
 
-/// The files in a directory of records. An invalid name is an error, since its file may keep images.
-pub(crate) async fn files_in(
+/// Without `retention`, a written `history.undo` also decides for the tags that replication has replaced. That is safe
+/// only if the storage has never had that section: its entries are in the same lists, and may have a longer period.
+async fn period_of_removals(
     store: &dyn Driver,
-    directory: &StorePath,
-) -> Result<Vec<StorePath>, StoreError> {
-    let entries = store.list_or_empty(directory).await?;
-    let paths = entries.iter().map(|entry| directory.join(&entry.name));
-    Ok(paths.collect::<Result<_, _>>()?)
+    periods: HoldPeriods,
+) -> Result<HoldPeriod, StoreError> {
+    if let (HoldPeriod::AtLeast(_), HoldPeriod::Written(_)) = (periods.undo, periods.history)
+        && !has_had_retention(store).await?
+    {
+        return Ok(periods.history);
+    }
+    Ok(periods.undo)
 }
 
 /// A name that no other writer chooses.

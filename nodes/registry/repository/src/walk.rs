@@ -210,3 +210,13 @@ pub fn side_by_side<'a, F: Future<Output: Send> + Send + 'a>(
 ) -> BoxStream<'a, F::Output> {
     stream::iter(reads).buffered(8).boxed()
 }
+
+/// The files in a directory of records. An invalid name is an error, since its file may keep images.
+pub(crate) async fn files_in(
+    store: &dyn Driver,
+    directory: &StorePath,
+) -> Result<Vec<StorePath>, StoreError> {
+    let entries = store.list_or_empty(directory).await?;
+    let paths = entries.iter().map(|entry| directory.join(&entry.name));
+    Ok(paths.collect::<Result<_, _>>()?)
+}

@@ -7,7 +7,7 @@ use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
-use crate::removed_tags::files_in;
+use crate::walk::files_in;
 use crate::{HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes};
 
 const HOUR: Duration = Duration::from_hours(1);
