@@ -81,15 +81,16 @@ fn a_cluster_is_refused_on_smb() {
 #[test]
 #[ignore = "needs tests/shares"]
 fn a_single_registry_on_smb_loses_no_tag_that_is_being_pulled() {
-    let [root, other_mount] = mounts("smb", "single");
+    let [root, _] = mounts("smb", "single");
     let registry = Registry::roadstead(Options::default().root(root));
     move_tag(&[registry.repository("app"), registry.repository("app")]);
 
-    // A slow reader, such as a backup, keeps the tag's file open during a push.
+    // A slow reader on the same mount, such as a pull, keeps the tag's file open during a push.
     let app = registry.repository("app");
     let image = Image::new(1).build();
-    let link =
-        other_mount.join("docker/registry/v2/repositories/app/_manifests/tags/latest/current/link");
+    let link = registry
+        .root()
+        .join("docker/registry/v2/repositories/app/_manifests/tags/latest/current/link");
     let open_file = std::fs::File::open(link).unwrap();
     let opened = Instant::now();
 
