@@ -35,7 +35,7 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     findings
 }
 
-/// A finding if a node would refuse this storage. The checks of the storage report one that cannot be read.
+/// A finding if a node would refuse this storage. Other checks report an unreadable storage.
 async fn other_storage(config: &Config, view: &ClusterView, limit: Duration) -> Option<Finding> {
     // On a thread of its own, since opening a directory blocks while its mount hangs.
     let settings = config.clone();

@@ -320,7 +320,7 @@ impl Config {
         checks::expand_single_words(&mut tree);
         schema::complete_lists(&mut tree);
         checks::protections::written("", &tree, &mut findings);
-        // Also before the variables: one that replaces the login leaves the storage Harbor's.
+        // Also before the variables: the storage stays Harbor's if a variable replaces the login.
         checks::protections::guard_harbor_storage(&tree, &mut findings);
         environment::apply(&mut tree, env, &mut findings);
         blocked::expand_digests(&mut tree, &["access", "blocked"]);

@@ -146,7 +146,7 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
     })
 }
 
-/// Opening a directory creates files in it. One that no registry has used may be a mount point without its disk, so only a
+/// Opening a directory creates files in it. An unused directory may be a mount point without its disk, so only a
 /// new cluster opens it.
 async fn refuse_unused_directory(config: &Config, remote: &RemoteMetadata) -> Result<()> {
     if storage::is_unused_directory(config) {

@@ -59,7 +59,7 @@ pub struct UploadActivity {
     pub repository: Name,
     /// When the client opened it, at whichever node.
     pub opened: Timestamp,
-    /// The end of its last chunk at this node. `None` while the chunk arrives; `limits.bodyidle` ends one that stalls.
+    /// The end of its last chunk at this node. `None` while the chunk arrives; `limits.bodyidle` ends a stalled chunk.
     pub ended: Option<Timestamp>,
 }
 

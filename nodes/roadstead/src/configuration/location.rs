@@ -60,7 +60,7 @@ impl Search<'_> {
         }
     }
 
-    /// A command that names no file uses the one that a server would use. In a container, that is the running server.
+    /// A command that names no file uses a server's file. In a container, that is the running server.
     pub(super) fn for_command(
         &self,
         argument: Option<PathBuf>,
@@ -110,7 +110,7 @@ impl Search<'_> {
             .or(default))
     }
 
-    /// Fails if the files differ: the one that is left out could be the one with the login.
+    /// Fails if the files differ: the ignored file could have the login.
     fn only_one(&self, files: Vec<PathBuf>) -> Result<Option<PathBuf>> {
         let mut files = files.into_iter();
         let Some(first) = files.next() else {
