@@ -110,7 +110,10 @@ impl Leases {
         if gap > GAP {
             // Shifts all times forward, so that no lease ends earlier for it.
             table.leads = table.leads.map(|(term, since)| (term, since + gap));
-            table.leases.values_mut().for_each(|last| *last += gap);
+            for last in table.leases.values_mut() {
+                // A node may have renewed since the gap. With a time in the future, its lease would outlive it by the whole gap.
+                *last = now.min(*last + gap);
+            }
         }
         let since = table.leads.map_or(now, |(_, since)| since);
         let current: HashSet<LeaseKey> = nodes.iter().map(|(id, node)| (*id, node.epoch)).collect();
@@ -282,6 +285,18 @@ mod tests {
         let second = self::nodes(&[(2, 2)]);
         assert_eq!(fixture.lead(6, 1, &second), []);
         assert_eq!(fixture.lead(1, 1, &second), [(id(2), 2)]);
+    }
+
+    #[test]
+    fn a_gap_does_not_prolong_a_lease_that_was_renewed_after_it() {
+        let fixture = Fixture::new();
+        let nodes = nodes(&[(1, 1)]);
+        assert_eq!(fixture.lead(1, 1, &nodes), []);
+
+        fixture.pass(3600);
+        assert!(fixture.renew(1, 1, &nodes));
+        assert_eq!(fixture.lead(11, 1, &nodes), []);
+        assert_eq!(fixture.lead(1, 1, &nodes), [(id(1), 1)]);
     }
 
     #[test]
