@@ -32,6 +32,6 @@ mod types;
 
 pub use bootstrap::{FoundingCheck, MemberList};
 pub use monitor::MemberMonitor;
-pub use server::{MemberFailure, MemberOptions, MemberStartError, Server};
-pub use store::MemberStoreError;
+pub use server::{MemberEnvironment, MemberFailure, MemberOptions, MemberStartError, Server};
+pub use store::{MemberStoreError, WriteDelay};
 pub use types::EncodingError;

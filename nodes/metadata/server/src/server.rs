@@ -1,22 +1,22 @@
 //! A process that runs one member, until it is drained or its disk fails.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use roadstead_metadata_client::boot_clock;
-use roadstead_metadata_client::transport::{ClusterIdentity, SecretUse, incoming};
+use roadstead_metadata_client::transport::{ClusterIdentity, Connect, SecretUse, incoming};
+use roadstead_metadata_client::{BootClock, boot_clock};
 use roadstead_util::{Clock, Supervisor};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tonic::service::InterceptorLayer;
+use tonic::service::{InterceptorLayer, Routes};
 
 use crate::bootstrap::MemberList;
 use crate::monitor::MemberMonitor;
 use crate::raft_member::{MemberSettings, RaftMember};
-use crate::store::{DiskTrouble, MemberStore, MemberStoreError};
+use crate::store::{DiskTrouble, MemberStore, MemberStoreError, WriteDelay};
 
 /// Name of the database in the member's directory.
 const FILE: &str = "raft.redb";
@@ -29,6 +29,10 @@ const CHECK_DISK_EVERY: Duration = Duration::from_millis(500);
 
 /// Bytes of an imported state at most: it is one log entry.
 const IMPORT_BYTES: usize = 32 << 20;
+
+/// Opens the store at a path, for the member with an id.
+type OpenStore =
+    Box<dyn FnOnce(&Path, Option<u64>) -> Result<MemberStore, MemberStoreError> + Send>;
 
 /// Options of a member.
 #[derive(derive_more::Debug)]
@@ -43,6 +47,16 @@ pub struct MemberOptions {
     pub clock: Clock,
     /// Initial state, if the group has none yet (see `roadstead_metadata_client::read_state`).
     pub import: Option<Vec<u8>>,
+}
+
+/// A disk, connections and a clock in place of this machine's.
+#[derive(derive_more::Debug)]
+#[debug("MemberEnvironment")]
+pub struct MemberEnvironment<D> {
+    pub disk: D,
+    pub write_delay: WriteDelay,
+    pub connector: Arc<dyn Connect>,
+    pub boot_clock: BootClock,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -99,10 +113,41 @@ pub struct Server {
 impl Server {
     /// Opens the disk and starts raft. Boxed, so that raft is compiled in this crate and with its optimization.
     pub fn build(options: MemberOptions) -> BoxFuture<'static, Result<Self, MemberStartError>> {
-        Box::pin(Self::start(options))
+        let connector = Arc::new(options.identity.clone());
+        Self::start_boxed(
+            options,
+            Box::new(MemberStore::open),
+            connector,
+            boot_clock(),
+        )
     }
 
-    async fn start(options: MemberOptions) -> Result<Self, MemberStartError> {
+    /// As [`build`](Self::build), in another environment. Continue with [`routes`](Self::routes).
+    pub fn build_in(
+        options: MemberOptions,
+        environment: MemberEnvironment<impl redb::StorageBackend>,
+    ) -> BoxFuture<'static, Result<Self, MemberStartError>> {
+        let open: OpenStore = Box::new(move |_path, id| {
+            MemberStore::paced(environment.disk, id, environment.write_delay)
+        });
+        Self::start_boxed(options, open, environment.connector, environment.boot_clock)
+    }
+
+    fn start_boxed(
+        options: MemberOptions,
+        open: OpenStore,
+        connector: Arc<dyn Connect>,
+        elapsed: BootClock,
+    ) -> BoxFuture<'static, Result<Self, MemberStartError>> {
+        Box::pin(Self::start(options, open, connector, elapsed))
+    }
+
+    async fn start(
+        options: MemberOptions,
+        open: OpenStore,
+        connector: Arc<dyn Connect>,
+        elapsed: BootClock,
+    ) -> Result<Self, MemberStartError> {
         if let Some(state) = options
             .import
             .as_ref()
@@ -111,7 +156,7 @@ impl Server {
             return Err(MemberStartError::ImportTooLarge(state.len()));
         }
         let (identity, path) = (options.identity, options.dir.join(FILE));
-        let store = match MemberStore::open(&path, options.id) {
+        let store = match open(&path, options.id) {
             Ok(store) => store,
             Err(source) if source.is_damage() => {
                 return Err(MemberStartError::Damaged { path, source });
@@ -121,10 +166,9 @@ impl Server {
         let settings = MemberSettings {
             list: options.list,
             clock: options.clock,
-            elapsed: boot_clock(),
+            elapsed,
             import: options.import,
         };
-        let connector = Arc::new(identity.clone());
         let member = Arc::new(RaftMember::start(settings, store, connector).await?);
         match member.original().await {
             Some(addr) => Err(MemberStartError::Copy(addr)),
@@ -147,12 +191,34 @@ impl Server {
         listener: TcpListener,
         drain: CancellationToken,
     ) -> BoxFuture<'static, Result<(), MemberFailure>> {
-        Box::pin(self.serve(listener, drain))
+        let routes = self.routes();
+        let identity = self.identity.clone();
+        let serving = Box::pin(async move {
+            tonic::transport::Server::builder()
+                .layer(InterceptorLayer::new(SecretUse::of(&identity)))
+                .add_routes(routes)
+                .serve_with_incoming(incoming(listener, &identity))
+                .await
+        });
+        Box::pin(self.serve(serving, drain))
+    }
+
+    /// The gRPC services. They check no credentials: the transport does.
+    pub fn routes(&self) -> Routes {
+        self.member.routes()
+    }
+
+    /// As [`run`](Self::run), while the caller carries the calls to [`routes`](Self::routes).
+    pub fn run_without_listener(
+        self,
+        drain: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), MemberFailure>> {
+        Box::pin(self.serve(Box::pin(std::future::pending()), drain))
     }
 
     async fn serve(
         self,
-        listener: TcpListener,
+        serving: BoxFuture<'static, Result<(), tonic::transport::Error>>,
         drain: CancellationToken,
     ) -> Result<(), MemberFailure> {
         let stop = CancellationToken::new();
@@ -162,10 +228,6 @@ impl Server {
         let (network, raft) = (member.network.clone(), member.raft.clone());
         Supervisor::until(&stop).spawn("releases", network.follow_releases(raft));
         Supervisor::until(&stop).spawn("disk", log_trouble(member.store.clone()));
-        let serving = tonic::transport::Server::builder()
-            .layer(InterceptorLayer::new(SecretUse::of(&self.identity)))
-            .add_routes(member.routes())
-            .serve_with_incoming(incoming(listener, &self.identity));
         let ended = tokio::select! {
             served = serving => served.map_err(MemberFailure::from),
             failed = member.fails() => Err(failed),

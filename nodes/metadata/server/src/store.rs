@@ -38,8 +38,7 @@ use writer::LogWriter;
 const SNAPSHOT_EVERY: u64 = 256 << 10;
 
 /// Duration of the next write.
-#[cfg(test)]
-pub(crate) type WriteDelay = Arc<dyn Fn() -> Duration + Send + Sync>;
+pub type WriteDelay = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MemberStoreError {
@@ -134,6 +133,17 @@ impl MemberStore {
     /// Opens or creates the file. Without `id`, the member has that of the file. Blocks.
     pub(crate) fn open(path: &Path, id: Option<u64>) -> Result<Self, MemberStoreError> {
         Self::on(Disk::open(path)?, id)
+    }
+
+    /// Opens another disk than a file. A task writes to it, each time after a delay.
+    pub(crate) fn paced(
+        backend: impl redb::StorageBackend,
+        id: Option<u64>,
+        pace: WriteDelay,
+    ) -> Result<Self, MemberStoreError> {
+        Self::written_by(Disk::on(backend)?, id, |disk| {
+            Ok(LogWriter::paced(disk, pace))
+        })
     }
 
     fn on(disk: Disk, id: Option<u64>) -> Result<Self, MemberStoreError> {

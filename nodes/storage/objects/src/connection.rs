@@ -105,11 +105,26 @@ impl StoreConnection {
     /// Sends a request once, without a timeout. An answer that is not the store's counts as none.
     pub async fn send<B>(
         &self,
-        mut request: Request<B>,
+        request: Request<B>,
     ) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        self.send_by(request, |request| self.client.send(request))
+            .await
+    }
+
+    /// As [`send`](Self::send), with another transport than this pool.
+    pub async fn send_by<B, R, E, F>(
+        &self,
+        mut request: Request<B>,
+        transport: impl FnOnce(Request<B>) -> F,
+    ) -> Result<Response<R>, Box<dyn Error + Send + Sync>>
+    where
+        B: Body,
+        E: Into<Box<dyn Error + Send + Sync>>,
+        F: Future<Output = Result<Response<R>, E>>,
     {
         // No signature covers this header, so it can be replaced.
         let agent = self.user_agent.clone();
@@ -127,7 +142,7 @@ impl StoreConnection {
         let kind = RequestKind::of(&request);
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let mut write = OpenWrite((!is_read && self.marks.is_some()).then_some(&self.breaker));
-        let response = self.client.send(request).await?;
+        let response = transport(request).await.map_err(Into::into)?;
         write.0.take_if(|_| response.status().as_u16() < 500);
         let is_amazon = response
             .headers()

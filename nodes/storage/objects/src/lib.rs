@@ -9,6 +9,7 @@ mod checksum;
 mod connection;
 mod download;
 mod driver;
+pub mod expiring_removals;
 mod failure;
 pub mod fence;
 mod keys;

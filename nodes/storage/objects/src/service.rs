@@ -129,7 +129,7 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
 
     fn connection(&self) -> &StoreConnection;
 
-    /// The name of a request in errors. `operation` is `get`, `put` or `sign`.
+    /// The name of a request in errors. `operation` is `get`, `put`, `delete` or `sign`.
     fn describe(&self, operation: &str, key: &str) -> String {
         format!("{} {operation} {key}", self.bucket().profile.name)
     }

@@ -4,31 +4,25 @@
 use std::error::Error;
 use std::io;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
+use async_trait::async_trait;
 use http::Method;
 use http::header::RETRY_AFTER;
 use http_body_util::{BodyExt as _, Full, Limited};
+use roadstead_objects::expiring_removals::ExpiringRemovals;
 use roadstead_objects::fence::{
-    EXPIRY, LIFETIME, RETRIES, TIMEOUT, TOO_SKEWED, is_accepted, is_required, may_retry, require,
-    send_for_proof, unfit, validity,
+    EXPIRY, LIFETIME, TIMEOUT, TOO_SKEWED, is_required, may_retry, validity,
 };
 use roadstead_objects::signing::unsigned;
 use roadstead_objects::{
-    AT_ONCE, Failure, FailureCause, ObjectWrite, PutCondition, SignedRequest, StoreAttempts,
-    all_unordered, list, probe_key, xml_element,
+    Failure, FailureCause, SignatureValidity, SignedRequest, probe_key, xml_element,
 };
-use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
-use roadstead_util::{error_chain, scaled};
-use tokio::time::Instant;
+use roadstead_storage_driver::StoreError;
+use roadstead_util::error_chain;
 
 use crate::failure::{classified, describe};
 use crate::service::S3Service;
 use crate::sign;
-
-/// Keys removed per check of the fence.
-const REMOVED_AT_ONCE: usize = 256;
 
 /// The maximum size of a response to a signed request: its body is an error, or empty.
 const RESPONSE_LIMIT: usize = 64 << 10;
@@ -113,117 +107,18 @@ async fn send_once(
     Err(refused.with_retry_after(pause.and_then(|pause| pause.to_str().ok())))
 }
 
-/// Removes the content of directories while `still` allows it.
-pub(crate) async fn remove(
-    store: &S3Service,
-    directories: &[StorePath],
-    still: StillAllowed<'_>,
-) -> Result<Vec<RemovalOutcome>, StoreError> {
-    if !still().await {
-        return Err(StoreError::Fenced);
+#[async_trait]
+impl ExpiringRemovals for S3Service {
+    async fn sign_delete(
+        &self,
+        key: &str,
+        validity: SignatureValidity,
+    ) -> Result<SignedRequest, Failure> {
+        sign::delete(self, key, validity).await
     }
-    for some in directories.chunks(REMOVED_AT_ONCE) {
-        let listings = some.iter().map(|it| list::objects_below(store, it));
-        let listed = all_unordered(listings.collect()).await;
-        let objects = listed.map_err(Failure::into_error)?.into_iter().flatten();
-        let keys: Vec<String> = objects.map(|object| object.key).collect();
-        for some in keys.chunks(REMOVED_AT_ONCE) {
-            remove_keys(store, some, still).await?;
-        }
-    }
-    Ok(vec![RemovalOutcome::Removed; directories.len()])
-}
 
-/// Signs all requests, checks the fence, and sends them. A request without a response may still take effect: then this
-/// returns only after its expiry, so that it cannot remove newer files.
-async fn remove_keys(
-    store: &S3Service,
-    keys: &[String],
-    still: StillAllowed<'_>,
-) -> Result<(), StoreError> {
-    let mut lost = None;
-    let attempts = || StoreAttempts::new(&store.clients.connection, RETRIES);
-    let mut keys: Vec<_> = keys.iter().map(|key| (key.clone(), attempts())).collect();
-    loop {
-        let validity = validity(store, scaled(LIFETIME)).await;
-        let validity = validity.map_err(Failure::writing)?;
-        let mut requests = Vec::with_capacity(keys.len());
-        for (key, mut attempts) in std::mem::take(&mut keys) {
-            let signed = sign::delete(store, &key, validity).await;
-            let signed = signed.map_err(Failure::writing)?;
-            requests.push(async move {
-                let what = describe("DeleteObject", &key);
-                let sent = attempts.once(&what, Box::pin(send(store, &key, signed)));
-                (sent.await, key, attempts)
-            });
-        }
-        if !still().await {
-            return Err(StoreError::Fenced);
-        }
-        let mut responses = stream::iter(requests).buffer_unordered(AT_ONCE);
-        let mut pause = Duration::ZERO;
-        while let Some((sent, key, mut attempts)) = responses.next().await {
-            match sent {
-                Ok(()) => {}
-                Err(failure) if may_retry(&failure) => {
-                    let Some(before_retry) = attempts.retry(&failure) else {
-                        return Err(failure.writing());
-                    };
-                    pause = pause.max(before_retry);
-                    if failure.status.is_none() {
-                        lost = Some(Instant::now());
-                    }
-                    keys.push((key, attempts));
-                }
-                Err(failure) if failure.cause == FailureCause::Unsigned => {
-                    return Err(explain(store, failure).await);
-                }
-                Err(failure) => return Err(failure.writing()),
-            }
-        }
-        if keys.is_empty() {
-            break;
-        }
-        tokio::time::sleep(pause).await;
-    }
-    if let Some(lost) = lost {
-        tokio::time::sleep_until(lost + scaled(EXPIRY)).await;
-    }
-    Ok(())
-}
-
-/// Tests whether the store accepts signed requests, and refuses expired ones.
-pub(crate) async fn prove(store: &S3Service, key: &str) -> Result<(), StoreError> {
-    // Without content, a removal.
-    let signed = |content: Option<&'static str>, age: Duration| async move {
-        let mut valid = validity(store, LIFETIME).await?;
-        valid.since -= age;
-        let Some(content) = content else {
-            return sign::delete(store, key, valid).await;
-        };
-        let write = ObjectWrite::new(key, content.into(), PutCondition::None);
-        sign::put(store, &write, valid).await
-    };
-    let put = || signed(Some("in time"), Duration::ZERO);
-    let sent = send_for_proof(store, key, Failure::is_transient, put).await;
-    let contents: &[_] = match sent {
-        Ok(()) => &[Some("too late"), None],
-        // A full bucket can show only on removals that signatures expire.
-        Err(failure) if failure.cause == FailureCause::Full => &[None],
-        Err(failure) => return Err(explain(store, failure).await),
-    };
-    // From now on a collection may run, beside which no link may be written without an expiry.
-    require(store);
-    for &content in contents {
-        let late = || signed(content, EXPIRY);
-        if is_accepted(send_for_proof(store, key, Failure::is_transient, late).await)? {
-            return Err(unfit("takes requests that have expired", None));
-        }
-    }
-    let delete = || signed(None, Duration::ZERO);
-    match send_for_proof(store, key, Failure::is_transient, delete).await {
-        Ok(()) => Ok(()),
-        Err(failure) => Err(explain(store, failure).await),
+    async fn explain_refusal(&self, failure: Failure) -> StoreError {
+        explain(self, failure).await
     }
 }
 

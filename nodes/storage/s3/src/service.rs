@@ -14,7 +14,7 @@ use roadstead_config::{S3Parts, S3Settings};
 use roadstead_objects::{
     Bucket, CONTENT_TYPE, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectKeys,
     ObjectListing, ObjectService, ObjectWrite, Part, PutCondition, SentPart, ServiceProfile,
-    SignatureValidity, SignedRequest, StoreConnection, range_header,
+    SignatureValidity, SignedRequest, StoreConnection, expiring_removals, range_header,
 };
 use roadstead_storage_driver::{
     PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod, layout,
@@ -94,6 +94,7 @@ impl ObjectService for S3Service {
         let operation = match operation {
             "get" => "GetObject",
             "put" => "PutObject",
+            "delete" => "DeleteObject",
             other => other,
         };
         describe(operation, key)
@@ -199,11 +200,11 @@ impl ObjectService for S3Service {
         directories: &[StorePath],
         still: StillAllowed<'_>,
     ) -> Result<Vec<RemovalOutcome>, StoreError> {
-        fence::remove(self, directories, still).await
+        expiring_removals::remove(self, directories, still).await
     }
 
     async fn prove_fences(&self, key: &str) -> Result<(), StoreError> {
-        fence::prove(self, key).await
+        expiring_removals::prove(self, key).await
     }
 
     async fn put_part_sized(&self, key: &str, content: Bytes) -> Result<String, Failure> {

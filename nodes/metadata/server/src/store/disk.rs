@@ -42,7 +42,6 @@ impl Disk {
         Self::with(database)
     }
 
-    #[cfg(test)]
     pub(super) fn on(backend: impl redb::StorageBackend) -> Result<Self, MemberStoreError> {
         Self::with(builder().create_with_backend(backend)?)
     }

@@ -226,16 +226,3 @@ async fn messages_to_members_are_limited_and_never_empty() {
     let first = store.logs().limited_get_log_entries(0, 3).await.unwrap();
     assert_eq!(first.len(), 1);
 }
-
-impl MemberStore {
-    /// Opens a simulated disk, with delayed writes.
-    pub(crate) fn paced(
-        backend: impl StorageBackend,
-        id: u64,
-        pace: WriteDelay,
-    ) -> Result<Self, MemberStoreError> {
-        Self::written_by(Disk::on(backend)?, Some(id), |disk| {
-            Ok(LogWriter::paced(disk, pace))
-        })
-    }
-}

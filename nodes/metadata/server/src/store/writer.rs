@@ -71,7 +71,6 @@ impl LogWriter {
 
     /// Writes in a task, with a delay before each transaction. Writes that are pending when the disk is lost get no
     /// answer.
-    #[cfg(test)]
     pub(super) fn paced(disk: Arc<Disk>, pace: super::WriteDelay) -> Self {
         let (this, mut writer) = Self::of(disk);
         tokio::spawn(async move {

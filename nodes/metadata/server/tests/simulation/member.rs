@@ -79,7 +79,7 @@ impl Member {
         let pace = Arc::clone(&self.pace);
         let pace =
             move || Duration::from_micros(chance::within(0..pace.load(Ordering::Relaxed) * 1000));
-        let store = match MemberStore::paced(self.disk.open(), self.id, Arc::new(pace)) {
+        let store = match MemberStore::paced(self.disk.open(), Some(self.id), Arc::new(pace)) {
             Ok(store) => store,
             Err(error) => {
                 truth::violated(format_args!("{} cannot be opened: {error}", self.address));

@@ -1,0 +1,147 @@
+//! Fenced removals for a store that cannot be relied on to delete on a condition: they [expire](crate::fence) instead.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::{StreamExt as _, stream};
+use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
+use roadstead_util::scaled;
+use tokio::time::Instant;
+
+use crate::fence::{
+    EXPIRY, LIFETIME, RETRIES, is_accepted, may_retry, require, send_for_proof, unfit, validity,
+};
+use crate::{
+    AT_ONCE, Failure, FailureCause, ObjectService, ObjectWrite, PutCondition, SignatureValidity,
+    SignedRequest, StoreAttempts, all_unordered, list,
+};
+
+/// Keys removed per check of the fence.
+const REMOVED_AT_ONCE: usize = 256;
+
+/// A store that takes signed removals.
+#[async_trait]
+pub trait ExpiringRemovals: ObjectService {
+    async fn sign_delete(
+        &self,
+        key: &str,
+        validity: SignatureValidity,
+    ) -> Result<SignedRequest, Failure>;
+
+    /// The error for a signed request that the store has refused, with the remedy.
+    async fn explain_refusal(&self, failure: Failure) -> StoreError;
+}
+
+/// Removes the content of directories while `still` allows it.
+pub async fn remove(
+    store: &dyn ExpiringRemovals,
+    directories: &[StorePath],
+    still: StillAllowed<'_>,
+) -> Result<Vec<RemovalOutcome>, StoreError> {
+    if !still().await {
+        return Err(StoreError::Fenced);
+    }
+    for some in directories.chunks(REMOVED_AT_ONCE) {
+        let listings = some.iter().map(|it| list::objects_below(store, it));
+        let listed = all_unordered(listings.collect()).await;
+        let objects = listed.map_err(Failure::into_error)?.into_iter().flatten();
+        let keys: Vec<String> = objects.map(|object| object.key).collect();
+        for some in keys.chunks(REMOVED_AT_ONCE) {
+            remove_keys(store, some, still).await?;
+        }
+    }
+    Ok(vec![RemovalOutcome::Removed; directories.len()])
+}
+
+/// Signs all requests, checks the fence, and sends them. A request without a response may still take effect: then this
+/// returns only after its expiry, so that it cannot remove newer files.
+async fn remove_keys(
+    store: &dyn ExpiringRemovals,
+    keys: &[String],
+    still: StillAllowed<'_>,
+) -> Result<(), StoreError> {
+    let mut lost = None;
+    let attempts = || StoreAttempts::new(store.connection(), RETRIES);
+    let mut keys: Vec<_> = keys.iter().map(|key| (key.clone(), attempts())).collect();
+    loop {
+        let validity = validity(store, scaled(LIFETIME)).await;
+        let validity = validity.map_err(Failure::writing)?;
+        let mut requests = Vec::with_capacity(keys.len());
+        for (key, mut attempts) in std::mem::take(&mut keys) {
+            let signed = store.sign_delete(&key, validity).await;
+            let signed = signed.map_err(Failure::writing)?;
+            requests.push(async move {
+                let what = store.describe("delete", &key);
+                let sent = attempts.once(&what, store.send_signed(&key, signed));
+                (sent.await, key, attempts)
+            });
+        }
+        if !still().await {
+            return Err(StoreError::Fenced);
+        }
+        let mut responses = stream::iter(requests).buffer_unordered(AT_ONCE);
+        let mut pause = Duration::ZERO;
+        while let Some((sent, key, mut attempts)) = responses.next().await {
+            match sent {
+                Ok(()) => {}
+                Err(failure) if may_retry(&failure) => {
+                    let Some(before_retry) = attempts.retry(&failure) else {
+                        return Err(failure.writing());
+                    };
+                    pause = pause.max(before_retry);
+                    if failure.status.is_none() {
+                        lost = Some(Instant::now());
+                    }
+                    keys.push((key, attempts));
+                }
+                Err(failure) if failure.cause == FailureCause::Unsigned => {
+                    return Err(store.explain_refusal(failure).await);
+                }
+                Err(failure) => return Err(failure.writing()),
+            }
+        }
+        if keys.is_empty() {
+            break;
+        }
+        tokio::time::sleep(pause).await;
+    }
+    if let Some(lost) = lost {
+        tokio::time::sleep_until(lost + scaled(EXPIRY)).await;
+    }
+    Ok(())
+}
+
+/// Tests whether the store accepts signed requests, and refuses expired ones.
+pub async fn prove(store: &dyn ExpiringRemovals, key: &str) -> Result<(), StoreError> {
+    // Without content, a removal.
+    let signed = |content: Option<&'static str>, age: Duration| async move {
+        let mut valid = validity(store, LIFETIME).await?;
+        valid.since -= age;
+        let Some(content) = content else {
+            return store.sign_delete(key, valid).await;
+        };
+        let write = ObjectWrite::new(key, content.into(), PutCondition::None);
+        store.sign_put(&write, valid).await
+    };
+    let put = || signed(Some("in time"), Duration::ZERO);
+    let sent = send_for_proof(store, key, Failure::is_transient, put).await;
+    let contents: &[_] = match sent {
+        Ok(()) => &[Some("too late"), None],
+        // A full bucket can show only on removals that signatures expire.
+        Err(failure) if failure.cause == FailureCause::Full => &[None],
+        Err(failure) => return Err(store.explain_refusal(failure).await),
+    };
+    // From now on a collection may run, beside which no link may be written without an expiry.
+    require(store);
+    for &content in contents {
+        let late = || signed(content, EXPIRY);
+        if is_accepted(send_for_proof(store, key, Failure::is_transient, late).await)? {
+            return Err(unfit("takes requests that have expired", None));
+        }
+    }
+    let delete = || signed(None, Duration::ZERO);
+    match send_for_proof(store, key, Failure::is_transient, delete).await {
+        Ok(()) => Ok(()),
+        Err(failure) => Err(store.explain_refusal(failure).await),
+    }
+}
