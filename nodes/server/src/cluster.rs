@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::storage::{self, OpenStorage};
+use crate::Platform;
 use crate::wiring::metadata;
 use claiming::StorageClaiming;
 pub use cold_start::{ColdNode, ColdStart};
@@ -38,7 +39,7 @@ use user_comparison::UserComparison;
 mod claiming;
 mod cold_start;
 pub mod name_cache;
-mod node_id;
+pub(crate) mod node_id;
 mod record_writer;
 pub mod recovery;
 mod start_records;
@@ -86,24 +87,25 @@ pub struct JoiningNode {
 }
 
 /// Opens the storage that the nodes share. Waits without a time limit until it is claimed, or a cold start is possible.
-pub async fn open(config: &Config) -> Result<OpenStorage> {
+pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Result<OpenStorage> {
     if matches!(config.storage.driver, DriverKind::Unnamed) {
         bail!(storage::NO_DRIVER);
     }
-    let remote = Arc::new(metadata::client(config, BUDGET)?);
+    let remote = Arc::new(metadata::client_on(&**platform, config, BUDGET)?);
     refuse_unused_directory(config, &remote).await?;
 
     // At once, so that the time to open the storage does not add to the time for the answer.
     let first_check = tokio::spawn(cold_start::has_quorum(Arc::clone(&remote)));
-    let (driver, lock, start) = storage::shared(config).await?;
+    let (driver, lock, start) = storage::shared(config, platform).await?;
     let events = storage::event_file::of_node(config)?;
     let bucket = start.as_ref().map(|start| start.driver.clone());
     let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
     let gate = Arc::new(remote.closed());
     let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
-    let id = node_id::new()?;
+    let id = platform.new_node_id()?;
     let claiming = StorageClaiming {
         node: id,
+        platform: Arc::clone(platform),
         config: config.clone(),
         remote: Arc::clone(&remote),
         driver: Arc::clone(&driver),
@@ -168,8 +170,9 @@ impl JoiningNode {
         let id = self.proof.node;
         let (keys, copy) = (backend.keys.clone(), self.claiming.secrets.clone());
         let update_keys: SecretsHook = Arc::new(move |secrets| copy.update(secrets, &keys));
+        let platform = Arc::clone(&self.claiming.platform);
         let hooks = LeaseHooks {
-            has_ended: Some(Arc::new(node_id::has_ended)),
+            has_ended: Some(Arc::new(move |node| platform.has_ended(node))),
             secrets: SigningKeys::fixed_secret(&config.http)
                 .is_none()
                 .then_some(update_keys),

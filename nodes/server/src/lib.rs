@@ -1,5 +1,5 @@
 //! The servers, from the configuration to their end: a registry ([`serve`]), a [`gateway`] and a [`member`]; or all
-//! three in one process, on a [`machine`].
+//! three in one process, on a [`machine`]. [`Node::start`] assembles each registry.
 //!
 //! Servers and commands share [`storage`] and [`cluster`], so that a command never writes where a server would be refused.
 
@@ -7,10 +7,12 @@ mod access_log;
 pub mod cluster;
 pub mod configuration;
 mod debug;
+mod environment;
 pub mod gateway;
 pub mod machine;
 pub mod member;
 pub mod memory;
+mod node;
 pub mod open_files;
 pub mod restart;
 pub mod serve;
@@ -21,6 +23,8 @@ pub mod wiring;
 use std::path::Path;
 use std::time::Duration;
 
+pub use environment::{Environment, Platform, ThisMachine};
+pub use node::{Node, NodeStart, ServingNode};
 pub use roadstead_api::{GatewayStatus, cluster_state};
 use roadstead_config::ProgramName;
 pub use roadstead_content::PullRecorder;
@@ -31,6 +35,9 @@ pub const DEFAULT_ROOT: &str = "data";
 
 /// Time limit for the last lines, mails and traces when the process ends.
 pub const LAST_LINES_WITHIN: Duration = Duration::from_secs(5);
+
+/// The last log line of a registry whose requests have all finished.
+const STOPPED_CLEANLY: &str = "stopped: nothing was cut off";
 
 /// The role of the registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

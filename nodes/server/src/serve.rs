@@ -1,47 +1,32 @@
-//! `roadstead serve` and `roadstead registry`: from the configuration to a running registry, and its end.
+//! `roadstead serve` and `roadstead registry`: a [`Node`] in a process, with its ports, certificates and signals.
 
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use roadstead_admin::AdminSocket;
-use roadstead_api::{ApiService, Health, HttpOptions, Registry};
 use roadstead_config::{Config, DriverKind};
-use roadstead_content::{Backend, Content};
+use roadstead_content::Backend;
 use roadstead_gateway::Relay;
 use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
-use roadstead_metadata_client::LocalMetadata;
-use roadstead_mirror::Upstreams;
 use roadstead_objects::ObjectDriver;
-use roadstead_redirects::Redirects;
-use roadstead_replication::Peer;
-use roadstead_storage_driver::claim::Wakeup;
 use roadstead_telemetry::log::LogHandle;
-use roadstead_telemetry::metrics::Metrics;
-use roadstead_telemetry::startup;
 use roadstead_util::Supervisor;
-use roadstead_web::{CommandRunner, Web};
+use roadstead_web::CommandRunner;
 
 use crate::debug::{self, DebugSources};
+use crate::node::outages;
 use crate::signals::{self, Signals};
-use crate::storage::{self, OpenStorage};
-use crate::wiring::{self, acme, listeners, notifications};
-use crate::{ServerRole, access_log, cluster, member, memory, open_files};
-use membership::ClusterMembership;
-use telemetry::Telemetry;
+use crate::wiring::listeners;
+use crate::{
+    Environment, Node, NodeStart, ServerRole, ThisMachine, member, memory, open_files, storage,
+};
 
 mod access_reload;
 pub(crate) mod certificates;
-mod claim_task;
-mod logins;
-mod membership;
-mod outages;
-mod purging;
 mod relay;
-mod replication_metrics;
 mod startup_report;
-mod telemetry;
 
 pub use startup_report::storage_location;
 
@@ -85,161 +70,93 @@ pub struct ServerProcess {
 async fn serve(config: Config, process: ServerProcess, signals: Signals) -> Result<ExitCode> {
     memory::return_periodically();
     let tls = listeners::tls(&config.http)?;
-    let redirects = Box::pin(Redirects::start(
-        &config.redirects,
-        roadstead_util::system_clock(),
-    ));
-    let redirects = redirects
-        .await
-        .context("privatekey of the middleware cloudfront")?;
-    let telemetry = Telemetry::build(&config)?;
     let drain = signals.drain.clone();
-    let role = process.role;
-    let opening = Box::pin(async {
-        match role {
-            ServerRole::Alone => storage::open_to_serve(&config, &process.instance).await,
-            ServerRole::Node => cluster::open(&config).await,
-        }
-    });
-    let Some(store) = drain.run_until_cancelled(opening).await else {
-        return Ok(ExitCode::SUCCESS);
+    let workers = signals.workers.clone();
+
+    let http = config.http.clone();
+    let environment = Environment {
+        platform: Arc::new(ThisMachine),
+        role: process.role,
+        instance: process.instance,
+        listening: Box::pin(async move { listeners::bind_http(&http, process.inherited).await }),
+        drain: drain.clone(),
+        workers: workers.clone(),
+        readiness: signals.readiness(config.http.lame_duck),
     };
-    let mut store = store?;
-    let _lock = store.lock.take();
-    let claim = Supervisor::default();
-    let keeping = claim_task::keep(&mut store, drain, claim.stop.clone());
-    let kept = claim.spawn_graceful("storage claim", keeping);
-    let keyed = (tls, redirects);
-    let serving = serve_from(store, &config, process, keyed, &telemetry, signals);
-    let served = Box::pin(serving).await;
-    // The claim is released after a failed start, too, so that the next start need not wait for it.
-    claim.end().await;
-    let code = kept.await?.unwrap_or(ExitCode::FAILURE);
-    access_log::finish(telemetry.access_log).await;
-    if served? == DrainOutcome::Complete {
-        tracing::info!("stopped: nothing was cut off");
+    let mut node = match Box::pin(Node::start(&config, environment)).await? {
+        NodeStart::Ready(node) => node,
+        NodeStart::Stopped(code) => return Ok(code),
+    };
+
+    let opening = Front::open(&node, process.role, process.accepts, tls.as_ref(), signals);
+    let front = match Box::pin(opening).await {
+        Ok(front) => front,
+        Err(error) => return node.abandon().await.and(Err(error)),
+    };
+    let options = server_options(&config, &node);
+    let listeners = std::mem::take(&mut node.parts.listeners);
+    let bucket = node.parts.bucket.take();
+
+    let node = node
+        .begin_serving(front.sockets, Some(process.run_command))
+        .await?;
+    (process.watch_pushes)(node.backend(), bucket, &workers);
+    let service = node.service();
+    let service = Relay::around(front.relay, move |request, handle| {
+        service.respond(request, handle)
+    });
+    let drained = http_server::serve(listeners, tls, service, options, drain).await;
+
+    let code = Box::pin(node.stop()).await?;
+    if drained == DrainOutcome::Complete {
+        tracing::info!("{}", crate::STOPPED_CLEANLY);
     }
     Ok(code)
 }
 
-async fn serve_from(
-    store: OpenStorage,
-    config: &Config,
-    process: ServerProcess,
-    (tls, redirects): (Option<ServerTls>, Redirects),
-    telemetry: &Telemetry,
-    mut signals: Signals,
-) -> Result<DrainOutcome> {
-    let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
-    let workers = &signals.workers.clone();
-    let accepts = process.accepts;
-    let mut backend = open_backend(&store, config, role, telemetry, redirects).await?;
-    let (deliveries, events) = notifications::build(config, config.file.as_deref(), &store).await?;
-    // The log of a single registry is closed when its last reference is dropped.
-    drop(store.metadata);
-    let (upstreams, peers) = upstreams(config, metrics).await?;
-    let log = logins::read_only_log(config, role).await?;
-    let listeners = listeners::bind_http(&config.http, process.inherited).await?;
-    let membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
-    if membership.has_failed_to_start {
-        return membership.leave().await.map(|()| DrainOutcome::Complete);
-    }
-    backend.notifier = notifications::notifier(config, &process.instance, &listeners, &events);
-    let registry = Registry::new(Content::new(backend), &upstreams, metrics.retention(), log).await;
-    storage::full::keep_unsaved_pulls(&registry.content)?;
-    let registry = registry.with_replication(peers);
-    let registry = registry.with_last_known(metrics.last_known()).await;
-    let options = server_options(config, &signals, metrics, &membership);
-    let health = Health::new(&*registry.content.backend.store);
-    let ready = (health.clone(), options.readiness.clone());
-    let (content, jobs) = (&registry.content, registry.jobs(metrics, &drain));
-    let (requests, commands) = (telemetry.requests(), jobs.dispatcher.clone());
-    let relay = relay::start(&membership, &content.backend, &ready, telemetry, workers).await?;
-    let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
-    let watched = (config.file.as_ref(), api.authenticator.access_rules());
-    access_reload::start(watched, content, role, accepts, metrics, &mut signals).await?;
-    logins::start(&registry, &api, membership.cold.as_ref(), workers).await;
-    // Scripts send commands as soon as the log says that the registry listens.
-    let sockets = open_sockets(config, role);
-    startup_report::log(config, role, &listeners);
-    start_maintenance(content, metrics, workers).await;
-    let cluster = outages::start(&membership, &registry, workers)?;
-    certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
-    (process.watch_pushes)(&content.backend, store.bucket, workers);
-    wiring::health_checks::start(&content.backend, &health, workers);
-    let sources = DebugSources {
-        registry: Arc::clone(&registry),
-        health,
-        commands: jobs.dispatcher.clone(),
-        metrics: metrics.clone(),
-        events,
-        remote: membership.node.as_ref().map(|it| Arc::clone(&it.remote)),
-    };
-    debug::serve(config.http.debug.as_ref(), sources, drain.clone()).await?;
-    let jobs = jobs.start(sockets).await?;
-    end_interrupted_downloads(&registry, store.local_log.as_deref());
-    let webhooks = Supervisor::default();
-    webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
-    let service = begin_serving(&registry, api, process.run_command, &membership, workers)?;
-    let service = Relay::around(relay, move |request, handle| {
-        service.respond(request, handle)
-    });
-    let drained = http_server::serve(listeners, tls, service, options, drain).await;
-    jobs.end().await;
-    let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;
-    let left = membership.leave().await;
-    finish(registry, store.local_log).await;
-    // After the last event.
-    webhooks.end().await;
-    left.map(|()| drained)
+/// The parts of a server that need the machine's sockets, files or signals.
+struct Front {
+    relay: Option<Arc<Relay>>,
+    sockets: Vec<AdminSocket>,
 }
 
-/// Builds the routes, and tells the cluster that this node serves.
-fn begin_serving(
-    registry: &Arc<Registry>,
-    api: HttpOptions,
-    runner: CommandRunner,
-    membership: &ClusterMembership,
-    workers: &Supervisor,
-) -> Result<ApiService> {
-    let web = Web::new(registry, Some(runner));
-    let service = ApiService::new(Arc::clone(registry), api, Some(web));
-    outages::announce(membership, &service, registry.config(), workers)?;
-    membership.begin_serving(&registry.content.backend);
-    Ok(service)
-}
+impl Front {
+    /// Also starts the debug server, and the workers that keep access rules and certificates current.
+    async fn open(
+        node: &Node,
+        role: ServerRole,
+        accepts: fn(ServerRole, &Config) -> Result<()>,
+        tls: Option<&ServerTls>,
+        mut signals: Signals,
+    ) -> Result<Self> {
+        let parts = &node.parts;
+        let config = parts.registry.config();
+        let metrics = &node.telemetry.metrics;
+        let drain = signals.drain.clone();
 
-async fn open_backend(
-    store: &OpenStorage,
-    config: &Config,
-    role: ServerRole,
-    telemetry: &Telemetry,
-    redirects: Redirects,
-) -> Result<Backend> {
-    let lease = store.claim_lease.clone();
-    let wakeup = lease.clone().map(Wakeup::of).unwrap_or_default();
-    let cache = wiring::cache::build(config, telemetry.metrics.clone(), lease, role).await?;
-    let driver = telemetry.metered_storage(Arc::clone(&store.driver));
-    let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
-    let mut backend = match role {
-        ServerRole::Alone => Backend::open(driver, metadata, config.clone(), cache).await?,
-        ServerRole::Node => Backend::of_node(driver, metadata, config.clone(), cache).await?,
-    };
-    backend.redirects = redirects;
-    backend.wakeup = wakeup;
-    backend.disk = wiring::disk_cache::start(&backend, &telemetry.metrics).await;
-    telemetry.count_shared_reads(&backend.reads);
-    Ok(backend)
-}
+        let relay = relay::start(parts, &node.telemetry, &signals.workers).await?;
+        let rules = parts.api.authenticator.access_rules();
+        let content = &parts.registry.content;
+        access_reload::start(rules, content, role, accepts, metrics, &mut signals)?;
 
-/// Ends the mirrors' downloads that a crash has interrupted. `log` has the upload sessions of a single registry: in a
-/// cluster, other nodes continue them.
-fn end_interrupted_downloads(registry: &Registry, log: Option<&LocalMetadata>) {
-    if let Some(log) = log.filter(|_| !registry.config().storage.read_only) {
-        // Before any request begins another download.
-        let (mirrors, sessions) = (registry.mirrors.clone(), log.unfinished_sessions());
-        let ending = async move { mirrors.end_interrupted_downloads(sessions).await };
-        registry.content.backend.background.spawn(ending);
+        // Scripts send commands as soon as the log says that the registry listens.
+        let sockets = open_sockets(config, role);
+        startup_report::log(config, role, &parts.listeners);
+
+        let cluster = outages::start(&parts.membership, &parts.registry, &signals.workers)?;
+        certificates::keep(config, tls, cluster, metrics, signals).await?;
+
+        let handles = parts.membership.node.as_ref();
+        let sources = DebugSources {
+            registry: Arc::clone(&parts.registry),
+            health: parts.health.clone(),
+            commands: parts.api.commands.clone(),
+            metrics: metrics.clone(),
+            events: parts.events.clone(),
+            remote: handles.map(|handles| Arc::clone(&handles.remote)),
+        };
+        debug::serve(config.http.debug.as_ref(), sources, drain).await?;
+        Ok(Self { relay, sockets })
     }
 }
 
@@ -262,95 +179,18 @@ fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
     sockets
 }
 
-fn server_options(
-    config: &Config,
-    signals: &Signals,
-    metrics: &Metrics,
-    membership: &ClusterMembership,
-) -> http_server::ServerOptions {
+fn server_options(config: &Config, node: &Node) -> http_server::ServerOptions {
+    let handles = node.parts.membership.node.as_ref();
     http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: config.http.keep_alive,
-        readiness: signals.readiness(config.http.lame_duck),
+        readiness: node.parts.api.readiness.clone(),
         drain_within: config.http.drain_timeout,
         http2: !config.http.http2_disabled,
         connections: config.limits.connections.min(open_files::connections()),
         proxy_protocol: None,
-        metrics: Some(metrics.clone()),
-        node: membership.node.as_ref().map(|it| Arc::clone(&it.identity)),
+        metrics: Some(node.telemetry.metrics.clone()),
+        node: handles.map(|handles| Arc::clone(&handles.identity)),
         workers: None,
-    }
-}
-
-/// Starts the background tasks of a registry, which run until the drain.
-async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &Supervisor) {
-    let config = &content.backend.config;
-    replication_metrics::start(&content.backend, metrics, workers);
-    if matches!(config.storage.driver, DriverKind::Filesystem { .. })
-        && let Some(directory) = content.maintenance.unserved_directory().await
-    {
-        tracing::warn!(
-            directory,
-            "some repositories have names that this registry does not serve; their images are kept, and garbage-collect lists them"
-        );
-    }
-    let measuring = content.maintenance.clone().keep_measuring(metrics.clone());
-    workers.spawn("storage metrics", measuring);
-    workers.spawn(
-        "metadata disk",
-        member::watch_space(content.backend.clone()),
-    );
-    if config.storage.read_only {
-        return;
-    }
-    workers.spawn("log time", content.maintenance.clone().keep_log_time());
-    // A postponed start leaves that to the purge: when it ends, pushes begin.
-    if content.backend.lease.is_unlimited() && !content.backend.store.health().is_degraded() {
-        clean_up(content).await;
-    }
-    let (settings, maintenance) = (config.storage.upload_purging, &content.maintenance);
-    if settings.enabled {
-        let first = purging::first_purge(settings.interval, fastrand::f64());
-        startup::upload_purge_in(first);
-        let purging = maintenance.clone().purge_periodically(settings, first);
-        workers.spawn("upload purge", purging);
-    }
-    let content = Arc::clone(content);
-    let resolving = async move { content.uploads.resolve_segments().await };
-    workers.spawn("unresolved segments", resolving);
-}
-
-/// Reads the files of CA certificates of the mirrored registries and the peers.
-async fn upstreams(config: &Config, metrics: &Metrics) -> Result<(Upstreams, Vec<Arc<Peer>>)> {
-    let (config, metrics) = (config.clone(), metrics.clone());
-    let reading = move || {
-        let upstreams = Upstreams::of(&config, &metrics).context("proxy or mirrors")?;
-        Ok((upstreams, Peer::all(&config)?))
-    };
-    tokio::task::spawn_blocking(reading).await?
-}
-
-/// Removes unfinished files of earlier runs. Only for a registry that has the storage for itself.
-async fn clean_up(content: &Content) {
-    match content.maintenance.reclaim_all().await {
-        Ok(reclaimed) => tracing::debug!(?reclaimed, "removed unfinished files of earlier runs"),
-        Err(error) => tracing::warn!(%error, "could not remove unfinished files of earlier runs"),
-    }
-}
-
-/// Background work of answered requests ends before the log of upload sessions is closed.
-async fn finish(registry: Arc<Registry>, local_log: Option<Arc<LocalMetadata>>) {
-    registry.mirrors.stop();
-    if let Some(replication) = &registry.replication {
-        replication.copier.stop();
-    }
-    registry.last_known.stop().await;
-    registry.content.backend.quiesce().await;
-    drop(registry);
-    if let Some(metadata) = local_log.and_then(Arc::into_inner) {
-        let closed = tokio::task::spawn_blocking(move || metadata.close()).await;
-        if let Err(error) = closed {
-            tracing::error!(%error, "could not close the log of upload sessions");
-        }
     }
 }

@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::cluster::StartingNode;
 use crate::wiring::bucket::{self, Writers};
 pub use crate::wiring::bucket::{BucketLocation, NO_DRIVER};
+use crate::{Platform, ThisMachine};
 pub(crate) use bucket_start::{BucketStart, LastStart, store_error};
 pub use root_lock::RootLock;
 use session_directory::SessionDirectory;
@@ -62,7 +63,8 @@ pub struct OpenStorage {
 
 /// Opens the storage and the log of upload sessions for a command. Blocks.
 pub async fn open(config: &Config, instance: &str) -> Result<OpenStorage> {
-    open_for(Writers::Command, config, instance).await
+    let platform: Arc<dyn Platform> = Arc::new(ThisMachine);
+    open_for(Writers::Command, config, &platform, instance).await
 }
 
 /// Fails like [`open`] if a registry serves the storage, but opens it read-only, and leaves the claim as it is.
@@ -88,11 +90,20 @@ pub async fn open_for_dry_run(config: &Config, instance: &str) -> Result<OpenSto
 }
 
 /// As [`open`], for a single registry.
-pub async fn open_to_serve(config: &Config, instance: &str) -> Result<OpenStorage> {
-    open_for(Writers::One, config, instance).await
+pub(crate) async fn open_to_serve(
+    config: &Config,
+    platform: &Arc<dyn Platform>,
+    instance: &str,
+) -> Result<OpenStorage> {
+    open_for(Writers::One, config, platform, instance).await
 }
 
-async fn open_for(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
+async fn open_for(
+    writers: Writers,
+    config: &Config,
+    platform: &Arc<dyn Platform>,
+    instance: &str,
+) -> Result<OpenStorage> {
     let storage = &config.storage;
     match &storage.driver {
         DriverKind::InMemory => Ok(with_sessions_in_memory(Arc::new(MemoryDriver::new()))?),
@@ -101,7 +112,7 @@ async fn open_for(writers: Writers, config: &Config, instance: &str) -> Result<O
         )?),
         DriverKind::Filesystem { root, .. } => in_directory(writers, root, instance).await,
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
-            in_bucket(writers, config, instance).await
+            in_bucket(writers, config, platform, instance).await
         }
         DriverKind::Unnamed => bail!(NO_DRIVER),
     }
@@ -208,6 +219,7 @@ pub async fn content_to_read(config: &Config) -> Result<Arc<Content>> {
 /// Opens the storage that the nodes of a cluster share: a directory with its lock, or a bucket.
 pub(crate) async fn shared(
     config: &Config,
+    platform: &Arc<dyn Platform>,
 ) -> Result<(Arc<dyn Driver>, Option<RootLock>, Option<BucketStart>)> {
     match &config.storage.driver {
         DriverKind::Unnamed => bail!(NO_DRIVER),
@@ -221,7 +233,7 @@ pub(crate) async fn shared(
             Ok((Arc::new(driver), Some(lock), None))
         }
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
-            let (driver, start) = BucketStart::connect(config, Writers::Several).await?;
+            let (driver, start) = BucketStart::connect(config, platform, Writers::Several).await?;
             Ok((driver, None, Some(start)))
         }
     }
@@ -313,8 +325,13 @@ fn session_directory(config: &Config, is_command: bool) -> Result<Option<Session
     SessionDirectory::open(config)
 }
 
-async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
-    let (driver, start) = BucketStart::connect(config, writers).await?;
+async fn in_bucket(
+    writers: Writers,
+    config: &Config,
+    platform: &Arc<dyn Platform>,
+    instance: &str,
+) -> Result<OpenStorage> {
+    let (driver, start) = BucketStart::connect(config, platform, writers).await?;
     let bucket = Some(start.driver.clone());
     let may_write = !config.storage.read_only;
     let is_command = writers == Writers::Command;

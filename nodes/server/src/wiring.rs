@@ -27,12 +27,13 @@ use roadstead_jobs::Dispatcher;
 
 /// The options of the HTTP API. Reads the files that `auth` names.
 pub(crate) async fn http_options(
-    config: &Config,
-    (health, readiness): (Health, Readiness),
     registry: &Registry,
+    health: Health,
+    readiness: Readiness,
     mut telemetry: RequestTelemetry,
     commands: Dispatcher,
 ) -> Result<HttpOptions> {
+    let config = registry.config();
     let options = auth::options(config, registry);
     telemetry.clock = registry.content.backend.metadata.clock();
     let authenticator = Authenticator::build_at(options, Arc::clone(&telemetry.clock));

@@ -1,11 +1,12 @@
 //! `garbage-collect` with a read-only configuration, as operators of the CNCF registry run it.
 
 use std::path::Path;
+use std::time::Duration;
 
-use roadstead_tests::{Client, Content, Image, Options, Registry, Seaweed};
+use roadstead_tests::{Client, Content, Image, Options, Registry, Seaweed, wait_until};
 
-use super::node;
 use super::requested::{GC, collect, lose, output_of};
+use super::{OVER, node};
 use crate::cluster::nodes::Cluster;
 
 const READ_ONLY: &str =
@@ -100,4 +101,30 @@ fn a_read_only_cluster_collects_on_request() {
     let config = cluster.node_with(&node(GC), None);
     let reported = collects_beside(&cluster.node(1).client(), &config, &images);
     assert!(reported.contains("bytes freed"), "{reported}");
+}
+
+#[test]
+fn scheduled_collections_run_although_the_oldest_node_is_read_only() {
+    let mut cluster = Cluster::start(1);
+    let (kept, _lost) = push_both(&cluster.node(0).client());
+    cluster.stop(0);
+
+    let storage = format!(
+        "  filesystem: {{rootdirectory: '{}'}}\n",
+        cluster.root().display()
+    );
+    cluster.store_in(format!("{storage}{READ_ONLY}"));
+    cluster.restart_with(0, &node(super::GC));
+    cluster.store_in(storage);
+    cluster.add_with(&node(super::GC), None);
+
+    wait_until(
+        "the writing node has collected",
+        Duration::from_mins(2),
+        || cluster.node(1).has_logged(OVER),
+    );
+    cluster
+        .node(0)
+        .repository("asked")
+        .assert_serves("kept", &kept);
 }

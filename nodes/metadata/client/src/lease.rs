@@ -25,7 +25,7 @@ struct HeldLeaseState {
     /// When the last successful renewal was sent.
     renewed: Option<Duration>,
     is_draining: bool,
-    /// The storage does not know the epoch any more.
+    /// The node has given up the epoch.
     is_renounced: bool,
 }
 
@@ -41,8 +41,8 @@ impl Lease {
 
     /// For a node that serves before it has joined. It is not held before [`Self::confirm`], since the node has further
     /// checks to pass after it has joined.
-    pub fn pending() -> Self {
-        let lease = Self::none(boot_clock());
+    pub fn pending(clock: BootClock) -> Self {
+        let lease = Self::none(clock);
         lease.is_pending.store(true, Ordering::SeqCst);
         lease
     }
@@ -102,13 +102,15 @@ impl Lease {
         self.epoch().is_some()
     }
 
-    /// Gives up an epoch that the storage does not know any more, so that the node joins again.
-    pub fn renounce(&self, epoch: u64) {
+    /// Gives up an epoch, so that the node joins again. Returns false if that has happened already.
+    pub fn renounce(&self, epoch: u64) -> bool {
         let mut state = self.state.lock();
-        if state.epoch == epoch && state.until.is_some() {
-            state.until = Some(Duration::ZERO);
-            state.is_renounced = true;
+        if state.epoch != epoch || state.until.is_none() || state.is_renounced {
+            return false;
         }
+        state.until = Some(Duration::ZERO);
+        state.is_renounced = true;
+        true
     }
 
     pub(crate) fn is_renounced(&self) -> bool {
@@ -145,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_pending_lease_is_held_only_when_it_is_renewed_and_confirmed() {
-        let pending = Lease::pending();
+        let pending = Lease::pending(boot_clock());
         let (kept, clone) = (pending.for_renewer(), pending.clone());
         kept.renew(7, boot_clock()(), Duration::from_hours(1));
         assert_eq!((kept.epoch(), clone.epoch()), (Some(7), None));

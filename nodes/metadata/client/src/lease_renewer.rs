@@ -201,10 +201,6 @@ impl LeaseRenewer {
 
     async fn renew(&mut self) -> Result<(), JoinError> {
         if self.lease.is_renounced() {
-            tracing::warn!(
-                epoch = self.epoch,
-                "lease unknown to the storage (was it emptied?): joining again"
-            );
             return self.join_cluster().await.map(drop);
         }
         let sent_at = self.lease.now();

@@ -7,7 +7,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::{CollectionTracker, Problems, RegistryError};
+use roadstead_content::{Backend, CollectionTracker, Problems, RegistryError};
 use roadstead_metadata_client::{Lease, Unavailable};
 use roadstead_repository::CollectError;
 use roadstead_storage_driver::StoreError;
@@ -141,6 +141,15 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
+    pub fn of(backend: &Backend, drain: CancellationToken) -> Self {
+        Self {
+            lease: backend.lease.clone(),
+            collection: backend.collection.clone(),
+            drain,
+            problems: Arc::clone(&backend.problems),
+        }
+    }
+
     /// Runs the job whenever it is due, until the server shuts down.
     pub async fn run<J: Job>(self, mut job: J) {
         let schedule = job.schedule();
@@ -190,11 +199,9 @@ impl Scheduler {
         let (schedule, stop) = (job.schedule(), self.drain.child_token());
         let epoch = self.lease.epoch().ok_or(StopReason::NotLeading)?;
         let leads = stop.run_until_cancelled(self.collection.may_lead(epoch));
-        let leads = match leads.await.ok_or(StopReason::Stopping)? {
-            // As in `watch_lead`; a failure would cost the long delay of such a job.
-            Err(_unknown) if schedule.stops_itself => false,
-            leads => leads?,
-        };
+        let leads = leads.await.ok_or(StopReason::Stopping)?;
+        // Each node asks, so a missing answer is no failure of the job. It stays due.
+        let leads = leads.map_err(|_unknown| StopReason::NotLeading)?;
         if !leads {
             job.stand_by();
             return Ok(is_due.then_some(schedule.standby_delay));

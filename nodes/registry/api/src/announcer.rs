@@ -11,12 +11,15 @@ use roadstead_storage_driver::{DiskSpace, Driver, StoreError, StorePath};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_state::{Announcement, CUT_OFF};
+use crate::cluster_state::{Announcement, CUT_OFF, ClusterState, StoredReports};
 use crate::node_reports::NodeReport;
 use crate::service::ApiService;
 
 /// Gateways ask the members as often.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval at which a read-only node checks whether it leads. As often as it looks for commands.
+const YIELD_EVERY: Duration = roadstead_admin::MAILBOX_INTERVAL;
 
 /// A busy disk answers sooner.
 const STORAGE_WITHIN: Duration = Duration::from_secs(3);
@@ -46,12 +49,14 @@ impl Announcer {
             address: self.address.clone(),
             machine: config.machine().map(str::to_owned),
             version: roadstead_telemetry::program_version().to_owned(),
+            runs_jobs: !config.storage.read_only,
             ..Announcement::default()
         });
         tokio::join!(
             self.tell_members(&state, &stop),
             stop.run_until_cancelled(self.watch_storage(&state)),
-            stop.run_until_cancelled(self.tell_storage(&state))
+            stop.run_until_cancelled(self.tell_storage(&state)),
+            stop.run_until_cancelled(self.yield_lead())
         );
     }
 
@@ -93,6 +98,42 @@ impl Announcer {
         };
         let is_heard = self.remote.announce(request).await;
         state.lock().is_cut_off = !is_heard;
+    }
+
+    /// A read-only node runs no scheduled job, so as the leader it would stop collection, retention and replication for all.
+    /// The oldest lease leads, so the node takes a new one. Among read-only nodes alone it stays, for requested collections.
+    async fn yield_lead(&self) {
+        let backend = self.service.0.backend();
+        if !backend.config.storage.read_only {
+            return;
+        }
+
+        loop {
+            sleep(YIELD_EVERY).await;
+            if let Some(epoch) = backend.lease.epoch()
+                && backend.collection.is_leader(&backend.lease).await
+                && self.has_node_for_jobs().await
+                && backend.lease.renounce(epoch)
+            {
+                tracing::info!(
+                    "this node is read-only: joining again, so that a writing node leads the jobs"
+                );
+            }
+        }
+    }
+
+    async fn has_node_for_jobs(&self) -> bool {
+        let metadata = &self.service.0.backend().metadata;
+        let (view, members) = tokio::join!(metadata.cluster_view(), metadata.members());
+        let Ok(view) = view else {
+            return false;
+        };
+
+        let cluster = ClusterState::new(&members, (&view.nodes, true), StoredReports::default());
+        cluster
+            .nodes
+            .iter()
+            .any(|node| node.lease.is_some() && node.announced.runs_jobs)
     }
 
     /// Looks as `/readyz` does, but with one call at a time: each call that hangs takes a thread.

@@ -29,6 +29,10 @@ const STORED_FOR: Duration = Duration::from_secs(30);
 /// The state of a node. That of a gateway has only the time, and itself in `gateways`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, which other releases read by name"
+)]
 pub struct Announcement {
     pub(crate) at: Timestamp,
     pub(crate) address: String,
@@ -42,6 +46,8 @@ pub struct Announcement {
     pub(crate) cluster: String,
     /// Its directory hangs, or is gone.
     pub(crate) lacks_storage: bool,
+    /// It has not started read-only. Nodes of 1.1.0 do not tell.
+    pub(crate) runs_jobs: bool,
     /// The free space of its directory, if it is low.
     pub low_space: Option<String>,
     pub report: NodeReport,

@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, ReadGeneration, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
-use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
+use roadstead_metadata_client::{
+    AuthStatus, BootClock, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable,
+};
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
 use roadstead_repository::MirrorScope;
@@ -85,40 +87,45 @@ impl Backend {
         config: Config,
         cache: Cache,
     ) -> Result<Self, Unavailable> {
-        Self::build(store, metadata, config, cache, false).await
+        let keys = match SigningKeys::fixed_secret(&config.http) {
+            Some(secret) => SigningKeys::new(secret.expose().as_bytes()),
+            None => SigningKeys::adopt(&*metadata).await?,
+        };
+        if !config.storage.read_only {
+            let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
+            begun.unless_full().map_err(Unavailable::because)?;
+        }
+        Ok(Self::build(store, metadata, config, cache, keys))
     }
 
     /// The backend of a node that has yet to join its cluster. It asks neither the metadata service nor the storage.
     /// Without `http.secret`, it signs with a secret of its own until its keys are updated.
-    pub async fn of_node(
+    pub fn of_node(
         store: Arc<dyn Driver>,
         metadata: Arc<dyn Metadata>,
         config: Config,
         cache: Cache,
-    ) -> Result<Self, Unavailable> {
-        let backend = Self::build(store, metadata, config, cache, true).await?;
+        clock: BootClock,
+    ) -> Self {
+        let secret = match SigningKeys::fixed_secret(&config.http) {
+            Some(secret) => secret.expose().as_bytes(),
+            None => &crate::upload_token::random::<32>(),
+        };
+        let keys = SigningKeys::on(Arc::clone(&clock), secret);
+
+        let backend = Self::build(store, metadata, config, cache, keys);
         // Signs with `http.previoussecret` until the cluster switches: other nodes may not have the new secret yet.
         backend.keys.sign_with_previous(true);
-        Ok(backend.with_lease(Lease::pending()))
+        backend.with_lease(Lease::pending(clock))
     }
 
-    async fn build(
+    fn build(
         store: Arc<dyn Driver>,
         metadata: Arc<dyn Metadata>,
         config: Config,
         cache: Cache,
-        is_node: bool,
-    ) -> Result<Self, Unavailable> {
-        let keys = match SigningKeys::fixed_secret(&config.http) {
-            Some(secret) => SigningKeys::new(secret.expose().as_bytes()),
-            None if is_node => SigningKeys::new(&crate::upload_token::random::<32>()),
-            None => SigningKeys::adopt(&*metadata).await?,
-        };
-        if !config.storage.read_only && !is_node {
-            // Nodes of a cluster begin other epochs when they join.
-            let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
-            begun.unless_full().map_err(Unavailable::because)?;
-        }
+        keys: SigningKeys,
+    ) -> Self {
         let problems = Arc::<Problems>::default();
         let store = if config.storage.read_only {
             store
@@ -132,7 +139,7 @@ impl Backend {
             _ => SharedReads::direct(Arc::clone(&store)),
         };
         let refuses_writes = Arc::default();
-        Ok(Self {
+        Self {
             journal: Journal::new(Arc::clone(&store)).for_writing(&config, &refuses_writes),
             collection: CollectionTracker::new(
                 Arc::clone(&store),
@@ -160,7 +167,7 @@ impl Backend {
             redirects: Redirects::default(),
             problems,
             refuses_writes,
-        })
+        }
     }
 
     /// The backend of one of several nodes that serve the same store: it writes only while it holds this lease.

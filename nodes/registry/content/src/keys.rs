@@ -110,7 +110,7 @@ impl SigningKeys {
         Self::on(boot_clock(), secret)
     }
 
-    fn on(elapsed: BootClock, secret: &[u8]) -> Self {
+    pub(crate) fn on(elapsed: BootClock, secret: &[u8]) -> Self {
         let key = SigningKey {
             tokens: SessionTokens::new(secret),
             signs_from: Duration::ZERO,

@@ -230,26 +230,13 @@ impl Maintenance {
         }
     }
 
-    /// Purges after `first`, and then at the configured interval.
-    pub async fn purge_periodically(self, purging: UploadPurging, first: Duration) {
-        let mut wait = first;
-        loop {
-            tokio::time::sleep(wait).await;
-            wait = purging.interval;
-            if !self.is_oldest_node().await {
-                continue;
-            }
-            // Nodes that run a garbage collection do this as well.
-            if let Err(error) = self.backend.collection.end_epochs_without_waiting().await {
-                tracing::debug!(%error, "expired leases could not be fenced in the storage");
-            }
-            if let Err(error) = self.purge(purging).await {
-                tracing::error!(%error, "could not purge abandoned uploads");
-            }
+    /// One scheduled purge.
+    pub async fn purge(&self, purging: UploadPurging) -> Result<(), RegistryError> {
+        // Nodes that run a garbage collection do this as well.
+        if let Err(error) = self.backend.collection.end_epochs_without_waiting().await {
+            tracing::debug!(%error, "expired leases could not be fenced in the storage");
         }
-    }
 
-    async fn purge(&self, purging: UploadPurging) -> Result<(), RegistryError> {
         if purging.dry_run {
             let open = self.backend.metadata.open_sessions().await?;
             tracing::info!(
@@ -264,21 +251,6 @@ impl Maintenance {
             tracing::warn!(%error, "could not remove the records of deleted referrers");
         }
         Ok(())
-    }
-
-    /// Whether this node has been in the cluster for longest, and so purges for all nodes. Two nodes may believe that
-    /// for a moment: they do the work twice, without harm.
-    async fn is_oldest_node(&self) -> bool {
-        if self.backend.lease.is_unlimited() {
-            return true;
-        }
-        match (
-            self.backend.lease.epoch(),
-            self.backend.metadata.cluster_view().await,
-        ) {
-            (Some(mine), Ok(fleet)) => fleet.nodes.values().all(|node| node.epoch >= mine),
-            _without_a_lease => false,
-        }
     }
 }
 

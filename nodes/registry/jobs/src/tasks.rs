@@ -104,12 +104,7 @@ impl Jobs {
             );
         }
 
-        let scheduler = Scheduler {
-            problems: Arc::clone(&backend.problems),
-            lease: backend.lease.clone(),
-            collection: backend.collection.clone(),
-            drain: dispatcher.drain.clone(),
-        };
+        let scheduler = Scheduler::of(backend, dispatcher.drain.clone());
         // A read-only single registry leaves the storage to `garbage-collect`. A node keeps it, so it takes the request.
         if writes || !backend.lease.is_unlimited() {
             let coordinator = Coordinator::new(collector.clone());

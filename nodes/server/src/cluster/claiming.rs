@@ -22,6 +22,7 @@ use uuid::Uuid;
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
 use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_id, storage_marks};
+use crate::Platform;
 use crate::storage::{BucketLocation, BucketStart, LastStart, full, store_error};
 
 /// Time for a probe of a bucket that has refused a write.
@@ -30,6 +31,7 @@ const PROBED_WITHIN: Duration = Duration::from_secs(2);
 /// The steps before a node may write to the storage.
 pub(super) struct StorageClaiming {
     pub(super) node: NodeId,
+    pub(super) platform: Arc<dyn Platform>,
     pub(super) config: Config,
     pub(super) remote: Arc<RemoteMetadata>,
     pub(super) driver: Arc<dyn Driver>,

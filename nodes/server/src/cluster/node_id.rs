@@ -23,7 +23,7 @@ const HERE: usize = 6;
 const PROCESS: usize = 10;
 
 /// A new id.
-pub(super) fn new() -> Result<NodeId> {
+pub(crate) fn new() -> Result<NodeId> {
     let mut id = random_bytes::<16>()?;
     if let Some(here) = machine_and_container() {
         id[..HERE].copy_from_slice(&here);
@@ -33,7 +33,7 @@ pub(super) fn new() -> Result<NodeId> {
 }
 
 /// Whether the node's process ran on this machine and has ended. Returns false for a node on another machine.
-pub(super) fn has_ended(node: NodeId) -> bool {
+pub(crate) fn has_ended(node: NodeId) -> bool {
     let (location, rest) = node.0.split_at(HERE);
     if machine_and_container().is_none_or(|here| here != location) {
         return false;

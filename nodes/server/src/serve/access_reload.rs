@@ -6,7 +6,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_auth::AccessRules;
@@ -19,9 +18,6 @@ use super::ServerRole;
 use super::certificates::RELOAD_EVERY;
 use crate::configuration;
 use crate::signals::Signals;
-
-/// Time that a start waits for the platforms of blocked indexes. The store may be down.
-const PLATFORMS_WITHIN: Duration = Duration::from_secs(3);
 
 /// The text of the file, or the error of reading it.
 type FileRead = Result<String, String>;
@@ -45,24 +41,17 @@ struct AccessReload {
     unsettled: Option<FileRead>,
 }
 
-/// Watches the file until the drain. Keeps the platforms of blocked indexes current, also without a file.
-pub(super) async fn start(
-    (file, rules): (Option<&PathBuf>, Option<AccessRules>),
+/// Watches the file until the drain.
+pub(super) fn start(
+    rules: Option<AccessRules>,
     content: &Arc<Content>,
     role: ServerRole,
     accepts: fn(ServerRole, &Config) -> Result<()>,
     metrics: &Metrics,
     signals: &mut Signals,
 ) -> Result<()> {
-    let _or_later = tokio::time::timeout(PLATFORMS_WITHIN, content.read_blocked_platforms()).await;
-    let (backend, reader) = (content.backend.clone(), content.manifests.reader.clone());
-    let platforms = async move {
-        let (disk, store) = (&backend.disk, &*backend.store);
-        backend.blocked.watch(&reader, disk, store).await;
-    };
-    signals.workers.spawn("blocked platforms", platforms);
     let config = &*content.backend.config;
-    let Some(file) = file.filter(|file| file.is_file()) else {
+    let Some(file) = config.file.as_ref().filter(|file| file.is_file()) else {
         return Ok(());
     };
     let hangup = signal(SignalKind::hangup()).context("SIGHUP")?;

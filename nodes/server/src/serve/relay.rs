@@ -17,15 +17,14 @@ use roadstead_gateway::{
     ClusterNodes, Gateway, GatewayOptions, GatewayTelemetry, LocalNode, NodeInfo, PushAbility,
     Relay, UpstreamConnector, debug_router,
 };
-use roadstead_http_server::Readiness;
 use roadstead_metadata_client::BUDGET;
 use roadstead_storage_driver::layout::own::NODE_ADDRESSES;
 use roadstead_storage_driver::{Driver, Put};
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_util::{Supervisor, system_clock};
 
-use super::membership::ClusterMembership;
-use super::telemetry::Telemetry;
+use crate::node::NodeParts;
+use crate::node::telemetry::Telemetry;
 use crate::wiring::{self, metadata, side_server};
 
 /// A check reads only memory.
@@ -34,15 +33,14 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
 /// `None` for a single registry.
 pub(super) async fn start(
-    membership: &ClusterMembership,
-    backend: &Backend,
-    (health, readiness): &(Health, Readiness),
+    parts: &NodeParts,
     telemetry: &Telemetry,
     workers: &Supervisor,
 ) -> Result<Option<Arc<Relay>>> {
-    let Some(node) = &membership.node else {
+    let Some(node) = &parts.membership.node else {
         return Ok(None);
     };
+    let backend = &parts.registry.content.backend;
     let (config, address) = (&*backend.config, node.identity.address().to_owned());
     let (settings, is_machine) = (settings(config), config.machine().is_some());
     let mut connector = UpstreamConnector::load(config, &settings)?;
@@ -57,14 +55,14 @@ pub(super) async fn start(
         config: config.clone(),
         settings,
         receipts: wiring::receipts(config),
-        readiness: readiness.clone(),
+        readiness: parts.api.readiness.clone(),
         node: Some(Arc::clone(&node.identity)),
     };
     let telemetry = GatewayTelemetry {
         metrics: GatewayMetrics::new(roadstead_telemetry::program_version(), system_clock()()),
         access_log: telemetry.access_log.clone(),
     };
-    let (of_node, health, drain) = (backend.clone(), health.clone(), workers.stop.clone());
+    let (of_node, health, drain) = (backend.clone(), parts.health.clone(), workers.stop.clone());
     let paused = backend.clone();
     let local = LocalNode {
         was_paused: Box::new(move || paused.was_paused()),

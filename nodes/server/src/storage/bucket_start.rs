@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::{NO_DRIVER, full};
+use crate::Platform;
 use crate::wiring::bucket::{self, Writers};
 
 /// In `storage.cache.disk.dir`.
@@ -70,6 +71,7 @@ impl LastStart {
 pub(crate) struct BucketStart {
     pub(crate) driver: ObjectDriver,
     pub(super) kind: DriverKind,
+    platform: Arc<dyn Platform>,
     writers: Writers,
     /// `None` without a disk cache.
     file: Option<PathBuf>,
@@ -81,6 +83,7 @@ pub(crate) struct BucketStart {
 impl BucketStart {
     pub(super) async fn connect(
         config: &Config,
+        platform: &Arc<dyn Platform>,
         writers: Writers,
     ) -> Result<(Arc<dyn Driver>, Self)> {
         let (kind, is_server) = (&config.storage.driver, writers != Writers::Command);
@@ -91,11 +94,13 @@ impl BucketStart {
         let last = last.and_then(|bytes| LastStart::decode(&bytes));
         let last = last.filter(|last| last.settings == settings);
         let driver = match &last {
-            None => bucket::checked(kind, writers).await?,
-            Some(last) => match checked_in_time(kind, writers).await {
+            None => platform.bucket(kind, writers).await?,
+            Some(last) => match checked_in_time(&**platform, kind, writers).await {
                 Ok(driver) => driver,
                 Err(error) => {
-                    let driver = bucket::unchecked(kind, writers, &last.key_prefix).await?;
+                    let driver = platform
+                        .unchecked_bucket(kind, writers, &last.key_prefix)
+                        .await?;
                     driver.postpone_start(&format!("{error:#}"));
                     Some(driver)
                 }
@@ -111,6 +116,7 @@ impl BucketStart {
         let start = Self {
             driver: driver.clone(),
             kind: kind.clone(),
+            platform: Arc::clone(platform),
             writers,
             file,
             has_record: last.is_some(),
@@ -146,7 +152,7 @@ impl BucketStart {
         let refusal = loop {
             self.health.until_working().await;
             let attempt = Box::pin(async {
-                let checked = bucket::checked(&self.kind, self.writers).await?;
+                let checked = self.platform.bucket(&self.kind, self.writers).await?;
                 if checked.is_some_and(|driver| key_prefix(&driver) != self.found.key_prefix) {
                     return Ok(Err(anyhow!(
                         "storage: the images have moved since the last start; start again"
@@ -269,13 +275,17 @@ fn save(file: &std::path::Path, record: &str) -> std::io::Result<()> {
 }
 
 /// With one retry, as for a client: further ones would hide the store's error behind the timeout.
-async fn checked_in_time(kind: &DriverKind, writers: Writers) -> Result<Option<ObjectDriver>> {
+async fn checked_in_time(
+    platform: &dyn Platform,
+    kind: &DriverKind,
+    writers: Writers,
+) -> Result<Option<ObjectDriver>> {
     let budget = RequestBudget::new(BudgetOptions {
         limit: ANSWER_WITHIN * 2,
         has_retry: true,
         ..BudgetOptions::default()
     });
-    let checking = RequestBudget::scope(Some(budget), Box::pin(bucket::checked(kind, writers)));
+    let checking = RequestBudget::scope(Some(budget), platform.bucket(kind, writers));
     let checked = timeout(ANSWER_WITHIN, checking).await;
     checked.map_err(|_elapsed| anyhow!("no answer within {ANSWER_WITHIN:?}"))?
 }

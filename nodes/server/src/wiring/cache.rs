@@ -3,7 +3,7 @@
 use anyhow::Result;
 use roadstead_cache::{Cache, CacheOptions, Descriptors, LeaseOptions, TrustedWhile};
 use roadstead_config::{CacheKind, Config, DriverKind};
-use roadstead_metadata_client::{TAG_LEASE, boot_clock};
+use roadstead_metadata_client::{BootClock, TAG_LEASE};
 use roadstead_storage_driver::claim::ClaimLease;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
@@ -18,11 +18,12 @@ pub(crate) async fn build(
     metrics: Metrics,
     lease: Option<ClaimLease>,
     role: ServerRole,
+    clock: BootClock,
 ) -> Result<Cache> {
     let mut options = options(config)?;
     if let DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) = config.storage.driver {
         options.leases = Some(LeaseOptions {
-            clock: boot_clock(),
+            clock,
             tag_lease: TAG_LEASE,
             is_alone: role == ServerRole::Alone,
         });

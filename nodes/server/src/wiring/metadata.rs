@@ -1,12 +1,13 @@
 //! The section `cluster`: the credentials of a process, and its client of the metadata service.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roadstead_config::{ClusterCredentials, ClusterSettings, Config};
+use roadstead_metadata_client::RemoteMetadata;
 use roadstead_metadata_client::transport::{ClusterIdentity, IdentityFiles};
-use roadstead_metadata_client::{RemoteMetadata, boot_clock};
+
+use crate::{Platform, ThisMachine};
 
 /// Whether the configuration names a metadata service.
 pub fn is_cluster(config: &Config) -> bool {
@@ -16,9 +17,18 @@ pub fn is_cluster(config: &Config) -> bool {
 
 /// A client of the metadata service, which retries a call for the time `budget`.
 pub fn client(config: &Config, budget: Duration) -> Result<RemoteMetadata> {
+    client_on(&ThisMachine, config, budget)
+}
+
+/// As [`client`], with the connections and the clock of a node's platform.
+pub(crate) fn client_on(
+    platform: &dyn Platform,
+    config: &Config,
+    budget: Duration,
+) -> Result<RemoteMetadata> {
     let members = members(config)?;
-    let identity = Arc::new(identity(config.cluster.as_ref())?);
-    let client = RemoteMetadata::over(identity, members, budget, boot_clock());
+    let connector = platform.member_connector(config)?;
+    let client = RemoteMetadata::over(connector, members, budget, platform.boot_clock());
     Ok(client?)
 }
 

@@ -163,7 +163,12 @@ impl Backend {
                     store.put_fenced(token, writes).await
                 }
                 Err(error @ (StoreError::NotBegun | StoreError::Fenced)) if is_held() => {
-                    lease.renounce(epoch);
+                    if lease.renounce(epoch) {
+                        tracing::warn!(
+                            epoch,
+                            "lease unknown to the storage (was it emptied?): joining again"
+                        );
+                    }
                     Err(error)
                 }
                 written => written,

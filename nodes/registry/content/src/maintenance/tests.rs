@@ -106,7 +106,7 @@ async fn a_dry_run_purges_no_upload() {
 }
 
 #[tokio::test]
-async fn only_the_oldest_node_purges() {
+async fn the_oldest_node_leads_the_purge() {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let node = async |n: u8| {
         let joining = NodeDescription {
@@ -134,27 +134,17 @@ async fn only_the_oldest_node_purges() {
         let backend = registry.await.unwrap().backend.clone();
         (Content::new(backend.with_lease(member.lease())), member)
     };
+    let leads = async |node: &Content| node.backend.collection.is_leader(&node.backend.lease).await;
     let (first, first_member) = node(1).await;
     let (second, _second_member) = node(2).await;
-    assert!(first.maintenance.is_oldest_node().await);
-    assert!(!second.maintenance.is_oldest_node().await);
+    assert!(leads(&first).await);
+    assert!(!leads(&second).await);
     let ended = CancellationToken::new();
     ended.cancel();
     first_member.keep(ended).await;
-    assert!(
-        !first.maintenance.is_oldest_node().await,
-        "the node has left the cluster"
-    );
-    assert!(second.maintenance.is_oldest_node().await);
-    assert!(
-        Fixture::new()
-            .await
-            .registry
-            .maintenance
-            .is_oldest_node()
-            .await,
-        "alone"
-    );
+    assert!(!leads(&first).await, "the node has left the cluster");
+    assert!(leads(&second).await);
+    assert!(leads(&Fixture::new().await.registry).await, "alone");
 }
 
 fn name() -> Name {

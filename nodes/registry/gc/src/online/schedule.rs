@@ -20,7 +20,6 @@ impl Job for Coordinator {
     fn schedule(&self) -> Schedule {
         Schedule {
             first_delay: FIRST_DELAY,
-            standby_delay: Schedule::INTERVAL,
             failure_pause: FAILURE_PAUSE,
             ..Schedule::every(
                 self.settings

@@ -9,11 +9,12 @@ use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_util::Supervisor;
 
 use super::membership::ClusterMembership;
+use crate::Platform;
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies};
 use crate::wiring::{acme, metadata};
 
 /// Until the drain, a node keeps the copy of the ACME state in the storage. Returns its cluster, for its own certificate.
-pub(super) fn start<'a>(
+pub(crate) fn start<'a>(
     membership: &ClusterMembership,
     registry: &'a Registry,
     workers: &Supervisor,
@@ -36,16 +37,17 @@ pub(super) fn start<'a>(
 }
 
 /// Until the drain, a node announces itself to the members: one that has started without a quorum is in no replicated list.
-pub(super) fn announce(
+pub(crate) fn announce(
     membership: &ClusterMembership,
     service: &ApiService,
     config: &Config,
+    platform: &dyn Platform,
     workers: &Supervisor,
 ) -> Result<()> {
     if let Some(node) = &membership.node {
         let announcer = Announcer {
             service: service.clone(),
-            remote: Arc::new(metadata::client(config, BUDGET)?),
+            remote: Arc::new(metadata::client_on(platform, config, BUDGET)?),
             store: Arc::clone(&node.store),
             address: node.identity.address().to_owned(),
         };

@@ -14,15 +14,15 @@ use roadstead_telemetry::metrics::Metrics;
 use crate::access_log;
 
 /// Metrics and access log.
-pub(super) struct Telemetry {
-    pub(super) metrics: Metrics,
+pub(crate) struct Telemetry {
+    pub(crate) metrics: Metrics,
     /// Requests and calls to the storage are measured only if the metrics are served.
     is_served: bool,
-    pub(super) access_log: Option<AccessLog>,
+    pub(crate) access_log: Option<AccessLog>,
 }
 
 impl Telemetry {
-    pub(super) fn build(config: &Config) -> Result<Self> {
+    pub(crate) fn build(config: &Config) -> Result<Self> {
         let metrics = Metrics::new(
             roadstead_telemetry::program_version(),
             roadstead_util::system_clock()(),
@@ -42,13 +42,13 @@ impl Telemetry {
         })
     }
 
-    pub(super) fn requests(&self) -> RequestTelemetry {
+    pub(crate) fn requests(&self) -> RequestTelemetry {
         let metrics = self.is_served.then(|| self.metrics.clone());
         RequestTelemetry::new(metrics, self.access_log.clone())
     }
 
     /// The driver with metrics, if they are served.
-    pub(super) fn metered_storage(&self, store: Arc<dyn Driver>) -> Arc<dyn Driver> {
+    pub(crate) fn metered_storage(&self, store: Arc<dyn Driver>) -> Arc<dyn Driver> {
         if !self.is_served {
             return store;
         }
@@ -58,7 +58,7 @@ impl Telemetry {
         Arc::new(MeteredDriver::new(store, meter))
     }
 
-    pub(super) fn count_shared_reads(&self, reads: &SharedReads) {
+    pub(crate) fn count_shared_reads(&self, reads: &SharedReads) {
         let metrics = self.metrics.clone();
         reads.observe(move |event| match event {
             SharingEvent::Read => metrics.read_shared(),
@@ -68,7 +68,7 @@ impl Telemetry {
     }
 
     /// The metadata service with metrics.
-    pub(super) fn metered_metadata(&self, metadata: Arc<dyn Metadata>) -> Arc<dyn Metadata> {
+    pub(crate) fn metered_metadata(&self, metadata: Arc<dyn Metadata>) -> Arc<dyn Metadata> {
         let metrics = self.metrics.clone();
         let meter = move |decision: ProposalSample| {
             metrics.observe_proposal(decision.command, decision.outcome, decision.took);

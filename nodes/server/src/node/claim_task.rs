@@ -2,13 +2,41 @@
 
 use std::process::ExitCode;
 
+use anyhow::Result;
+use roadstead_util::Supervisor;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::storage::{self, OpenStorage};
+use crate::storage::{self, OpenStorage, RootLock};
+
+/// The lock and the claim that keep other servers off the storage.
+pub(super) struct HeldStorage {
+    _lock: Option<RootLock>,
+    renewal: Supervisor,
+    ended: JoinHandle<Option<ExitCode>>,
+}
+
+impl HeldStorage {
+    pub(super) fn keep(store: &mut OpenStorage, drain: CancellationToken) -> Self {
+        let renewal = Supervisor::default();
+        let renewing = renew(store, drain, renewal.stop.clone());
+        Self {
+            _lock: store.lock.take(),
+            ended: renewal.spawn_graceful("storage claim", renewing),
+            renewal,
+        }
+    }
+
+    /// Call it after the last write. The code is a failure if another registry has taken over the storage.
+    pub(super) async fn release(self) -> Result<ExitCode> {
+        self.renewal.end().await;
+        Ok(self.ended.await?.unwrap_or(ExitCode::FAILURE))
+    }
+}
 
 /// Renews the storage's claim, if and as soon as there is one, until `stop`: cancel that after the last write. Begins the
 /// drain if another registry takes over the storage, and then returns a failure.
-pub(super) fn keep(
+fn renew(
     store: &mut OpenStorage,
     drain: CancellationToken,
     stop: CancellationToken,

@@ -19,27 +19,27 @@ use crate::wiring::listeners;
 
 /// The tasks of a membership. A single registry has none.
 #[derive(Default)]
-pub(super) struct ClusterMembership {
+pub(crate) struct ClusterMembership {
     /// Cancelled when the node has a lease, and its storage is confirmed.
     joined: CancellationToken,
     ended: CancellationToken,
     tasks: Vec<JoinHandle<Result<()>>>,
     /// The node was refused or stopped before it could serve.
-    pub(super) has_failed_to_start: bool,
+    pub(crate) has_failed_to_start: bool,
     /// Set if the node serves before it has joined.
-    pub(super) cold: Option<ColdNode>,
-    pub(super) node: Option<NodeHandles>,
+    pub(crate) cold: Option<ColdNode>,
+    pub(crate) node: Option<NodeHandles>,
 }
 
 /// The means by which a node reaches the rest of its cluster.
-pub(super) struct NodeHandles {
+pub(crate) struct NodeHandles {
     /// The node's address, and its proof of membership for gateways.
-    pub(super) identity: Arc<NodeIdentity>,
+    pub(crate) identity: Arc<NodeIdentity>,
     /// For connections to other nodes.
-    pub(super) credentials: ClusterIdentity,
-    pub(super) remote: Arc<RemoteMetadata>,
+    pub(crate) credentials: ClusterIdentity,
+    pub(crate) remote: Arc<RemoteMetadata>,
     /// The storage without the claim's guard.
-    pub(super) store: Arc<dyn Driver>,
+    pub(crate) store: Arc<dyn Driver>,
 }
 
 /// The state of the task that joins.
@@ -54,7 +54,7 @@ struct MembershipTask {
 
 impl ClusterMembership {
     /// Waits until the node has joined, or may serve pulls without a quorum. A later refusal begins the drain.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         node: Option<StartingNode>,
         backend: &Backend,
         listeners: &[Listener],
@@ -106,7 +106,7 @@ impl ClusterMembership {
     }
 
     /// To be called when the node serves. Its `auth` supersedes that of others only once the join cannot fail any more.
-    pub(super) fn begin_serving(&self, backend: &Backend) {
+    pub(crate) fn begin_serving(&self, backend: &Backend) {
         let (joined, status) = (self.joined.clone(), backend.auth_status.clone());
         tokio::spawn(async move {
             joined.cancelled().await;
@@ -115,7 +115,7 @@ impl ClusterMembership {
     }
 
     /// To be called when no request is served any more. Fails if the node was refused.
-    pub(super) async fn leave(self) -> Result<()> {
+    pub(crate) async fn leave(self) -> Result<()> {
         self.ended.cancel();
         // A lost group would not confirm the release, and no pull is served meanwhile.
         if crate::restart::is_due() {

@@ -1,10 +1,44 @@
-//! The time of the first purge of abandoned uploads.
+//! The purge of abandoned uploads, as a job of the leading node.
 
 use std::time::Duration;
+
+use roadstead_admin::{Job, NextRun, Schedule, Turn};
+use roadstead_config::UploadPurging;
+use roadstead_content::Maintenance;
 
 /// The first purge comes at a random time within this hour, as in the CNCF registry, so that many registries do not
 /// purge at once.
 const FIRST_PURGE_WITHIN: Duration = Duration::from_hours(1);
+
+/// The pause after a failed purge. A node that lives for less than the interval would otherwise never try again.
+const RETRY_AFTER: Duration = Duration::from_hours(1);
+
+pub(super) struct UploadPurge {
+    pub(super) maintenance: Maintenance,
+    pub(super) settings: UploadPurging,
+    pub(super) first_delay: Duration,
+}
+
+impl Job for UploadPurge {
+    const NAME: &str = "upload purge";
+
+    fn schedule(&self) -> Schedule {
+        Schedule {
+            first_delay: self.first_delay,
+            ..Schedule::every(Some(self.settings.interval))
+        }
+    }
+
+    async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
+        if let Err(error) = self.maintenance.purge(self.settings).await {
+            tracing::error!(%error, "could not purge abandoned uploads");
+            return Ok(Some(RETRY_AFTER));
+        }
+        Ok(Some(Schedule::INTERVAL))
+    }
+
+    fn failed(&mut self) {}
+}
 
 /// The delay of the first purge; `random` is from 0 up to 1. It has whole minutes, like the log line of the CNCF
 /// registry, unless the interval is shorter than the hour.

@@ -1,0 +1,361 @@
+//! Assembles a registry from its configuration and its [`Environment`]: a single one, or a node of a cluster.
+//!
+//! ```text
+//! Node::start ──▶ begin_serving ──▶ requests, until the drain ──▶ stop
+//! ```
+//! The caller carries the requests, and owns TLS, signals and further ports. It prepares them before `begin_serving`, so that
+//! a mistake in their settings ends the process before the cluster relies on this node.
+
+mod claim_task;
+mod logins;
+mod maintenance;
+pub(crate) mod membership;
+pub(crate) mod outages;
+mod purging;
+mod replication_metrics;
+pub(crate) mod telemetry;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use roadstead_admin::AdminSocket;
+use roadstead_api::{ApiService, Health, HttpOptions, Registry};
+use roadstead_config::Config;
+use roadstead_content::{Backend, Content};
+use roadstead_jobs::Jobs;
+use roadstead_listen::Listener;
+use roadstead_metadata_client::LocalMetadata;
+use roadstead_mirror::Upstreams;
+use roadstead_objects::ObjectDriver;
+use roadstead_redirects::Redirects;
+use roadstead_replication::Peer;
+use roadstead_storage_driver::claim::Wakeup;
+use roadstead_telemetry::metrics::Metrics;
+use roadstead_util::{Supervisor, system_clock};
+use roadstead_web::{CommandRunner, Web};
+use roadstead_webhooks::{Events, NotificationService};
+
+use crate::storage::{self, OpenStorage};
+use crate::wiring::{self, acme, notifications};
+use crate::{Environment, Platform, ServerRole, access_log, cluster};
+use claim_task::HeldStorage;
+use membership::ClusterMembership;
+use telemetry::Telemetry;
+
+/// The outcome of a start that has not failed.
+#[derive(Debug)]
+pub enum NodeStart {
+    Ready(Box<Node>),
+    /// The drain began before the node could serve.
+    Stopped(ExitCode),
+}
+
+/// A registry that has its storage and has joined its cluster, or may serve pulls without a quorum.
+#[derive(derive_more::Debug)]
+#[debug("Node")]
+pub struct Node {
+    pub(crate) parts: NodeParts,
+    pub(crate) telemetry: Telemetry,
+    storage: HeldStorage,
+}
+
+pub(crate) struct NodeParts {
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) membership: ClusterMembership,
+    pub(crate) health: Health,
+    pub(crate) events: Events,
+    pub(crate) listeners: Vec<Listener>,
+    /// The driver without its guards, for the trial of a push.
+    pub(crate) bucket: Option<ObjectDriver>,
+    pub(crate) api: HttpOptions,
+    platform: Arc<dyn Platform>,
+    jobs: Jobs,
+    deliveries: NotificationService,
+    workers: Supervisor,
+    local_log: Option<Arc<LocalMetadata>>,
+}
+
+/// A registry that answers requests, and runs its jobs.
+#[derive(derive_more::Debug)]
+#[debug("ServingNode")]
+pub struct ServingNode {
+    running: RunningParts,
+    telemetry: Telemetry,
+    storage: HeldStorage,
+}
+
+struct RunningParts {
+    service: ApiService,
+    registry: Arc<Registry>,
+    membership: ClusterMembership,
+    jobs: Supervisor,
+    webhooks: Supervisor,
+    workers: Supervisor,
+    local_log: Option<Arc<LocalMetadata>>,
+}
+
+impl Node {
+    /// Waits for the storage and the metadata service without a time limit, until the drain.
+    pub async fn start(config: &Config, environment: Environment) -> Result<NodeStart> {
+        let redirects = Box::pin(Redirects::start(&config.redirects, system_clock()))
+            .await
+            .context("privatekey of the middleware cloudfront")?;
+        let telemetry = Telemetry::build(config)?;
+
+        let Environment {
+            platform,
+            role,
+            instance,
+            drain,
+            ..
+        } = &environment;
+        let opening = Box::pin(async {
+            match role {
+                ServerRole::Alone => storage::open_to_serve(config, platform, instance).await,
+                ServerRole::Node => cluster::open(config, platform).await,
+            }
+        });
+        let Some(mut store) = drain.run_until_cancelled(opening).await.transpose()? else {
+            return Ok(NodeStart::Stopped(ExitCode::SUCCESS));
+        };
+        let storage = HeldStorage::keep(&mut store, drain.clone());
+
+        let assembling = NodeParts::assemble(config, environment, store, redirects, &telemetry);
+        match Box::pin(assembling).await {
+            Ok(Some(parts)) => Ok(NodeStart::Ready(Box::new(Self {
+                parts,
+                telemetry,
+                storage,
+            }))),
+            stopped_or_failed => {
+                let code = close(storage, telemetry).await?;
+                stopped_or_failed?;
+                tracing::info!("{}", crate::STOPPED_CLEANLY);
+                Ok(NodeStart::Stopped(code))
+            }
+        }
+    }
+
+    /// Starts the jobs, and tells the cluster that this node serves. `sockets` take the commands of local operators, and
+    /// `runner` those of `roadstead --server`.
+    pub async fn begin_serving(
+        self: Box<Self>,
+        sockets: Vec<AdminSocket>,
+        runner: Option<CommandRunner>,
+    ) -> Result<ServingNode> {
+        let starting = Box::pin(self.parts.run(sockets, runner, &self.telemetry.metrics));
+        match starting.await {
+            Ok(running) => Ok(ServingNode {
+                running,
+                telemetry: self.telemetry,
+                storage: self.storage,
+            }),
+            Err(error) => close(self.storage, self.telemetry).await.and(Err(error)),
+        }
+    }
+
+    /// Ends a node whose caller cannot serve it.
+    pub(crate) async fn abandon(self: Box<Self>) -> Result<ExitCode> {
+        drop(self.parts);
+        close(self.storage, self.telemetry).await
+    }
+}
+
+impl NodeParts {
+    /// `None` if the drain begins before the node has joined.
+    async fn assemble(
+        config: &Config,
+        environment: Environment,
+        store: OpenStorage,
+        redirects: Redirects,
+        telemetry: &Telemetry,
+    ) -> Result<Option<Self>> {
+        let Environment {
+            platform,
+            role,
+            instance,
+            listening,
+            drain,
+            workers,
+            readiness,
+        } = environment;
+        let metrics = &telemetry.metrics;
+
+        let mut backend = open_backend(&store, config, role, &*platform, telemetry).await?;
+        backend.redirects = redirects;
+        let (deliveries, events) =
+            notifications::build(config, config.file.as_deref(), &store).await?;
+        let (upstreams, peers) = upstreams(config, metrics).await?;
+        let token_log = logins::read_only_log(config, role).await?;
+
+        let listeners = listening.await?;
+        let membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
+        if membership.has_failed_to_start {
+            membership.leave().await?;
+            return Ok(None);
+        }
+
+        backend.notifier = notifications::notifier(config, &instance, &listeners, &events);
+        let content = Content::new(backend);
+        let registry = Registry::new(content, &upstreams, metrics.retention(), token_log).await;
+        storage::full::keep_unsaved_pulls(&registry.content)?;
+        let registry = registry.with_replication(peers);
+        let registry = registry.with_last_known(metrics.last_known()).await;
+
+        let health = Health::new(&*registry.content.backend.store);
+        let jobs = registry.jobs(metrics, &drain);
+        let requests = telemetry.requests();
+        let commands = jobs.dispatcher.clone();
+        let api =
+            wiring::http_options(&registry, health.clone(), readiness, requests, commands).await?;
+
+        maintenance::follow_blocked_platforms(&registry.content, &workers).await;
+        logins::start(&registry, &api, membership.cold.as_ref(), &workers).await;
+        wiring::health_checks::start(&registry.content.backend, &health, &workers);
+
+        Ok(Some(Self {
+            registry,
+            membership,
+            health,
+            events,
+            listeners,
+            bucket: store.bucket,
+            api,
+            platform,
+            jobs,
+            deliveries,
+            workers,
+            local_log: store.local_log,
+        }))
+    }
+
+    async fn run(
+        self,
+        sockets: Vec<AdminSocket>,
+        runner: Option<CommandRunner>,
+        metrics: &Metrics,
+    ) -> Result<RunningParts> {
+        let Self {
+            registry,
+            membership,
+            workers,
+            local_log,
+            ..
+        } = self;
+
+        maintenance::start(&registry.content, metrics, &workers).await;
+        let jobs = self.jobs.start(sockets).await?;
+        maintenance::end_interrupted_downloads(&registry, local_log.as_deref());
+        let webhooks = Supervisor::default();
+        webhooks.spawn_graceful("notifications", self.deliveries.run(webhooks.stop.clone()));
+
+        let web = Web::new(&registry, runner);
+        let service = ApiService::new(Arc::clone(&registry), self.api, Some(web));
+        outages::announce(
+            &membership,
+            &service,
+            registry.config(),
+            &*self.platform,
+            &workers,
+        )?;
+        membership.begin_serving(&registry.content.backend);
+
+        Ok(RunningParts {
+            service,
+            registry,
+            membership,
+            jobs,
+            webhooks,
+            workers,
+            local_log,
+        })
+    }
+}
+
+impl ServingNode {
+    pub fn service(&self) -> ApiService {
+        self.running.service.clone()
+    }
+
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.running.registry.content.backend
+    }
+
+    /// Call it after the drain has begun, and the last request has ended. Fails if the cluster has refused the node.
+    pub async fn stop(self) -> Result<ExitCode> {
+        let running = self.running;
+        drop(running.service);
+
+        running.jobs.end().await;
+        let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, running.workers.end()).await;
+        let left = running.membership.leave().await;
+        finish(running.registry, running.local_log).await;
+        // Last, since the steps above may cause events.
+        running.webhooks.end().await;
+
+        let code = close(self.storage, self.telemetry).await?;
+        left.map(|()| code)
+    }
+}
+
+/// Also follows a failed start, so that the next start need not wait for the claim on the storage.
+async fn close(storage: HeldStorage, telemetry: Telemetry) -> Result<ExitCode> {
+    let code = storage.release().await?;
+    access_log::finish(telemetry.access_log).await;
+    Ok(code)
+}
+
+async fn open_backend(
+    store: &OpenStorage,
+    config: &Config,
+    role: ServerRole,
+    platform: &dyn Platform,
+    telemetry: &Telemetry,
+) -> Result<Backend> {
+    let lease = store.claim_lease.clone();
+    let wakeup = lease.clone().map(Wakeup::of).unwrap_or_default();
+    let metrics = telemetry.metrics.clone();
+    let cache = wiring::cache::build(config, metrics, lease, role, platform.boot_clock()).await?;
+    let driver = telemetry.metered_storage(Arc::clone(&store.driver));
+    let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
+
+    let config = config.clone();
+    let mut backend = match role {
+        ServerRole::Alone => Backend::open(driver, metadata, config, cache).await?,
+        ServerRole::Node => {
+            Backend::of_node(driver, metadata, config, cache, platform.boot_clock())
+        }
+    };
+    backend.wakeup = wakeup;
+    backend.disk = wiring::disk_cache::start(&backend, &telemetry.metrics).await;
+    telemetry.count_shared_reads(&backend.reads);
+    Ok(backend)
+}
+
+/// Reads the files of CA certificates of the mirrored registries and the peers.
+async fn upstreams(config: &Config, metrics: &Metrics) -> Result<(Upstreams, Vec<Arc<Peer>>)> {
+    let (config, metrics) = (config.clone(), metrics.clone());
+    let reading = move || {
+        let upstreams = Upstreams::of(&config, &metrics).context("proxy or mirrors")?;
+        Ok((upstreams, Peer::all(&config)?))
+    };
+    tokio::task::spawn_blocking(reading).await?
+}
+
+/// Background work of answered requests ends before the log of upload sessions is closed.
+async fn finish(registry: Arc<Registry>, local_log: Option<Arc<LocalMetadata>>) {
+    registry.mirrors.stop();
+    if let Some(replication) = &registry.replication {
+        replication.copier.stop();
+    }
+    registry.last_known.stop().await;
+    registry.content.backend.quiesce().await;
+    drop(registry);
+    if let Some(metadata) = local_log.and_then(Arc::into_inner) {
+        let closed = tokio::task::spawn_blocking(move || metadata.close()).await;
+        if let Err(error) = closed {
+            tracing::error!(%error, "could not close the log of upload sessions");
+        }
+    }
+}
