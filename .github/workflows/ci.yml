@@ -63,7 +63,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [slow, deployment, long, seeds, upgrades, bare, kernel-tls, shares, kubernetes, fuzz, idle, advisories]
+        part: [slow, deployment, long, seeds, simulation, upgrades, bare, kernel-tls, shares, kubernetes, fuzz, idle, advisories]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:

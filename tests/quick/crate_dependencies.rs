@@ -57,6 +57,8 @@ const ALLOWED: &str = "
     fuzz: archive config content metadata-client oci replication storage-driver
     mock-http:
     models: machine oci replication
+    seeded:
+    simulation: admin config http-client http-server metadata-client metadata-server objects oci repository retention seeded server storage-driver
     tests: config metadata-client mock-http oci powercut
 ";
 
@@ -179,7 +181,10 @@ fn crates_depend_only_on_allowed_crates() {
 #[test]
 fn libraries_are_used_only_by_allowed_crates() {
     for (package, used) in dependencies() {
-        if matches!(package.as_str(), "tests" | "powercut" | "bench") {
+        if matches!(
+            package.as_str(),
+            "tests" | "powercut" | "bench" | "seeded" | "simulation"
+        ) {
             continue;
         }
         for (library, users) in table(ONLY_IN) {

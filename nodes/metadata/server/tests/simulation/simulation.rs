@@ -3,9 +3,7 @@
 //!
 //! `ROADSTEAD_SIMULATIONS=n` runs n seeds, from `ROADSTEAD_FIRST_SEED` on; `ROADSTEAD_SEED=n` runs one seed and prints its events.
 
-mod chance;
 mod costs;
-mod disk;
 mod link_cache;
 mod member;
 mod moves;
@@ -25,6 +23,7 @@ use std::fmt;
 use std::hash::Hasher as _;
 use std::time::Duration;
 
+use roadstead_seeded::{chance, disk};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use runtime::Runtime;

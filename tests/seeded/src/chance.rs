@@ -16,19 +16,20 @@ thread_local! {
 }
 
 /// Seeds this thread.
-pub(super) fn begin(seed: u64) {
+pub fn begin(seed: u64) {
     STATE.set(Some(seed ^ 0x5EED_5EED_5EED_5EED));
     for _ in 0..4 {
         next();
     }
+    fastrand::seed(seed);
 }
 
-pub(crate) fn is_seeded() -> bool {
+pub fn is_seeded() -> bool {
     STATE.get().is_some()
 }
 
 /// The next random number (splitmix64).
-pub(super) fn next() -> u64 {
+pub fn next() -> u64 {
     let state = STATE
         .get()
         .expect("a simulation")
@@ -40,27 +41,27 @@ pub(super) fn next() -> u64 {
     z ^ (z >> 31)
 }
 
-pub(super) fn within(range: Range<u64>) -> u64 {
+pub fn within(range: Range<u64>) -> u64 {
     range.start + next() % (range.end - range.start)
 }
 
-pub(super) fn one_in(n: u64) -> bool {
+pub fn one_in(n: u64) -> bool {
     next().is_multiple_of(n)
 }
 
-pub(super) fn percent(n: u64) -> bool {
+pub fn percent(n: u64) -> bool {
     next() % 100 < n
 }
 
-pub(super) fn millis(range: Range<u64>) -> Duration {
+pub fn millis(range: Range<u64>) -> Duration {
     Duration::from_millis(within(range))
 }
 
-pub(super) fn pick<T: Clone>(of: &[T]) -> Option<T> {
+pub fn pick<T: Clone>(of: &[T]) -> Option<T> {
     (!of.is_empty()).then(|| of[usize::try_from(within(0..of.len() as u64)).unwrap_or(0)].clone())
 }
 
-pub(super) fn bytes<const N: usize>() -> [u8; N] {
+pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     Seeded.fill_bytes(&mut bytes);
     bytes
@@ -68,7 +69,7 @@ pub(super) fn bytes<const N: usize>() -> [u8; N] {
 
 /// The random number generator for openraft. Outside of a simulation it reads from the operating system.
 #[derive(Debug)]
-pub(crate) struct Seeded;
+pub struct Seeded;
 
 impl RngCore for Seeded {
     fn next_u32(&mut self) -> u32 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use redb::StorageBackend;
 
-use super::chance;
+use crate::chance;
 
 /// Syncs that a lying disk still carries out, so that the file can be opened.
 const HONEST: u64 = 20;
@@ -48,17 +48,17 @@ impl Change {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Disk(Arc<Mutex<DiskState>>);
+pub struct Disk(Arc<Mutex<DiskState>>);
 
 impl Disk {
-    pub(super) fn new(lies: bool) -> Self {
+    pub fn new(lies: bool) -> Self {
         let disk = Self::default();
         disk.state().lies = lies;
         disk
     }
 
     /// Loses a random part of the data that was not synced.
-    pub(super) fn crash(&self) {
+    pub fn crash(&self) {
         let mut state = self.state();
         let state = &mut *state;
         state.life += 1;
@@ -71,7 +71,7 @@ impl Disk {
     }
 
     /// Opens the disk for one process.
-    pub(super) fn open(&self) -> Handle {
+    pub fn open(&self) -> Handle {
         let life = self.state().life;
         Handle {
             disk: self.clone(),
@@ -86,7 +86,7 @@ impl Disk {
 
 /// The disk, as opened by one process.
 #[derive(Debug)]
-pub(super) struct Handle {
+pub struct Handle {
     disk: Disk,
     life: u64,
 }

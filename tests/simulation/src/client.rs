@@ -1,0 +1,192 @@
+//! A client of the distribution API. It tells the model of each request, and checks each answer against it.
+
+mod pull;
+mod push;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HOST};
+use http::{HeaderMap, Method, Request};
+use tokio::time::timeout;
+
+use crate::counts::count;
+use crate::image::{INDEX, Image, MANIFEST, Tag};
+use crate::model::{Change, Span};
+use crate::site::Site;
+use crate::world::network::{self, Route};
+use crate::world::trace::{self, Detail};
+use crate::world::{Address, clock};
+pub(crate) use push::Push;
+
+/// Longer than a lease, for which a deletion may wait.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Client<'a> {
+    site: &'a Site,
+    /// `None` behind a balancer, which picks a node for each request.
+    node: Option<Address>,
+    /// A balancer sends only pulls to read-only nodes.
+    writes: bool,
+}
+
+#[derive(Debug)]
+struct Answer {
+    /// For messages.
+    from: String,
+    span: Span,
+    /// 0 if no answer came.
+    status: u16,
+    headers: HeaderMap,
+    body: Bytes,
+}
+
+impl Answer {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// Adds a line to the history.
+    fn note(&self, kind: &str, subject: impl std::fmt::Display) {
+        let outcome = match self.status {
+            0 => "no answer".to_owned(),
+            status => status.to_string(),
+        };
+        let took = self.span.ended.saturating_sub(self.span.began);
+        count(&format!("client: {kind}: {outcome}"));
+        trace::record(
+            Detail::Clients,
+            format_args!(
+                "{kind} {subject}: {outcome} from {} after {took:?}",
+                self.from
+            ),
+        );
+    }
+}
+
+impl<'a> Client<'a> {
+    pub(crate) fn behind_balancer(site: &'a Site) -> Self {
+        Self {
+            site,
+            node: None,
+            writes: true,
+        }
+    }
+
+    pub(crate) fn of_node(site: &'a Site, node: Address) -> Self {
+        Self {
+            node: Some(node),
+            ..Self::behind_balancer(site)
+        }
+    }
+
+    pub(crate) async fn retag(self, image: &Image, tag: &Tag) {
+        let path = format!("/v2/{}/manifests/{}", tag.repository, tag.name);
+        let change = Change::Push {
+            image: image.id,
+            tag: Some(tag.clone()),
+        };
+        let request = self.send(
+            Method::PUT,
+            &path,
+            image.top.media_type,
+            image.top.content.clone(),
+        );
+        self.change(change, request)
+            .await
+            .note("tag", format_args!("{} as {tag}", image.id));
+    }
+
+    pub(crate) async fn delete_tag(self, tag: &Tag) {
+        let path = format!("/v2/{}/manifests/{}", tag.repository, tag.name);
+        let answer = self
+            .change(
+                Change::DeleteTag(tag.clone()),
+                self.ask(Method::DELETE, &path),
+            )
+            .await;
+        answer.note("delete", tag);
+    }
+
+    pub(crate) async fn delete_image(self, image: &Image) {
+        let path = format!("/v2/{}/manifests/{}", image.repository, image.top.digest);
+        let answer = self
+            .change(
+                Change::DeleteImage(image.id),
+                self.ask(Method::DELETE, &path),
+            )
+            .await;
+        answer.note("delete", image.id);
+    }
+
+    async fn change(self, change: Change, request: impl Future<Output = Answer>) -> Answer {
+        let attempt = self.site.model.borrow_mut().begin(change, clock::now());
+        let answer = request.await;
+        let is_acknowledged = matches!(answer.status, 201 | 202);
+        self.site
+            .model
+            .borrow_mut()
+            .end(attempt, is_acknowledged, clock::now());
+        answer
+    }
+
+    async fn ask(self, method: Method, path: &str) -> Answer {
+        self.send(method, path, "application/octet-stream", Bytes::new())
+            .await
+    }
+
+    async fn send(self, method: Method, path: &str, media_type: &str, body: Bytes) -> Answer {
+        let mut answer = Answer {
+            from: "the balancer".to_owned(),
+            span: Span::at(clock::now()),
+            status: 0,
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+        };
+        let Some(node) = self
+            .node
+            .or_else(|| self.site.cluster.pick_node(self.writes))
+        else {
+            return answer;
+        };
+
+        let request = Request::builder()
+            .method(&method)
+            .uri(path)
+            .header(HOST, "registry")
+            .header(ACCEPT, MANIFEST)
+            .header(ACCEPT, INDEX)
+            .header(CONTENT_TYPE, media_type)
+            .header(CONTENT_LENGTH, body.len());
+        let request = request.body(body).expect("a valid request");
+        let route = Route {
+            from: Address::Client,
+            to: node,
+        };
+        if let Ok(Ok(response)) = timeout(PATIENCE, network::request(route, request)).await {
+            let (head, body) = response.into_parts();
+            answer.status = head.status.as_u16();
+            answer.headers = head.headers;
+            answer.body = body.to_bytes();
+        }
+        answer.from = node.to_string();
+        answer.span.ended = clock::now();
+
+        let error = if answer.status >= 400 {
+            &answer.body[..]
+        } else {
+            &[]
+        };
+        let error = String::from_utf8_lossy(error);
+        trace::record(
+            Detail::Requests,
+            format_args!(
+                "  {method} {path:.110} at {node}: {} {}",
+                answer.status,
+                error.trim()
+            ),
+        );
+        answer
+    }
+}

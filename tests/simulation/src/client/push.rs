@@ -1,0 +1,227 @@
+//! A push, step by step, so that a slow one can last for several rounds.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use roadstead_seeded::chance;
+
+use super::{Answer, Client};
+use crate::image::{Blob, Image, Repository, Tag};
+use crate::model::{Change, Span};
+use crate::settings::one_of;
+use crate::world::clock::{self, Time};
+
+const BYTES: &str = "application/octet-stream";
+
+pub(crate) struct Push {
+    pub(crate) image: Rc<Image>,
+    tag: Option<Tag>,
+    /// No other push of this image has begun before.
+    is_first: bool,
+    /// The most chunks of a blob.
+    chunks: u64,
+    next_part: usize,
+    upload: Option<Upload>,
+    began: Time,
+    last_step: Time,
+    longest_pause: Duration,
+}
+
+struct Upload {
+    location: String,
+    unsent: Bytes,
+    chunk_size: usize,
+}
+
+impl Push {
+    pub(crate) fn new(image: Rc<Image>, tag: Option<Tag>, is_first: bool, chunks: u64) -> Self {
+        Self {
+            image,
+            tag,
+            is_first,
+            chunks,
+            next_part: 0,
+            upload: None,
+            began: clock::now(),
+            last_step: clock::now(),
+            longest_pause: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether the push was acknowledged.
+    pub(crate) async fn finish(mut self, client: Client<'_>) -> bool {
+        loop {
+            if let Some(is_acknowledged) = self.step(client).await {
+                return is_acknowledged;
+            }
+        }
+    }
+
+    /// Stops before the last manifest.
+    pub(crate) async fn send_parts(mut self, client: Client<'_>) {
+        while self.next_part < self.image.parts.len() && self.step(client).await.is_none() {}
+    }
+
+    /// Sends one chunk or manifest. At the end of the push, returns whether it was acknowledged.
+    pub(crate) async fn step(&mut self, client: Client<'_>) -> Option<bool> {
+        let began = clock::now();
+        let ended = self.send_next(client).await;
+        self.longest_pause = self
+            .longest_pause
+            .max(clock::now().saturating_sub(self.last_step));
+        self.last_step = began;
+
+        let answer = ended?;
+        match &self.tag {
+            Some(tag) => answer.note("push", format_args!("{} as {tag}", self.image.id)),
+            None => answer.note("push", self.image.id),
+        }
+        self.check_refusal(client, &answer);
+        Some(answer.status == 201)
+    }
+
+    /// Returns the answer that ends the push, if one does.
+    async fn send_next(&mut self, client: Client<'_>) -> Option<Answer> {
+        let image = Rc::clone(&self.image);
+        while let Some(part) = image.parts.get(self.next_part) {
+            let has_sent = part.is_manifest() || self.upload.is_some();
+            let answer = match self.upload.take() {
+                Some(upload) => self.send_chunk(client, part, upload).await,
+                None if part.is_manifest() => self.put_manifest(client, part, None).await,
+                None => self.begin_blob(client, part).await,
+            };
+
+            match answer.status {
+                200 | 201 => self.next_part += 1,
+                202 => {}
+                _ => return Some(answer),
+            }
+            if has_sent {
+                return None;
+            }
+        }
+
+        let change = Change::Push {
+            image: image.id,
+            tag: self.tag.clone(),
+        };
+        Some(
+            client
+                .change(
+                    change,
+                    self.put_manifest(client, &image.top, self.tag.as_ref()),
+                )
+                .await,
+        )
+    }
+
+    /// Finds or mounts the blob, or opens an upload.
+    async fn begin_blob(&mut self, client: Client<'_>, blob: &Blob) -> Answer {
+        let blobs = format!("/v2/{}/blobs", self.image.repository);
+        let found = client
+            .ask(Method::HEAD, &format!("{blobs}/{}", blob.digest))
+            .await;
+        if found.status != 404 {
+            return found;
+        }
+
+        let path = if blob.is_base_layer() {
+            format!(
+                "{blobs}/uploads/?mount={}&from={}",
+                blob.digest,
+                one_of(&Repository::ALL)
+            )
+        } else {
+            format!("{blobs}/uploads/")
+        };
+        let opened = client.ask(Method::POST, &path).await;
+        if opened.status == 202 {
+            let chunks = usize::try_from(chance::within(1..self.chunks + 1)).expect("a few");
+            self.upload = Some(Upload {
+                location: location(&opened),
+                unsent: blob.content.clone(),
+                chunk_size: blob.content.len().div_ceil(chunks),
+            });
+        }
+        opened
+    }
+
+    async fn send_chunk(&mut self, client: Client<'_>, blob: &Blob, mut upload: Upload) -> Answer {
+        if upload.unsent.len() <= upload.chunk_size {
+            let path = format!("{}&digest={}", upload.location, blob.digest);
+            return client.send(Method::PUT, &path, BYTES, upload.unsent).await;
+        }
+
+        let chunk = upload.unsent.split_to(upload.chunk_size);
+        let answer = client
+            .send(Method::PATCH, &upload.location, BYTES, chunk)
+            .await;
+        if answer.status == 202 {
+            upload.location = location(&answer);
+            self.upload = Some(upload);
+        }
+        answer
+    }
+
+    async fn put_manifest(&self, client: Client<'_>, manifest: &Blob, tag: Option<&Tag>) -> Answer {
+        let reference = tag.map_or_else(|| manifest.digest.to_string(), |tag| tag.name.clone());
+        let path = format!("/v2/{}/manifests/{reference}", self.image.repository);
+        client
+            .send(
+                Method::PUT,
+                &path,
+                manifest.media_type,
+                manifest.content.clone(),
+            )
+            .await
+    }
+
+    fn check_refusal(&self, client: Client<'_>, answer: &Answer) {
+        let model = client.site.model.borrow();
+        let error = String::from_utf8_lossy(&answer.body);
+        let span = Span {
+            began: self.began,
+            ended: clock::now(),
+        };
+        let may_lose = |part: &Blob| model.may_lose(part, self.is_first, span, self.longest_pause);
+
+        let is_justified = match answer.status {
+            400 => {
+                let mut missing = self
+                    .image
+                    .parts
+                    .iter()
+                    .filter(|part| error.contains(part.digest.hex()));
+                missing.all(may_lose) && error.contains("BLOB_UNKNOWN")
+            }
+            403 => model.may_exceed_quota(self.image.repository),
+            // The upload has been purged.
+            404 => {
+                may_lose(&self.image.top)
+                    || self.longest_pause + model.clock_error * 2 >= Duration::from_hours(24)
+            }
+            0 | 201 | 500.. => true,
+            _ => false,
+        };
+        if !is_justified {
+            let took = span.ended.saturating_sub(span.began);
+            let id = self.image.id;
+            client.site.violated(
+                id,
+                format_args!(
+                    "the push of {id} is refused after {took:?}: {}",
+                    error.trim()
+                ),
+            );
+        }
+    }
+}
+
+fn location(answer: &Answer) -> String {
+    answer
+        .header("location")
+        .expect("an upload has a location")
+        .to_owned()
+}

@@ -1,0 +1,191 @@
+//! The machines of a cluster. Like systemd, each starts its process again after it has ended.
+
+mod member;
+mod node;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use roadstead_seeded::chance;
+use roadstead_seeded::disk::Disk;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::bucket::SharedBucket;
+use crate::settings::{NodeSettings, Settings};
+use crate::world::trace::{self, Detail};
+use crate::world::{Address, host, network};
+use node::NodeMachine;
+
+const RESTART_EVERY: Duration = Duration::from_secs(1);
+
+/// After this time, Kubernetes kills a process that it has asked to stop.
+const STOP_WITHIN: Duration = Duration::from_secs(30);
+
+pub(crate) struct Cluster {
+    pub(crate) settings: Settings,
+    pub(crate) bucket: SharedBucket,
+    machines: RefCell<BTreeMap<Address, Machine>>,
+}
+
+/// The state that outlasts a process. A change takes effect at the next start.
+#[derive(Default)]
+pub(crate) struct Machine {
+    /// No process starts meanwhile.
+    pub(crate) is_down: bool,
+    pub(crate) boot_id: [u8; 6],
+    /// The log of a member.
+    pub(crate) disk: Disk,
+    pub(crate) node_settings: NodeSettings,
+    /// The storage that a node sees in place of the cluster's, as without its mount.
+    pub(crate) wrong_bucket: Option<SharedBucket>,
+    drain: CancellationToken,
+}
+
+impl Cluster {
+    pub(crate) fn new(settings: Settings) -> Self {
+        let members = (1..=settings.members).map(|id| (Address::Member(id), Machine::default()));
+        let cluster = Self {
+            machines: RefCell::new(members.collect()),
+            bucket: SharedBucket::default(),
+            settings,
+        };
+
+        for index in 0..cluster.settings.nodes {
+            cluster.add_node(NodeSettings {
+                is_read_only: index == 1 && cluster.settings.has_read_only_node,
+                ..NodeSettings::default()
+            });
+        }
+        cluster
+    }
+
+    /// Never ends.
+    pub(crate) async fn keep_running(&self) {
+        loop {
+            for (address, machine) in &mut *self.machines.borrow_mut() {
+                if !machine.is_down && !host::exists(*address) {
+                    self.start(*address, machine);
+                }
+            }
+            sleep(RESTART_EVERY).await;
+        }
+    }
+
+    fn start(&self, address: Address, machine: &mut Machine) {
+        machine.drain = CancellationToken::new();
+        let drain = machine.drain.clone();
+
+        let process = if let Address::Member(id) = address {
+            member::run(id, self.settings.members, machine.disk.clone(), drain).boxed_local()
+        } else {
+            let platform = NodeMachine {
+                address,
+                boot_id: machine.boot_id,
+                boot_clock: host::boot_clock(),
+                bucket: Arc::clone(machine.wrong_bucket.as_ref().unwrap_or(&self.bucket)),
+            };
+            let config = self.settings.config(address, machine.node_settings);
+            node::run(platform, config, drain).boxed_local()
+        };
+
+        host::start(address, async move {
+            sleep(chance::millis(0..500)).await;
+            trace::record(Detail::Logs, format_args!("    {address} starts"));
+            if let Err(error) = process.await {
+                trace::record(Detail::Clients, format_args!("{address} exits: {error:#}"));
+            }
+        });
+    }
+
+    pub(crate) fn add_node(&self, node_settings: NodeSettings) -> Address {
+        let address = match self.nodes().last() {
+            Some(Address::Node(newest)) => Address::Node(newest + 1),
+            _ => Address::Node(1),
+        };
+        let machine = Machine {
+            boot_id: chance::bytes(),
+            node_settings,
+            ..Machine::default()
+        };
+        self.machines.borrow_mut().insert(address, machine);
+        address
+    }
+
+    pub(crate) async fn remove(&self, address: Address) {
+        self.stop(address).await;
+        self.machines.borrow_mut().remove(&address);
+    }
+
+    /// Does nothing if the machine has been removed.
+    pub(crate) fn change(&self, address: Address, change: impl FnOnce(&mut Machine)) {
+        if let Some(machine) = self.machines.borrow_mut().get_mut(&address) {
+            change(machine);
+        }
+    }
+
+    /// Kills the process, and leaves the machine down.
+    pub(crate) fn crash(&self, address: Address) {
+        host::kill(address);
+        self.change(address, |machine| {
+            machine.is_down = true;
+            machine.disk.crash();
+        });
+    }
+
+    /// Asks the process to stop, and leaves the machine down.
+    pub(crate) async fn stop(&self, address: Address) {
+        self.change(address, |machine| {
+            machine.is_down = true;
+            machine.drain.cancel();
+        });
+        wait_until(STOP_WITHIN, || !host::exists(address)).await;
+        self.crash(address);
+    }
+
+    pub(crate) fn boot(&self, address: Address) {
+        self.change(address, |machine| machine.is_down = false);
+    }
+
+    pub(crate) fn addresses(&self) -> Vec<Address> {
+        self.machines.borrow().keys().copied().collect()
+    }
+
+    /// The oldest comes first.
+    pub(crate) fn nodes(&self) -> Vec<Address> {
+        let mut nodes = self.addresses();
+        nodes.retain(|address| matches!(address, Address::Node(_)));
+        nodes
+    }
+
+    pub(crate) fn node_settings(&self, node: Address) -> NodeSettings {
+        let machines = self.machines.borrow();
+        machines
+            .get(&node)
+            .map(|machine| machine.node_settings)
+            .unwrap_or_default()
+    }
+
+    /// The choice of a balancer that only checks ports. It sends a push to no read-only node.
+    pub(crate) fn pick_node(&self, writes: bool) -> Option<Address> {
+        let mut nodes = self.nodes();
+        nodes.retain(|node| network::is_listening(*node));
+        if writes {
+            nodes.retain(|node| !self.node_settings(*node).is_read_only);
+        }
+        chance::pick(&nodes)
+    }
+}
+
+/// Returns whether the condition has come true in time.
+pub(crate) async fn wait_until(limit: Duration, condition: impl Fn() -> bool) -> bool {
+    let waiting = async {
+        while !condition() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(limit, waiting).await.is_ok()
+}

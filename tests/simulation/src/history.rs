@@ -1,0 +1,339 @@
+//! One history of a cluster: rounds of requests and faults, with skipped time between them, and then the recovery.
+
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use futures::future::join_all;
+use roadstead_seeded::chance;
+use tokio::task::spawn_local;
+use tokio::time::{sleep, timeout};
+
+use crate::client::{Client, Push};
+use crate::faults::Fault;
+use crate::image::{Repository, Tag};
+use crate::model::Span;
+use crate::settings::{Settings, one_of};
+use crate::site::Site;
+use crate::workload::{Action, Workload};
+use crate::world::{self, Address, clock, host, trace};
+use crate::{inspection, operator};
+
+/// The requests and faults of a round begin within these milliseconds, while the jobs run that the skip has made due.
+const BEGIN_WITHIN: u64 = 3_000;
+
+/// A round waits this long for its requests and commands. Longer ones go on in the next round.
+const ROUND_WITHIN: Duration = Duration::from_secs(50);
+
+/// After the last request of a round, nodes have this time to save their pulls.
+const LINGER: Duration = Duration::from_secs(3);
+
+/// After a lease has ended, a collection waits for 30 s without a break, until the node's signed requests have expired.
+const LONG_LINGER: Duration = Duration::from_secs(35);
+
+/// Without faults, each node serves within this time.
+const RECOVERS_WITHIN: Duration = Duration::from_mins(1);
+
+/// All that a seed decides beforehand. Each leaves out many faults and actions, so that the others meet more often.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) settings: Settings,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) actions: Vec<Action>,
+    rounds: u64,
+    percent_with_faults: u64,
+    /// In each round, also during the recovery: machines with a limited lifetime are no fault.
+    replaces_nodes: bool,
+    rolls_back: bool,
+}
+
+impl Plan {
+    pub(crate) fn draw() -> Self {
+        let settings = Settings::draw();
+        Self {
+            faults: some_of(one_of(&[20, 35, 60])),
+            actions: [some_of(one_of(&[35, 60, 85])), vec![Action::Push]].concat(),
+            rounds: chance::within(5..12),
+            percent_with_faults: one_of(&[0, 20, 50, 90, 90]),
+            replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
+            rolls_back: chance::one_in(4),
+            settings,
+        }
+    }
+}
+
+fn some_of<T: ValueEnum>(percent: u64) -> Vec<T> {
+    T::value_variants()
+        .iter()
+        .filter(|_| chance::percent(percent))
+        .cloned()
+        .collect()
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = &self.settings;
+        write!(
+            f,
+            "members: {}, nodes: {}",
+            settings.members, settings.nodes
+        )?;
+        if settings.has_read_only_node && settings.nodes > 1 {
+            write!(f, ", node-2 is read-only")?;
+        }
+        if self.replaces_nodes {
+            write!(f, ", replaced in turn")?;
+        }
+        if self.rolls_back {
+            write!(f, ", with rollbacks")?;
+        }
+        writeln!(
+            f,
+            "; {} rounds, {} minutes apart",
+            self.rounds,
+            settings.pace.as_secs() / 60
+        )?;
+        writeln!(f, "actions: {:?}", self.actions)?;
+        writeln!(
+            f,
+            "faults, in {} % of the rounds: {:?}",
+            self.percent_with_faults, self.faults
+        )?;
+        write!(f, "settings: {}", settings.drawn_sections())
+    }
+}
+
+struct History {
+    plan: Plan,
+    site: Rc<Site>,
+    workload: Rc<Workload>,
+    /// The model's period of the present rollback.
+    rollback: Option<usize>,
+}
+
+pub(crate) async fn run(mut plan: Plan) {
+    // With the disk of its only member, the cluster is lost.
+    plan.faults
+        .retain(|fault| *fault != Fault::LostDisk || plan.settings.members > 1);
+
+    let site = Rc::new(Site::new(plan.settings.clone()));
+    let mut history = History {
+        plan,
+        workload: Rc::new(Workload::new(Rc::clone(&site))),
+        site: Rc::clone(&site),
+        rollback: None,
+    };
+    spawn_local(async move { site.cluster.keep_running().await });
+
+    history.check_service().await;
+    for _round in 0..history.plan.rounds {
+        history.round().await;
+    }
+
+    trace::event("no more faults, and all clocks are right");
+    host::set_wrong_clock(None);
+    history.check_service().await;
+    if chance::one_in(2) {
+        // Takes all that nothing protects, while most periods still run.
+        operator::collect(&history.site, true, true).await;
+        inspection::check(&history.site);
+    }
+    history.end_rollback().await;
+    history.workload.finish_slow_pushes().await;
+    history.workload.abandon_push().await;
+    history.check_garbage().await;
+    history.check_images().await;
+}
+
+impl History {
+    async fn round(&mut self) {
+        let began = clock::now();
+
+        // In some rounds, all requests come at nearly the same moment.
+        let spread = one_of(&[40, 400, BEGIN_WITHIN]);
+        let first = chance::within(0..BEGIN_WITHIN - spread + 1);
+        let mut actions = Vec::new();
+        for _action in 0..chance::within(2..8) {
+            let workload = Rc::clone(&self.workload);
+            let action = one_of(&self.plan.actions);
+            actions.push(spawn_local(async move {
+                sleep(chance::millis(first..first + spread)).await;
+                Box::pin(workload.act(action)).await;
+            }));
+        }
+
+        let site = Rc::clone(&self.site);
+        let workload = Rc::clone(&self.workload);
+        let faults = self.draw_faults().into_iter().map(async |fault| {
+            let among_requests = first.saturating_sub(100)..first + spread + 400;
+            sleep(chance::millis(one_of(&[0..BEGIN_WITHIN, among_requests]))).await;
+            fault.happen(&site).await;
+        });
+        let _or_still_running = tokio::join!(
+            timeout(ROUND_WITHIN, join_all(actions)),
+            join_all(faults),
+            soon(workload.carry_on()),
+            soon(self.change_nodes()),
+        );
+        sleep(if chance::one_in(10) {
+            LONG_LINGER
+        } else {
+            LINGER
+        })
+        .await;
+
+        let round = Span {
+            began,
+            ended: clock::now(),
+        };
+        if !site.model.borrow().faults.overlap(round) {
+            site.model.borrow_mut().settle(round);
+        }
+        inspection::check(&site);
+        inspection::confirm_pulls(&site, round);
+        world::skip(self.plan.settings.pace).await;
+    }
+
+    fn draw_faults(&mut self) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        if chance::percent(self.plan.percent_with_faults) {
+            for _fault in 0..one_of(&[1, 2, 2, 3]) {
+                faults.extend(chance::pick(&self.plan.faults));
+                if faults.contains(&Fault::LostDisk) {
+                    self.plan.faults.retain(|fault| *fault != Fault::LostDisk);
+                }
+            }
+        }
+        faults
+    }
+
+    async fn change_nodes(&mut self) {
+        if self.plan.replaces_nodes || chance::one_in(20) {
+            operator::replace_oldest_node(&self.site).await;
+        }
+        let odds = if self.rollback.is_some() { 8 } else { 4 };
+        if !self.plan.rolls_back || !chance::one_in(odds) {
+            return;
+        }
+        if self.rollback.is_some() {
+            return self.end_rollback().await;
+        }
+
+        let all = self.site.cluster.nodes();
+        let nodes = one_of(&[vec![one_of(&all)], all]);
+        self.rollback = Some(self.site.model.borrow_mut().rollbacks.begin(clock::now()));
+        operator::set_rolled_back(&self.site, &nodes, true).await;
+    }
+
+    async fn end_rollback(&mut self) {
+        if let Some(period) = self.rollback.take() {
+            operator::set_rolled_back(&self.site, &self.site.cluster.nodes(), false).await;
+            self.site
+                .model
+                .borrow_mut()
+                .rollbacks
+                .end(period, clock::now());
+        }
+    }
+
+    /// Each node takes a push, unless it is read-only, and serves a pull.
+    async fn check_service(&self) {
+        let site = &*self.site;
+        let image = site.model.borrow_mut().new_image(Repository::App);
+        let tag = Tag {
+            repository: image.repository,
+            name: "check".to_owned(),
+        };
+
+        let check = async |node: Address| {
+            let client = Client::of_node(site, node);
+            let serves = async || {
+                let push = Push::new(Rc::clone(&image), Some(tag.clone()), false, 1);
+                let is_read_only = site.cluster.node_settings(node).is_read_only;
+                (is_read_only || push.finish(client).await) && client.resolve(&tag).await.is_some()
+            };
+            if !succeeds_in_time(serves).await {
+                let problem =
+                    format!("{node} fails pushes or pulls for {RECOVERS_WITHIN:?} without a fault");
+                trace::violated(&["exits".to_owned()], problem);
+            }
+        };
+        join_all(site.cluster.nodes().into_iter().map(check)).await;
+    }
+
+    /// Lets time pass until all garbage is gone: by the schedule if there is one, else by a cron job.
+    async fn check_garbage(&self) {
+        let settings = &self.plan.settings;
+        let is_scheduled = settings.gc.interval.is_some();
+        let keeps_untagged = is_scheduled && !settings.gc.untagged;
+        let step = if self.plan.replaces_nodes {
+            settings.pace
+        } else {
+            settings.all_periods()
+        };
+
+        // A collection has several waits, and each ends only with a skip.
+        let deadline = clock::now() + settings.all_periods() * 2 + step * 16;
+        let mut lingers = [LINGER, LINGER, LINGER, LONG_LINGER].into_iter().cycle();
+        while let Some(example) = inspection::garbage(&self.site, keeps_untagged).pop() {
+            if clock::now() > deadline {
+                let subjects: Vec<String> = example.split(" of ").map(str::to_owned).collect();
+                return trace::violated(
+                    &subjects,
+                    format_args!("garbage stays, such as {example}"),
+                );
+            }
+
+            world::skip(step).await;
+            if !is_scheduled {
+                operator::collect(&self.site, false, true).await;
+            }
+            sleep(lingers.next().unwrap_or(LINGER)).await;
+            if self.plan.replaces_nodes {
+                operator::replace_oldest_node(&self.site).await;
+            }
+            inspection::check(&self.site);
+        }
+    }
+
+    /// Pulls each image that must have stayed.
+    async fn check_images(&self) {
+        let site = &*self.site;
+        let images = site.model.borrow().images.clone();
+        let checks = images.iter().map(async |image| {
+            let is_promised = || {
+                site.model
+                    .borrow()
+                    .why_pullable(image.id, Span::at(clock::now()))
+                    .is_some()
+            };
+            let is_served = async || {
+                !is_promised() || Client::behind_balancer(site).pull_by_digest(image).await
+            };
+            if !succeeds_in_time(is_served).await {
+                site.violated(
+                    image.id,
+                    format_args!("{} cannot be pulled for {RECOVERS_WITHIN:?}", image.id),
+                );
+            }
+        });
+        join_all(checks).await;
+    }
+}
+
+async fn soon(work: impl Future<Output = ()>) {
+    sleep(chance::millis(0..BEGIN_WITHIN)).await;
+    work.await;
+}
+
+async fn succeeds_in_time(attempt: impl AsyncFn() -> bool) -> bool {
+    let deadline = clock::now() + RECOVERS_WITHIN;
+    while !Box::pin(attempt()).await {
+        if clock::now() > deadline {
+            return false;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    true
+}

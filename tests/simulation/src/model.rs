@@ -1,0 +1,271 @@
+//! What clients may expect, by the manual. The model knows only the settings, the requests with their answers, and the times of
+//! faults. It calls no code of the program.
+//!
+//! A change takes effect at an unknown moment between its request and its answer. After an error it may still do so, or never.
+
+mod images;
+mod tags;
+#[cfg(test)]
+mod tests;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::image::{Image, ImageId, Repository, Tag};
+use crate::settings::Settings;
+use crate::world::clock::Time;
+
+/// A bucket's times have whole seconds, and so have some records.
+const PRECISION: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Span {
+    pub(crate) began: Time,
+    pub(crate) ended: Time,
+}
+
+impl Span {
+    pub(crate) fn at(time: Time) -> Self {
+        Self {
+            began: time,
+            ended: time,
+        }
+    }
+
+    fn open(began: Time) -> Self {
+        Self {
+            began,
+            ended: Time::MAX,
+        }
+    }
+
+    fn precedes(self, other: Self) -> bool {
+        self.ended < other.began
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        !self.precedes(other) && !other.precedes(self)
+    }
+}
+
+/// The times at which something was the case.
+#[derive(Debug, Default)]
+pub(crate) struct Periods(Vec<Span>);
+
+impl Periods {
+    /// Returns the period's number, for [`end`](Self::end).
+    pub(crate) fn begin(&mut self, now: Time) -> usize {
+        self.0.push(Span::open(now));
+        self.0.len() - 1
+    }
+
+    pub(crate) fn end(&mut self, period: usize, now: Time) {
+        self.0[period].ended = now;
+    }
+
+    pub(crate) fn overlap(&self, span: Span) -> bool {
+        self.0.iter().any(|period| period.overlaps(span))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Also a restoration.
+    Push {
+        image: ImageId,
+        tag: Option<Tag>,
+    },
+    DeleteTag(Tag),
+    DeleteImage(ImageId),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Waiting,
+    Acknowledged,
+    Failed { at: Time },
+}
+
+#[derive(Debug)]
+struct Attempt {
+    change: Change,
+    /// When it may have taken effect.
+    span: Span,
+    outcome: Outcome,
+}
+
+impl Attempt {
+    fn is_acknowledged_before(&self, read: Span) -> bool {
+        self.outcome == Outcome::Acknowledged && self.span.precedes(read)
+    }
+
+    fn pushed(&self) -> Option<ImageId> {
+        match self.change {
+            Change::Push { image, .. } => Some(image),
+            Change::DeleteTag(_) | Change::DeleteImage(_) => None,
+        }
+    }
+
+    fn tag(&self) -> Option<&Tag> {
+        match &self.change {
+            Change::Push { tag, .. } => tag.as_ref(),
+            Change::DeleteTag(tag) => Some(tag),
+            Change::DeleteImage(_) => None,
+        }
+    }
+}
+
+/// A successful request for a manifest.
+#[derive(Debug, Clone)]
+pub(crate) struct Pull {
+    pub(crate) image: ImageId,
+    /// `None` for a pull by digest.
+    pub(crate) tag: Option<Tag>,
+    pub(crate) span: Span,
+}
+
+#[derive(Debug)]
+pub(crate) struct Model {
+    settings: Settings,
+    pub(crate) images: Vec<Rc<Image>>,
+    attempts: Vec<Attempt>,
+    /// A pull protects its image only once the node has had some quiet seconds to save it.
+    pub(crate) new_pulls: Vec<Pull>,
+    pub(crate) saved_pulls: Vec<Pull>,
+    pub(crate) faults: Periods,
+    /// Orderly stops of nodes.
+    pub(crate) restarts: Periods,
+    /// Some node runs without `retention` and `history`.
+    pub(crate) rollbacks: Periods,
+    /// `garbage-collect --now`.
+    pub(crate) immediate_collections: Periods,
+    pub(crate) may_collect_untagged: bool,
+    /// The largest error of a clock so far. Periods may be wrong by as much at both ends.
+    pub(crate) clock_error: Duration,
+}
+
+impl Model {
+    pub(crate) fn new(settings: Settings) -> Self {
+        Self {
+            may_collect_untagged: settings.gc.untagged,
+            settings,
+            images: Vec::new(),
+            attempts: Vec::new(),
+            new_pulls: Vec::new(),
+            saved_pulls: Vec::new(),
+            faults: Periods::default(),
+            restarts: Periods::default(),
+            rollbacks: Periods::default(),
+            immediate_collections: Periods::default(),
+            clock_error: Duration::ZERO,
+        }
+    }
+
+    pub(crate) fn new_image(&mut self, repository: Repository) -> Rc<Image> {
+        let image = Rc::new(Image::draw(ImageId(self.images.len()), repository));
+        self.images.push(Rc::clone(&image));
+        image
+    }
+
+    pub(crate) fn image_with(&self, digest: &str) -> Option<Rc<Image>> {
+        let hex = digest.strip_prefix("sha256:")?;
+        self.images
+            .iter()
+            .find(|image| image.top.digest.hex() == hex)
+            .cloned()
+    }
+
+    /// Returns the attempt's number, for [`end`](Self::end).
+    pub(crate) fn begin(&mut self, change: Change, now: Time) -> usize {
+        self.attempts.push(Attempt {
+            change,
+            span: Span::open(now),
+            outcome: Outcome::Waiting,
+        });
+        self.attempts.len() - 1
+    }
+
+    pub(crate) fn end(&mut self, attempt: usize, is_acknowledged: bool, now: Time) {
+        let attempt = &mut self.attempts[attempt];
+        if is_acknowledged {
+            attempt.outcome = Outcome::Acknowledged;
+            attempt.span.ended = now;
+        } else {
+            attempt.outcome = Outcome::Failed { at: now };
+        }
+    }
+
+    /// Takes note of a time without faults: a change that had failed before it has no effect after it.
+    pub(crate) fn settle(&mut self, quiet: Span) {
+        for attempt in &mut self.attempts {
+            if matches!(attempt.outcome, Outcome::Failed { at } if at <= quiet.began) {
+                attempt.span.ended = attempt.span.ended.min(quiet.ended);
+            }
+        }
+    }
+
+    /// The acknowledged pushes, each with its tag.
+    pub(crate) fn pushes(&self) -> Vec<(Rc<Image>, Option<Tag>)> {
+        let acknowledged = self
+            .attempts
+            .iter()
+            .filter(|attempt| attempt.outcome == Outcome::Acknowledged);
+        acknowledged
+            .filter_map(|attempt| {
+                Some((
+                    Rc::clone(&self.images[attempt.pushed()?.0]),
+                    attempt.tag().cloned(),
+                ))
+            })
+            .collect()
+    }
+
+    fn pushes_of(&self, image: ImageId) -> impl Iterator<Item = &Attempt> {
+        self.attempts
+            .iter()
+            .filter(move |attempt| attempt.pushed() == Some(image))
+    }
+
+    fn deletions_of(&self, image: ImageId) -> impl Iterator<Item = &Attempt> {
+        self.attempts
+            .iter()
+            .filter(move |attempt| attempt.change == Change::DeleteImage(image))
+    }
+
+    /// The earliest time at which a deletion may have undone a request that found or stored the image.
+    fn deleted_from(&self, image: ImageId, request: Span) -> Time {
+        let later = self
+            .deletions_of(image)
+            .filter(|deletion| !deletion.span.precedes(request));
+        later
+            .map(|deletion| deletion.span.began)
+            .min()
+            .unwrap_or(Time::MAX)
+    }
+
+    /// The earliest time at which a period from `start` on may count as over.
+    fn end_of(&self, start: Time, period: Duration) -> Time {
+        start.saturating_add(period.saturating_sub(self.tolerance()))
+    }
+
+    fn tolerance(&self) -> Duration {
+        PRECISION + self.clock_error * 2
+    }
+
+    /// Whether a saved pull keeps the image or this tag of it. Within the first half of a period, a further pull may stay
+    /// unsaved for minutes; so half of it is certain.
+    fn is_kept_by_pull(
+        &self,
+        image: ImageId,
+        tag: Option<&Tag>,
+        period: Duration,
+        read: Span,
+    ) -> bool {
+        self.saved_pulls.iter().any(|pull| {
+            pull.image == image
+                && pull.tag.as_ref() == tag
+                && read.ended < self.end_of(pull.span.began, period / 2)
+                && read.ended < self.deleted_from(image, pull.span)
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Which images must be there, which must not, and which pushes must succeed.
+
+use std::time::Duration;
+
+use super::{Attempt, Model, Span};
+use crate::image::{Blob, ImageId, Repository};
+use crate::world::clock::Time;
+
+/// `garbage-collect --now` spares a push until it pauses for this long.
+const LONGEST_PAUSE: Duration = Duration::from_mins(10);
+
+impl Model {
+    /// The reason why a pull by digest must get the whole image, if there is one.
+    pub(crate) fn why_pullable(&self, image: ImageId, read: Span) -> Option<&'static str> {
+        for push in self.pushes_of(image) {
+            if !push.is_acknowledged_before(read)
+                || self.deleted_from(image, push.span) <= read.ended
+            {
+                continue;
+            }
+            if push
+                .tag()
+                .is_some_and(|tag| read.ended < self.untagged_from(push, image, tag))
+            {
+                return Some("it has a tag");
+            }
+            if read.ended < self.undo_until(push, image, read) {
+                return Some("the loss of its tag can still be undone");
+            }
+            if !self.may_collect_untagged && self.rule_for(image).is_none() {
+                return Some("untagged images are not collected");
+            }
+        }
+
+        let in_use = self.settings.retention?.in_use;
+        self.is_kept_by_pull(image, None, in_use, read)
+            .then_some("it was pulled by digest within retention.inuse")
+    }
+
+    /// Whether all bytes of the image must be there for a restoration, even if it was deleted.
+    pub(crate) fn is_restorable(&self, image: ImageId, read: Span) -> bool {
+        self.pushes_of(image).any(|push| {
+            push.is_acknowledged_before(read) && read.ended < self.undo_until(push, image, read)
+        })
+    }
+
+    /// Whether a pull by digest must get 404.
+    pub(crate) fn is_deleted(&self, image: ImageId, read: Span) -> bool {
+        self.pushes_of(image)
+            .all(|push| self.is_deleted_between(image, push.span, read))
+    }
+
+    pub(crate) fn was_ever_deleted(&self, image: ImageId) -> bool {
+        self.deletions_of(image).next().is_some()
+    }
+
+    /// Whether a collection may have taken this blob from a push that has paused for at most `pause`.
+    pub(crate) fn may_lose(
+        &self,
+        blob: &Blob,
+        is_first_push: bool,
+        push: Span,
+        pause: Duration,
+    ) -> bool {
+        if self.end_of(push.began, self.settings.gc.window) <= push.ended {
+            return true;
+        }
+
+        // `--now` takes a push for ended once a manifest names its layer, and what a node knows of pushes ends with its process.
+        let is_spared = is_first_push
+            && !blob.is_base_layer()
+            && pause + self.tolerance() < LONGEST_PAUSE
+            && !self.faults.overlap(push)
+            && !self.restarts.overlap(push);
+        self.immediate_collections.overlap(push) && !is_spared
+    }
+
+    /// False while all images that clients have begun to push fit into the quota together.
+    pub(crate) fn may_exceed_quota(&self, repository: Repository) -> bool {
+        let images = self
+            .images
+            .iter()
+            .filter(|image| image.repository == repository);
+        let bytes: usize = images
+            .flat_map(|image| image.blobs())
+            .map(|blob| blob.content.len())
+            .sum();
+        repository == Repository::Library
+            && self
+                .settings
+                .quota
+                .is_some_and(|limit| bytes as u64 >= limit)
+    }
+
+    pub(super) fn is_deleted_between(&self, image: ImageId, push: Span, read: Span) -> bool {
+        self.deletions_of(image)
+            .any(|deletion| push.precedes(deletion.span) && deletion.is_acknowledged_before(read))
+    }
+
+    /// The earliest end of the undo that follows when this push's image loses its tag.
+    fn undo_until(&self, push: &Attempt, image: ImageId, read: Span) -> Time {
+        let Some(tag) = push.tag() else {
+            return Time::ZERO;
+        };
+        let untagged = self.untagged_from(push, image, tag);
+        let deleted = self.deleted_from(image, push.span);
+
+        // A node without `history` gives no undo for a change that it makes.
+        let is_loss_without_undo = |change: &Attempt| {
+            !change.span.precedes(push.span)
+                && !read.precedes(change.span)
+                && self.rollbacks.overlap(change.span)
+        };
+        let of_tag = self
+            .attempts
+            .iter()
+            .filter(|change| change.tag() == Some(tag));
+        let of_clients = if of_tag
+            .chain(self.deletions_of(image))
+            .any(is_loss_without_undo)
+        {
+            Duration::ZERO
+        } else {
+            self.settings.undo.unwrap_or_default()
+        };
+
+        // Clients change no tag that a rule names.
+        let of_untagging = self.rule_for(image).map_or(of_clients, |rule| rule.undo);
+        self.end_of(untagged, of_untagging)
+            .min(self.end_of(deleted, of_clients))
+    }
+}

@@ -1,0 +1,172 @@
+//! Runs many histories. Each has a process of its own, so that no static variable carries anything over from another.
+
+use std::ops::Range;
+use std::path::Path;
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::ValueEnum;
+use futures::{StreamExt as _, stream};
+use tokio::process::Command;
+use tokio::time::{Instant, timeout};
+
+use crate::counts::Counts;
+use crate::{Overrides, Report};
+
+/// Ends a history in which a task never waits, so that no simulated time passes.
+const LONGEST_HISTORY: Duration = Duration::from_mins(20);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Search {
+    /// The first seed [default: a random one]
+    #[arg(long)]
+    first: Option<u64>,
+
+    /// The number of seeds
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
+
+    /// Begin histories for so long, instead of a number of seeds
+    #[arg(long, conflicts_with = "seeds", value_parser = clap::value_parser!(u32).range(1..))]
+    minutes: Option<u32>,
+
+    /// Histories at a time [default: the number of processors]
+    #[arg(long)]
+    jobs: Option<std::num::NonZeroUsize>,
+
+    /// Go on after a violation
+    #[arg(long)]
+    keep_going: bool,
+}
+
+#[derive(Default)]
+struct Totals {
+    histories: u64,
+    failures: u64,
+    simulated_hours: u64,
+    counts: Counts,
+}
+
+impl Search {
+    pub(crate) fn run(&self, overrides: &Overrides, prints_counts: bool) -> Result<ExitCode> {
+        let random = u32::from_le_bytes(roadstead_seeded::chance::bytes());
+        let first = self.first.unwrap_or_else(|| random.into());
+        let seeds = match self.minutes {
+            Some(_) => first..u64::MAX,
+            None => first..first.saturating_add(self.seeds),
+        };
+
+        let began = Instant::now();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let totals = runtime.block_on(self.run_seeds(seeds, &overrides.arguments()))?;
+        let seconds = began.elapsed().as_secs().max(1);
+
+        if prints_counts {
+            print!("{}", totals.counts);
+        }
+        println!(
+            "{} of {} histories failed, from seed {first} on. They simulated {} days in {seconds} s: {} histories an hour",
+            totals.failures,
+            totals.histories,
+            totals.simulated_hours / 24,
+            totals.histories * 3_600 / seconds,
+        );
+        Ok(if totals.failures == 0 {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        })
+    }
+
+    async fn run_seeds(&self, seeds: Range<u64>, arguments: &[String]) -> Result<Totals> {
+        // Unlike the program's path, this outlasts a new build.
+        let program = format!("/proc/{}/exe", std::process::id());
+        let jobs = self
+            .jobs
+            .map_or_else(std::thread::available_parallelism, Ok)?;
+        let deadline = self
+            .minutes
+            .map(|minutes| Instant::now() + Duration::from_mins(minutes.into()));
+
+        let seeds = seeds.take_while(|_| deadline.is_none_or(|deadline| Instant::now() < deadline));
+        let histories =
+            seeds.map(async |seed| (seed, run_seed(Path::new(&program), seed, arguments).await));
+        let mut reports = stream::iter(histories).buffer_unordered(jobs.get());
+
+        let mut totals = Totals::default();
+        while let Some((seed, report)) = reports.next().await {
+            let report = report?;
+            totals.histories += 1;
+            totals.simulated_hours += report.simulated_hours;
+            totals.counts.merge(report.counts);
+
+            if let Some(violation) = report.violation {
+                let command = format!(
+                    "tests/simulation/run --seed {seed} --show logs {}",
+                    arguments.join(" ")
+                );
+                println!("{violation}\nto repeat it: {}\n", command.trim_end());
+                totals.failures += 1;
+                if !self.keep_going {
+                    break;
+                }
+            }
+        }
+        Ok(totals)
+    }
+}
+
+async fn run_seed(program: &Path, seed: u64, arguments: &[String]) -> Result<Report> {
+    let mut command = Command::new(program);
+    command
+        .args(["--json", "--seed", &seed.to_string()])
+        .args(arguments);
+    command.stdin(Stdio::null()).kill_on_drop(true);
+
+    let problem = match timeout(LONGEST_HISTORY, command.output()).await {
+        Ok(output) => {
+            let output = output?;
+            if let Ok(report) = serde_json::from_slice(&output.stdout) {
+                return Ok(report);
+            }
+            format!(
+                "the history ended with {}: {}",
+                output.status,
+                String::from_utf8_lossy(&output.stderr)
+            )
+        }
+        Err(_elapsed) => format!("the history did not end within {LONGEST_HISTORY:?}"),
+    };
+    Ok(Report {
+        violation: Some(format!("VIOLATION: {problem}")),
+        ..Report::default()
+    })
+}
+
+impl Overrides {
+    fn arguments(&self) -> Vec<String> {
+        let nodes = self.nodes.map(|nodes| format!("--nodes={nodes}"));
+        let faults = self
+            .faults
+            .as_ref()
+            .map(|faults| list_argument("--faults", faults));
+        let actions = self
+            .actions
+            .as_ref()
+            .map(|actions| list_argument("--actions", actions));
+        [nodes, faults, actions].into_iter().flatten().collect()
+    }
+}
+
+fn list_argument(option: &str, values: &[impl ValueEnum]) -> String {
+    let values = values.iter().filter_map(ValueEnum::to_possible_value);
+    let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
+    if names.is_empty() {
+        option.to_owned()
+    } else {
+        format!("{option}={}", names.join(","))
+    }
+}

@@ -1,0 +1,57 @@
+//! The simulated world: time, hosts and the network between them. It knows nothing of registries.
+//!
+//! Time passes in ticks. In each, the messages that are due arrive, and then one host after the other runs until the tick's end.
+//! A message arrives in a later tick than it was sent in, so the order of the hosts within a tick does not matter.
+
+pub(crate) mod clock;
+pub(crate) mod host;
+pub(crate) mod network;
+pub(crate) mod trace;
+
+use std::cell::Cell;
+use std::time::Duration;
+
+/// The length of a tick while messages are under way, and otherwise. Each tick costs every host a few microseconds.
+const TICK: Duration = Duration::from_millis(6);
+const IDLE_TICK: Duration = Duration::from_millis(40);
+
+/// A machine in the network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+pub(crate) enum Address {
+    #[display("member-{_0}")]
+    Member(u16),
+    #[display("node-{_0}")]
+    Node(u16),
+    #[display("bucket")]
+    Bucket,
+    /// The machine of the clients and the operator, which never fails.
+    #[display("client")]
+    Client,
+}
+
+thread_local! {
+    static SKIP: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Runs `main` at [`Address::Client`], and the hosts that it starts, until it ends or a promise is violated.
+pub(crate) fn run(main: impl Future<Output = ()> + 'static) {
+    host::start(Address::Client, main);
+    while host::exists(Address::Client) && !trace::is_violated() {
+        clock::advance(SKIP.take());
+        let tick = if network::has_event_within(IDLE_TICK) {
+            TICK
+        } else {
+            IDLE_TICK
+        };
+        network::deliver();
+        host::tick_all(tick);
+        clock::advance(tick);
+    }
+    host::kill_all();
+}
+
+/// Moves all clocks forward at once, as if all machines had been suspended. Each timer that becomes due fires once.
+pub(crate) async fn skip(time: Duration) {
+    SKIP.set(time);
+    tokio::time::sleep(time).await;
+}

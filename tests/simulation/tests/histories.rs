@@ -1,0 +1,56 @@
+//! The simulation's part in the gate. Its seeds are fixed, so that a change fails only by its own fault.
+
+#![cfg(test)]
+
+use std::process::Command;
+
+fn simulate(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_roadstead-simulation"))
+        .args(arguments)
+        .output()
+        .unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(
+        output.status.success(),
+        "{}{printed}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    printed
+}
+
+#[test]
+fn the_promises_hold_for_fixed_seeds() {
+    let printed = simulate(&["--first=0", "--seeds=20", "--jobs=1", "--counts"]);
+
+    // Histories in which every request fails would break no promise.
+    for outcome in [
+        "client: push: 201",
+        "client: push: 503",
+        "client: pull: 200",
+        "client: delete: 202",
+        "operator: garbage-collect --now: ended",
+        "operator: retention run: ended",
+        "operator: restore: ended",
+        "fault: PowerCut",
+    ] {
+        assert!(
+            printed.contains(outcome),
+            "{printed}no history had {outcome}"
+        );
+    }
+}
+
+#[test]
+fn a_seed_repeats_each_request_and_log_line() {
+    let first = simulate(&["--seed=1", "--show=requests"]);
+    let second = simulate(&["--seed=1", "--show=requests"]);
+    assert!(first.lines().count() > 1_000, "{first}");
+    for (first, second) in first.lines().zip(second.lines()) {
+        assert_eq!(first, second);
+    }
+
+    // The command that a failure prints adds --show.
+    let silent = simulate(&["--seed=1"]);
+    assert!(silent.contains("fingerprint"), "{silent}");
+    assert_eq!(silent.lines().last(), first.lines().last());
+}
