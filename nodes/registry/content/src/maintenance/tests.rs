@@ -132,6 +132,8 @@ async fn the_oldest_node_leads_the_purge() {
         let store = Arc::new(MemoryDriver::new());
         let registry = Content::open(store, service, Config::default());
         let backend = registry.await.unwrap().backend.clone();
+        // A real node loads this state when it joins.
+        backend.collection.refresh().await.unwrap();
         (Content::new(backend.with_lease(member.lease())), member)
     };
     let leads = async |node: &Content| node.backend.collection.is_leader(&node.backend.lease).await;
