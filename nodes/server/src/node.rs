@@ -335,7 +335,8 @@ async fn open_backend(
 
 /// Reads the files of CA certificates of the mirrored registries and the peers.
 async fn upstreams(config: &Config, metrics: &Metrics) -> Result<(Upstreams, Vec<Arc<Peer>>)> {
-    let (config, metrics) = (config.clone(), metrics.clone());
+    let config = config.clone();
+    let metrics = metrics.clone();
     let reading = move || {
         let upstreams = Upstreams::of(&config, &metrics).context("proxy or mirrors")?;
         Ok((upstreams, Peer::all(&config)?))

@@ -200,7 +200,7 @@ impl Scheduler {
         let epoch = self.lease.epoch().ok_or(StopReason::NotLeading)?;
         let leads = stop.run_until_cancelled(self.collection.may_lead(epoch));
         let leads = leads.await.ok_or(StopReason::Stopping)?;
-        // Each node asks, so a missing answer is no failure of the job. It stays due.
+        // Nodes that do not lead get here, too. So a silent metadata service does not count as a failed run: the job stays due.
         let leads = leads.map_err(|_unknown| StopReason::NotLeading)?;
         if !leads {
             job.stand_by();

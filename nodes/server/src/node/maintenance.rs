@@ -82,9 +82,12 @@ pub(super) async fn follow_blocked_platforms(content: &Content, workers: &Superv
 /// Ends the mirrors' downloads that a crash has interrupted. `log` has the upload sessions of a single registry: in a
 /// cluster, other nodes continue them.
 pub(super) fn end_interrupted_downloads(registry: &Registry, log: Option<&LocalMetadata>) {
-    if let Some(log) = log.filter(|_| !registry.config().storage.read_only) {
-        // Before any request begins another download.
-        let (mirrors, sessions) = (registry.mirrors.clone(), log.unfinished_sessions());
+    if let Some(log) = log
+        && !registry.config().storage.read_only
+    {
+        // Read now, before a request begins another download.
+        let sessions = log.unfinished_sessions();
+        let mirrors = registry.mirrors.clone();
         let ending = async move { mirrors.end_interrupted_downloads(sessions).await };
         registry.content.backend.background.spawn(ending);
     }

@@ -62,7 +62,9 @@ pub(super) async fn start(
         metrics: GatewayMetrics::new(roadstead_telemetry::program_version(), system_clock()()),
         access_log: telemetry.access_log.clone(),
     };
-    let (of_node, health, drain) = (backend.clone(), parts.health.clone(), workers.stop.clone());
+
+    let of_node = backend.clone();
+    let health = parts.health.clone();
     let paused = backend.clone();
     let local = LocalNode {
         was_paused: Box::new(move || paused.was_paused()),
@@ -70,6 +72,8 @@ pub(super) async fn start(
         is_machine,
         ability: Box::new(move || ability(&of_node, &health)),
     };
+
+    let drain = workers.stop.clone();
     let build = move || Gateway::build(options, connector, Some(nodes), telemetry, &drain);
     let relay = Relay::new(local, build);
     workers.spawn("relay", Arc::clone(&relay).watch());

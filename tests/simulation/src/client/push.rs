@@ -16,7 +16,7 @@ use crate::world::clock::{self, Time};
 const BYTES: &str = "application/octet-stream";
 
 pub(crate) struct Push {
-    pub(crate) image: Rc<Image>,
+    image: Rc<Image>,
     tag: Option<Tag>,
     /// No other push of this image has begun before.
     is_first: bool,
