@@ -12,7 +12,7 @@ use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
 use roadstead_util::Supervisor;
 
-use super::purging::{UploadPurge, first_purge};
+use super::purging::UploadPurge;
 use super::replication_metrics;
 use crate::member;
 
@@ -50,11 +50,7 @@ pub(super) async fn start(content: &Arc<Content>, metrics: &Metrics, workers: &S
 
     let settings = config.storage.upload_purging;
     if settings.enabled {
-        let purge = UploadPurge {
-            maintenance: content.maintenance.clone(),
-            settings,
-            first_delay: first_purge(settings.interval, fastrand::f64()),
-        };
+        let purge = UploadPurge::new(content.maintenance.clone(), settings);
         startup::upload_purge_in(purge.first_delay);
         let scheduler = Scheduler::of(&content.backend, workers.stop.clone());
         workers.spawn("upload purge", scheduler.run(purge));

@@ -14,9 +14,23 @@ const FIRST_PURGE_WITHIN: Duration = Duration::from_hours(1);
 const RETRY_AFTER: Duration = Duration::from_hours(1);
 
 pub(super) struct UploadPurge {
-    pub(super) maintenance: Maintenance,
-    pub(super) settings: UploadPurging,
+    maintenance: Maintenance,
+    settings: UploadPurging,
     pub(super) first_delay: Duration,
+    /// A purge without a first delay does not wait for the scheduler's next check.
+    starts_at_once: bool,
+}
+
+impl UploadPurge {
+    pub(super) fn new(maintenance: Maintenance, settings: UploadPurging) -> Self {
+        let first_delay = first_purge(settings.interval, fastrand::f64());
+        Self {
+            maintenance,
+            settings,
+            first_delay,
+            starts_at_once: first_delay.is_zero(),
+        }
+    }
 }
 
 impl Job for UploadPurge {
@@ -26,6 +40,12 @@ impl Job for UploadPurge {
         Schedule {
             first_delay: self.first_delay,
             ..Schedule::every(Some(self.settings.interval))
+        }
+    }
+
+    async fn woken(&mut self) {
+        if !std::mem::take(&mut self.starts_at_once) {
+            std::future::pending::<()>().await;
         }
     }
 
@@ -42,7 +62,7 @@ impl Job for UploadPurge {
 
 /// The delay of the first purge; `random` is from 0 up to 1. It has whole minutes, like the log line of the CNCF
 /// registry, unless the interval is shorter than the hour.
-pub(super) fn first_purge(interval: Duration, random: f64) -> Duration {
+fn first_purge(interval: Duration, random: f64) -> Duration {
     if interval < FIRST_PURGE_WITHIN {
         return Duration::from_millis(roadstead_util::millis(interval.mul_f64(random)));
     }
