@@ -211,6 +211,7 @@ impl From<RegistryError> for ErrorResponse {
                 Self::new(ErrorCode::ManifestInvalid, detail).with_status(StatusCode::URI_TOO_LONG)
             }
             RegistryError::TagImmutable { tag, current, .. }
+            | RegistryError::TagTaken { tag, current, .. }
             | RegistryError::TagRestorable { tag, current, .. } => {
                 let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
                 Self::new(ErrorCode::TagInvalid, about).with_message(&detail)

@@ -64,6 +64,12 @@ pub enum RegistryError {
         tag: Tag,
         current: Digest,
     },
+    #[error("tag {tag} of {name} has got another image meanwhile ({current}), and keeps it")]
+    TagTaken {
+        name: Name,
+        tag: Tag,
+        current: Digest,
+    },
     #[error(
         "tag {tag} of {name} is immutable, and has another image ({current}): retention removed the tag, and it can be restored for another {left}; push under a new tag"
     )]

@@ -201,7 +201,7 @@ impl BatchImport<'_> {
             } else {
                 // The store creates the tag only if it is absent, so a push at the same time is not undone.
                 match Box::pin(manifests.tag_again(name, digest, tag, origin)).await {
-                    Err(RegistryError::TagImmutable { current, .. }) => {
+                    Err(RegistryError::TagTaken { current, .. }) => {
                         return taken(name, tag, &current);
                     }
                     tagged => tagged?,

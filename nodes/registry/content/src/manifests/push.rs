@@ -106,7 +106,14 @@ impl Manifests {
         };
         let mut moves = self.tags.begin_moves(name, &push.tags).replacing(None);
         moves.is_retagging = true;
-        self.push_from(push, origin, Some(moves)).await.map(drop)
+
+        // The tag is created like an immutable one, whether or not a rule names it.
+        match self.push_from(push, origin, Some(moves)).await {
+            Err(RegistryError::TagImmutable { name, tag, current }) => {
+                Err(RegistryError::TagTaken { name, tag, current })
+            }
+            pushed => pushed.map(drop),
+        }
     }
 
     /// Stores a manifest with its exact bytes. First its references are made durable, then the manifest, and only then

@@ -103,6 +103,26 @@ async fn a_deleted_immutable_tag_may_get_another_image() {
     assert_eq!(tagged(&registry, "v1").await, Some(second));
 }
 
+#[tokio::test]
+async fn a_restoration_that_comes_second_does_not_call_the_tag_immutable() {
+    let registry = registry(&Arc::default()).await;
+    let former = push(&registry, "latest", &[], "a").await.unwrap().digest;
+    let present = push(&registry, "latest", &[], "b").await.unwrap().digest;
+
+    let tag = "latest".parse().unwrap();
+    let origin = Origin::of(Cause::Import);
+    let refused = registry
+        .manifests
+        .tag_again(&name(), &former, &tag, &origin)
+        .await
+        .unwrap_err();
+    assert_eq!(
+        refused.to_string(),
+        format!("tag latest of team/app has got another image meanwhile ({present}), and keeps it")
+    );
+    assert_eq!(tagged(&registry, "latest").await, Some(present));
+}
+
 /// As if the tag was pushed after the deletion was admitted.
 #[tokio::test]
 async fn an_admitted_deletion_stops_at_an_undeletable_tag() {
