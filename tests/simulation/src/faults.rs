@@ -33,20 +33,23 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) async fn happen(self, site: &Site) {
+    /// Lasts for some seconds more than `at_least`.
+    pub(crate) async fn happen(self, site: &Site, at_least: Duration) {
         count(&format!("fault: {self:?}"));
-        site.during(|model| &mut model.faults, self.run(site)).await;
+        site.during(|model| &mut model.faults, self.run(site, at_least))
+            .await;
     }
 
-    async fn run(self, site: &Site) {
+    async fn run(self, site: &Site, at_least: Duration) {
         // A lease lasts for 8 s, and a signed request for 20.
-        let lasts = chance::millis(one_of(&[
-            50..1_500,
-            1_000..7_000,
-            1_000..7_000,
-            7_000..14_000,
-            14_000..35_000,
-        ]));
+        let lasts = at_least
+            + chance::millis(one_of(&[
+                50..1_500,
+                1_000..7_000,
+                1_000..7_000,
+                7_000..14_000,
+                14_000..35_000,
+            ]));
         let cluster = &site.cluster;
         let node = one_of(&cluster.nodes());
         let victim = one_of(&[node, one_of(&cluster.addresses())]);

@@ -1,13 +1,14 @@
 //! One history of a cluster: rounds of requests and faults, with skipped time between them, and then the recovery.
 
 use std::fmt;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use futures::future::join_all;
 use roadstead_seeded::chance;
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Push};
@@ -32,6 +33,9 @@ const LINGER: Duration = Duration::from_secs(3);
 /// After a lease has ended, a collection waits for 30 s without a break, until the node's signed requests have expired.
 const LONG_LINGER: Duration = Duration::from_secs(35);
 
+/// After a week without a running node, the record of pulls begins again, and `pulledwithin` with it.
+const LONGEST_SKIP: Duration = Duration::from_hours(6 * 24);
+
 /// Without faults, each node serves within this time.
 const RECOVERS_WITHIN: Duration = Duration::from_mins(1);
 
@@ -43,6 +47,8 @@ pub(crate) struct Plan {
     pub(crate) actions: Vec<Action>,
     rounds: u64,
     percent_with_faults: u64,
+    /// These faults go on through the next rounds, and so outlast the periods of the settings.
+    percent_lasting: u64,
     /// In each round, also during the recovery: machines with a limited lifetime are no fault.
     replaces_nodes: bool,
     rolls_back: bool,
@@ -56,6 +62,7 @@ impl Plan {
             actions: [some_of(one_of(&[35, 60, 85])), vec![Action::Push]].concat(),
             rounds: chance::within(5..12),
             percent_with_faults: one_of(&[0, 20, 50, 90, 90]),
+            percent_lasting: one_of(&[0, 10, 30]),
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
             rolls_back: chance::one_in(4),
             settings,
@@ -110,6 +117,7 @@ struct History {
     workload: Rc<Workload>,
     /// The model's period of the present rollback.
     rollback: Option<usize>,
+    lasting_faults: Vec<JoinHandle<()>>,
 }
 
 pub(crate) async fn run(mut plan: Plan) {
@@ -123,6 +131,7 @@ pub(crate) async fn run(mut plan: Plan) {
         workload: Rc::new(Workload::new(Rc::clone(&site))),
         site: Rc::clone(&site),
         rollback: None,
+        lasting_faults: Vec::new(),
     };
     spawn_local(async move { site.cluster.keep_running().await });
 
@@ -130,6 +139,7 @@ pub(crate) async fn run(mut plan: Plan) {
     for _round in 0..history.plan.rounds {
         history.round().await;
     }
+    history.await_lasting_faults().await;
 
     trace::event("no more faults, and all clocks are right");
     host::set_wrong_clock(None);
@@ -165,11 +175,7 @@ impl History {
 
         let site = Rc::clone(&self.site);
         let workload = Rc::clone(&self.workload);
-        let faults = self.draw_faults().into_iter().map(async |fault| {
-            let among_requests = first.saturating_sub(100)..first + spread + 400;
-            sleep(chance::millis(one_of(&[0..BEGIN_WITHIN, among_requests]))).await;
-            fault.happen(&site).await;
-        });
+        let faults = self.begin_faults(first.saturating_sub(100)..first + spread + 400);
         let _or_still_running = tokio::join!(
             timeout(ROUND_WITHIN, join_all(actions)),
             join_all(faults),
@@ -193,6 +199,35 @@ impl History {
         inspection::check(&site);
         inspection::confirm_pulls(&site, round);
         world::skip(self.plan.settings.pace).await;
+    }
+
+    /// Returns the faults that end in this round.
+    fn begin_faults(&mut self, among_requests: Range<u64>) -> Vec<JoinHandle<()>> {
+        let mut brief = Vec::new();
+        for fault in self.draw_faults() {
+            let site = Rc::clone(&self.site);
+            let delay = chance::millis(one_of(&[0..BEGIN_WITHIN, among_requests.clone()]));
+            let happen = async move |at_least| {
+                sleep(delay).await;
+                fault.happen(&site, at_least).await;
+            };
+
+            if chance::percent(self.plan.percent_lasting) {
+                let at_least = self.plan.settings.pace * one_of(&[1, 1, 2, 4]);
+                self.lasting_faults
+                    .push(spawn_local(async move { happen(at_least).await }));
+            } else {
+                brief.push(spawn_local(async move { happen(Duration::ZERO).await }));
+            }
+        }
+        brief
+    }
+
+    async fn await_lasting_faults(&self) {
+        while !self.lasting_faults.iter().all(JoinHandle::is_finished) {
+            sleep(LINGER).await;
+            world::skip(self.plan.settings.pace).await;
+        }
     }
 
     fn draw_faults(&mut self) -> Vec<Fault> {
@@ -285,7 +320,7 @@ impl History {
                 );
             }
 
-            world::skip(step).await;
+            world::skip(step.min(LONGEST_SKIP)).await;
             if !is_scheduled {
                 operator::collect(&self.site, false, true).await;
             }

@@ -1,6 +1,6 @@
 //! Looks into the bucket, by the layout of the CNCF registry. Unlike a pull, that protects no image, and no cache can hide a loss.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::bucket::MemoryBucket;
@@ -77,7 +77,7 @@ pub(crate) fn confirm_pulls(site: &Site, round: Span) {
     model.saved_pulls.extend(pulls);
 }
 
-/// Describes each upload, and each blob that no image needs once all periods are over.
+/// Describes each upload, each tag that its rule does not keep, and each blob that no image needs, once all periods are over.
 pub(crate) fn garbage(site: &Site, keeps_untagged: bool) -> Vec<String> {
     let bucket = site.cluster.bucket.lock();
     let model = site.model.borrow();
@@ -112,6 +112,24 @@ pub(crate) fn garbage(site: &Site, keeps_untagged: bool) -> Vec<String> {
     blobs
         .map(describe)
         .chain(bucket.keys_below(UPLOADS).cloned())
+        .chain(displaced_tags(&bucket, &model))
+        .collect()
+}
+
+fn displaced_tags(bucket: &MemoryBucket, model: &Model) -> Vec<String> {
+    let mut tagged = BTreeMap::new();
+    for tag in model.tags() {
+        if let Some(image) = image_of(bucket, model, &tag)
+            && has_link(bucket, &image, &image.top)
+        {
+            tagged.insert(image.id, tag);
+        }
+    }
+
+    tagged
+        .iter()
+        .filter(|(image, _)| model.is_displaced(**image, tagged.keys().copied()))
+        .map(|(image, tag)| format!("{tag} of {image}"))
         .collect()
 }
 

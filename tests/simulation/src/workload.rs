@@ -85,9 +85,16 @@ impl Workload {
                 deployments.truncate(DEPLOYMENTS);
             }
             (Action::DeleteImage, Some((image, tag))) => {
-                self.watched(tag.as_ref(), client.delete_image(&image))
-                    .await;
-                client.pull_by_digest(&image).await;
+                // A node that has just served the image could answer from its cache.
+                let reader = self.reader();
+                if chance::one_in(2) {
+                    reader.pull_by_digest(&image).await;
+                }
+                let deletion = async {
+                    client.delete_image(&image).await;
+                    reader.pull_by_digest(&image).await;
+                };
+                self.watched(tag.as_ref(), deletion).await;
             }
             (Action::PushAgain, Some((image, _))) if has_moving_tags(&image) => {
                 self.push(&image, Some(moving_tag(&image)), false).await;
@@ -221,12 +228,20 @@ impl Workload {
 
     /// Reads a tag before and after its change, at one node, which could answer from its cache.
     async fn watched(&self, tag: Option<&Tag>, change: impl Future<Output = ()>) {
-        let (Some(tag), Some(node)) = (tag, self.site.cluster.pick_node(false)) else {
+        let Some(tag) = tag else {
             return change.await;
         };
-        let reader = Client::of_node(&self.site, node);
+        let reader = self.reader();
         tokio::join!(reader.resolve(tag), change);
         reader.resolve(tag).await;
+    }
+
+    /// A client that stays with one node.
+    fn reader(&self) -> Client<'_> {
+        match self.site.cluster.pick_node(false) {
+            Some(node) => Client::of_node(&self.site, node),
+            None => Client::behind_balancer(&self.site),
+        }
     }
 
     fn new_image(&self) -> (Rc<Image>, Option<Tag>) {
@@ -235,7 +250,8 @@ impl Workload {
         let tag = if has_moving_tags(&image) {
             (!chance::one_in(8)).then(|| moving_tag(&image))
         } else {
-            let name = format!("build-{}", image.id.0);
+            // If `build-5` followed `build-31`, retention would suspect `skopeo sync`, and wait for the operator.
+            let name = format!("build-{:03}", image.id.0);
             Some(Tag { repository, name })
         };
         (image, tag)

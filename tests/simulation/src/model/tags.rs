@@ -63,6 +63,29 @@ impl Model {
             .any(|other| !std::ptr::eq(other, own) && other.span.overlaps(during))
     }
 
+    /// Whether so many of the `tagged` images are certainly newer that the rule must remove this image's tag.
+    pub(crate) fn is_displaced(
+        &self,
+        image: ImageId,
+        tagged: impl Iterator<Item = ImageId>,
+    ) -> bool {
+        let Some(rule) = self.rule_for(image) else {
+            return false;
+        };
+        let last_push = self.pushes_of(image).map(|push| push.span.ended).max();
+        let certainly_later = last_push
+            .unwrap_or(Time::MAX)
+            .saturating_add(self.tolerance());
+
+        let is_newer = |other: &ImageId| {
+            self.rule_for(*other).is_some()
+                && self
+                    .pushes_of(*other)
+                    .all(|push| push.span.began > certainly_later)
+        };
+        tagged.filter(is_newer).count() >= rule.newest
+    }
+
     /// The earliest time at which another change of the tag, or a rule, may have taken it from this push's image.
     pub(super) fn untagged_from(&self, push: &Attempt, image: ImageId, tag: &Tag) -> Time {
         let others = self
