@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use roadstead_objects::{ListPage, ObjectInfo, ObjectListing, PutCondition};
 use roadstead_seeded::chance;
 use roadstead_util::unix_seconds;
+use tokio::sync::mpsc;
 
-use crate::world::clock;
+use crate::world::{Address, clock};
 pub(crate) use service::connect;
 
 /// The most entries of a listing's page.
@@ -30,6 +31,15 @@ pub(crate) struct MemoryBucket {
     /// The parts of unfinished large objects, by key and index.
     parts: BTreeMap<String, BTreeMap<u32, Bytes>>,
     pub(crate) faults: BucketFaults,
+    observers: Vec<mpsc::UnboundedSender<ObservedRequest>>,
+}
+
+/// A request that the bucket has carried out or refused, and whose answer is still under way.
+#[derive(Debug)]
+pub(crate) struct ObservedRequest {
+    pub(crate) from: Address,
+    pub(crate) operation: &'static str,
+    pub(crate) key: String,
 }
 
 #[derive(Debug, Default)]
@@ -141,6 +151,24 @@ impl MemoryBucket {
         from_prefix
             .map(|(key, _)| key)
             .take_while(move |key| key.starts_with(prefix))
+    }
+
+    /// Reports each request from now on.
+    pub(crate) fn observe(&mut self) -> mpsc::UnboundedReceiver<ObservedRequest> {
+        let (observer, requests) = mpsc::unbounded_channel();
+        self.observers.push(observer);
+        requests
+    }
+
+    fn tell_observers(&mut self, from: Address, request: &BucketRequest) {
+        self.observers.retain(|observer| {
+            let observed = ObservedRequest {
+                from,
+                operation: request.operation.name(),
+                key: request.key.clone(),
+            };
+            observer.send(observed).is_ok()
+        });
     }
 
     /// The time between the arrival of a request and its effect.

@@ -33,14 +33,14 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Lasts for some seconds more than `at_least`.
-    pub(crate) async fn happen(self, site: &Site, at_least: Duration) {
+    /// Lasts for some seconds more than `at_least`. Without a `target`, it hits any machine.
+    pub(crate) async fn happen(self, site: &Site, target: Option<Address>, at_least: Duration) {
         count(&format!("fault: {self:?}"));
-        site.during(|model| &mut model.faults, self.run(site, at_least))
+        site.during(|model| &mut model.faults, self.run(site, target, at_least))
             .await;
     }
 
-    async fn run(self, site: &Site, at_least: Duration) {
+    async fn run(self, site: &Site, target: Option<Address>, at_least: Duration) {
         // A lease lasts for 8 s, and a signed request for 20.
         let lasts = at_least
             + chance::millis(one_of(&[
@@ -52,7 +52,7 @@ impl Fault {
             ]));
         let cluster = &site.cluster;
         let node = one_of(&cluster.nodes());
-        let victim = one_of(&[node, one_of(&cluster.addresses())]);
+        let victim = target.unwrap_or_else(|| one_of(&[node, one_of(&cluster.addresses())]));
         let announce = |what: &str| trace::event(format_args!("for {lasts:.1?}: {what}"));
 
         match self {
@@ -139,6 +139,32 @@ impl Fault {
                     .clock_error
                     .max(Duration::from_secs(seconds.unsigned_abs()));
             }
+        }
+    }
+}
+
+/// Waits for a node in the middle of a change. A fault at a random moment seldom falls between a check and its write.
+pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
+    let (operation, part_of_key) = one_of(&[
+        ("head", "/_manifests/tags/"),
+        ("get", "/_manifests/revisions/"),
+        ("put", "/_manifests/"),
+        ("put", "docker/"),
+        ("put", "roadstead/retention/"),
+        ("list", "docker/"),
+        ("list", "/sha256/"),
+        ("delete", "docker/"),
+    ]);
+
+    let mut requests = cluster.bucket.lock().observe();
+    loop {
+        let request = requests.recv().await?;
+        if matches!(request.from, Address::Node(_))
+            && request.operation == operation
+            && request.key.contains(part_of_key)
+            && chance::one_in(2)
+        {
+            return Some(request.from);
         }
     }
 }

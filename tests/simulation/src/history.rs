@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Push};
-use crate::faults::Fault;
+use crate::faults::{Fault, busy_node};
 use crate::image::{Repository, Tag};
 use crate::model::Span;
 use crate::settings::{Settings, one_of};
@@ -208,8 +208,17 @@ impl History {
             let site = Rc::clone(&self.site);
             let delay = chance::millis(one_of(&[0..BEGIN_WITHIN, among_requests.clone()]));
             let happen = async move |at_least| {
-                sleep(delay).await;
-                fault.happen(&site, at_least).await;
+                let mut target = None;
+                if chance::one_in(2) {
+                    let waiting = timeout(
+                        Duration::from_millis(BEGIN_WITHIN),
+                        busy_node(&site.cluster),
+                    );
+                    target = waiting.await.unwrap_or_default();
+                } else {
+                    sleep(delay).await;
+                }
+                fault.happen(&site, target, at_least).await;
             };
 
             if chance::percent(self.plan.percent_lasting) {

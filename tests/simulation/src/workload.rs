@@ -2,10 +2,11 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_seeded::chance;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Push};
 use crate::image::{Image, Repository, Tag};
@@ -16,6 +17,12 @@ use crate::world::trace::{self, Detail};
 
 /// The most images that run on machines at a time.
 const DEPLOYMENTS: usize = 2;
+
+/// The most nodes that are asked for a deleted image, so that a large cluster does not slow a history further.
+const READERS: usize = 4;
+
+/// Several times as long as a read without faults.
+const READ_WITHIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Action {
@@ -85,16 +92,7 @@ impl Workload {
                 deployments.truncate(DEPLOYMENTS);
             }
             (Action::DeleteImage, Some((image, tag))) => {
-                // A node that has just served the image could answer from its cache.
-                let reader = self.reader();
-                if chance::one_in(2) {
-                    reader.pull_by_digest(&image).await;
-                }
-                let deletion = async {
-                    client.delete_image(&image).await;
-                    reader.pull_by_digest(&image).await;
-                };
-                self.watched(tag.as_ref(), deletion).await;
+                self.watched(tag.as_ref(), self.delete_image(&image)).await;
             }
             (Action::PushAgain, Some((image, _))) if has_moving_tags(&image) => {
                 self.push(&image, Some(moving_tag(&image)), false).await;
@@ -192,7 +190,7 @@ impl Workload {
                 let present = client.resolve(&tag).await;
                 match (chance::within(0..6), present) {
                     (0, Some(_)) => client.delete_tag(&tag).await,
-                    (1 | 2, Some(present)) => client.delete_image(&present).await,
+                    (1 | 2, Some(present)) => self.delete_image(&present).await,
                     _ => client.retag(own, &tag).await,
                 }
             }
@@ -228,20 +226,29 @@ impl Workload {
 
     /// Reads a tag before and after its change, at one node, which could answer from its cache.
     async fn watched(&self, tag: Option<&Tag>, change: impl Future<Output = ()>) {
-        let Some(tag) = tag else {
+        let (Some(tag), Some(node)) = (tag, self.site.cluster.pick_node(false)) else {
             return change.await;
         };
-        let reader = self.reader();
+        let reader = Client::of_node(&self.site, node);
         tokio::join!(reader.resolve(tag), change);
         reader.resolve(tag).await;
     }
 
-    /// A client that stays with one node.
-    fn reader(&self) -> Client<'_> {
-        match self.site.cluster.pick_node(false) {
-            Some(node) => Client::of_node(&self.site, node),
-            None => Client::behind_balancer(&self.site),
+    /// Reads the manifest before and after, at several nodes: one of them may have missed the deletion.
+    async fn delete_image(&self, image: &Image) {
+        let read_at_nodes = async || {
+            let nodes = self.site.cluster.nodes().into_iter().take(READERS);
+            let reads = nodes.map(|node| Client::of_node(&self.site, node).pull_manifest(image));
+            let _or_node_hangs = timeout(READ_WITHIN, join_all(reads)).await;
+        };
+
+        if chance::one_in(2) {
+            read_at_nodes().await;
         }
+        Client::behind_balancer(&self.site)
+            .delete_image(image)
+            .await;
+        read_at_nodes().await;
     }
 
     fn new_image(&self) -> (Rc<Image>, Option<Tag>) {

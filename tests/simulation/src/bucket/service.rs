@@ -118,6 +118,7 @@ impl BucketClient {
 /// The bucket's side of a request.
 fn respond(bucket: &SharedBucket, from: Address, request: &BucketRequest) -> BucketResponse {
     let answer = bucket.lock().answer(request);
+    bucket.lock().tell_observers(from, request);
     let status = answer
         .as_ref()
         .err()

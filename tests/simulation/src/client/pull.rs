@@ -47,6 +47,10 @@ impl Client<'_> {
 
     /// Returns whether all of the image has arrived.
     pub(crate) async fn pull_by_digest(self, image: &Image) -> bool {
+        self.pull_manifest(image).await && self.pull_parts(image).await
+    }
+
+    pub(crate) async fn pull_manifest(self, image: &Image) -> bool {
         let answer = self.download(image, &image.top).await;
         answer.note("pull", image.id);
         if !self.check_blob(image, &image.top, &answer) {
@@ -60,7 +64,7 @@ impl Client<'_> {
             );
         }
         self.record_pull(image, None, &answer);
-        self.pull_parts(image).await
+        true
     }
 
     pub(crate) async fn pull_parts(self, image: &Image) -> bool {

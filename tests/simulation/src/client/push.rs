@@ -24,6 +24,8 @@ pub(crate) struct Push {
     chunks: u64,
     next_part: usize,
     upload: Option<Upload>,
+    /// The last chunk was the first of its upload.
+    is_upload_empty: bool,
     began: Time,
     last_step: Time,
     longest_pause: Duration,
@@ -44,6 +46,7 @@ impl Push {
             chunks,
             next_part: 0,
             upload: None,
+            is_upload_empty: true,
             began: clock::now(),
             last_step: clock::now(),
             longest_pause: Duration::ZERO,
@@ -149,6 +152,7 @@ impl Push {
     }
 
     async fn send_chunk(&mut self, client: Client<'_>, blob: &Blob, mut upload: Upload) -> Answer {
+        self.is_upload_empty = upload.unsent.len() == blob.content.len();
         if upload.unsent.len() <= upload.chunk_size {
             let path = format!("{}&digest={}", upload.location, blob.digest);
             return client.send(Method::PUT, &path, BYTES, upload.unsent).await;
@@ -197,10 +201,10 @@ impl Push {
                 missing.all(may_lose) && error.contains("BLOB_UNKNOWN")
             }
             403 => model.may_exceed_quota(self.image.repository),
-            // The upload has been purged.
+            // The upload has been purged, or has expired before its first byte.
             404 => {
-                may_lose(&self.image.top)
-                    || self.longest_pause + model.clock_error * 2 >= Duration::from_hours(24)
+                let lifetime = Duration::from_hours(if self.is_upload_empty { 1 } else { 24 });
+                may_lose(&self.image.top) || self.longest_pause + model.clock_error * 2 >= lifetime
             }
             0 | 201 | 500.. => true,
             _ => false,
