@@ -15,6 +15,9 @@ use roadstead_http_server::{
 /// In the answer to `/readyz` of a node that serves pulls, and probably fails pushes.
 pub(crate) const NO_PUSHES: HeaderName = HeaderName::from_static("roadstead-no-pushes");
 
+/// The value of [`NO_PUSHES`] at a node that refuses on purpose, such as a read-only one.
+pub(crate) const SWITCHED_OFF: &str = "switched-off";
+
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

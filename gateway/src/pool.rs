@@ -4,7 +4,7 @@ mod announcement;
 mod listing;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::HeaderValue;
@@ -210,7 +210,12 @@ impl NodePool {
             // A separate gateway keeps trying such a node: only a push shows that its storage works again.
             let refuses = self.options.node.is_some() && !node.takes_pushes();
             let is_tried = !is_untried(node, tried);
-            ((readiness, refuses, is_full, is_tried, is_avoided), node)
+            // A read-only node gets a push only for lack of another, so that the client learns why it fails.
+            let is_off = criteria.writes && node.has_pushes_off.load(Ordering::Relaxed);
+            (
+                (is_off, readiness, refuses, is_full, is_tried, is_avoided),
+                node,
+            )
         });
         let node = self.best(ranked, criteria.session.as_deref());
         let node = node.ok_or(NoNodeReason::NoneHealthy)?;

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Limited};
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnector;
-use crate::headers::{DEGRADED, NO_PUSHES};
+use crate::headers::{DEGRADED, NO_PUSHES, SWITCHED_OFF};
 use crate::health;
 use crate::upstream_node::NodeReadiness::{Degraded, Ready, Unready};
 use crate::upstream_node::{NodeReadiness, NodeState, UpstreamNode};
@@ -69,8 +69,13 @@ impl ReadinessCheck {
     ) -> Option<(NodeReadiness, String)> {
         let request = Request::get("/readyz");
         let response = health::ask(connector, node, request).await.ok()?;
-        let refuses = response.headers().contains_key(NO_PUSHES);
-        node.refuses_pushes.store(refuses, Ordering::Relaxed);
+
+        let refusal = response.headers().get(NO_PUSHES);
+        let is_on_purpose = refusal.is_some_and(|value| value == SWITCHED_OFF);
+        node.refuses_pushes
+            .store(refusal.is_some(), Ordering::Relaxed);
+        node.has_pushes_off.store(is_on_purpose, Ordering::Relaxed);
+
         Some(match response.status() {
             StatusCode::SERVICE_UNAVAILABLE => {
                 let body = Limited::new(response.into_body(), LONGEST_BODY);

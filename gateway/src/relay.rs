@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::deadline::CallDeadline;
 use crate::exchange::is_refusal;
-use crate::headers::NO_PUSHES;
+use crate::headers::{NO_PUSHES, SWITCHED_OFF};
 use crate::pool::NodePool;
 use crate::route::{ProxyRoute, RouteKind};
 use crate::upstream_node::{NodeReadiness, UpstreamNode};
@@ -43,6 +43,17 @@ pub enum PushAbility {
     Unable,
     /// The node refuses on purpose, so no other node may answer in its place.
     SwitchedOff,
+}
+
+impl PushAbility {
+    /// The value of [`NO_PUSHES`].
+    fn refusal(self) -> Option<&'static str> {
+        match self {
+            Self::Able => None,
+            Self::Doubtful | Self::Unable => Some("1"),
+            Self::SwitchedOff => Some(SWITCHED_OFF),
+        }
+    }
 }
 
 /// The node in this process.
@@ -128,9 +139,9 @@ impl Relay {
             return Box::pin(local(request, handle).map_ok(move |mut response| {
                 if is_api {
                     self.expect_failures(&response);
-                } else if is_readyz && (self.node.ability)() != PushAbility::Able {
+                } else if is_readyz && let Some(refusal) = (self.node.ability)().refusal() {
                     let headers = response.headers_mut();
-                    headers.insert(NO_PUSHES, HeaderValue::from_static("1"));
+                    headers.insert(NO_PUSHES, HeaderValue::from_static(refusal));
                 }
                 response
             }));

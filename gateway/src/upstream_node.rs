@@ -63,6 +63,8 @@ pub(crate) struct UpstreamNode {
     pub(crate) is_foreign: AtomicBool,
     /// Its last answer to `/readyz` said so.
     pub(crate) refuses_pushes: AtomicBool,
+    /// It refuses them on purpose, with a status that is not retried.
+    pub(crate) has_pushes_off: AtomicBool,
     /// Its last valid response to a health check asked for credentials. That stays so while it is down.
     is_protected: AtomicBool,
     /// Its first health check has ended.
@@ -102,6 +104,7 @@ impl UpstreamNode {
             demands_login: AtomicBool::new(info.expect == Some(ExpectedStatus::Unauthorized)),
             is_foreign: AtomicBool::new(false),
             refuses_pushes: AtomicBool::new(false),
+            has_pushes_off: AtomicBool::new(false),
             is_protected: AtomicBool::new(false),
             is_checked: AtomicBool::new(false),
             info,

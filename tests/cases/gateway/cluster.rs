@@ -52,6 +52,31 @@ fn work(gateway: &Gateway, worker: u64, nth: u64) {
 }
 
 #[test]
+fn a_read_only_node_gets_pushes_only_without_a_writing_one() {
+    let (mut cluster, addrs, gateway) = start(1);
+    cluster.store_in(format!(
+        "  filesystem: {{rootdirectory: '{}'}}\n  maintenance: {{readonly: {{enabled: true}}}}\n",
+        cluster.root().display()
+    ));
+    let read_only = unused_address();
+    cluster.add_with(&keys(read_only), None);
+    gateway.wait_until(read_only, "up");
+
+    let repository = gateway.repository("app");
+    for seed in 0..10 {
+        repository.push("latest", &Image::new(seed).build());
+    }
+
+    cluster.kill(0);
+    gateway.wait_until(addrs[0], "down");
+    let last = Image::new(9).build();
+    repository.assert_serves("latest", &last);
+    repository
+        .push_manifest("other", last.root())
+        .expect_status(405);
+}
+
+#[test]
 fn clients_do_not_notice_killed_nodes() {
     const WORKERS: u64 = 3;
     const KILLS: usize = 9;
