@@ -3,10 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use roadstead_tests::registry::command;
 use roadstead_tests::{Client, Content, Image, Options, Registry, Seaweed, wait_until};
 
+use super::node;
 use super::requested::{GC, collect, lose, output_of};
-use super::{OVER, node};
+use super::slow_pushes::SlowUpload;
+use crate::cluster::figures::debug_of;
 use crate::cluster::nodes::Cluster;
 
 const READ_ONLY: &str =
@@ -104,27 +107,36 @@ fn a_read_only_cluster_collects_on_request() {
 }
 
 #[test]
-fn scheduled_collections_run_although_the_oldest_node_is_read_only() {
-    let mut cluster = Cluster::start(1);
-    let (kept, _lost) = push_both(&cluster.node(0).client());
-    cluster.stop(0);
+fn a_leader_that_is_switched_to_read_only_finishes_its_upload_and_leaves_commands_to_a_writing_node()
+ {
+    let keys = "http:\n  addr: 127.0.0.1:0\n  debug: {addr: '127.0.0.1:0'}\n";
+    let mut cluster = Cluster::start(0);
+    for _ in 0..2 {
+        cluster.add_with(keys, None);
+    }
+    let repository = cluster.node(1).repository("app");
+    let former = Image::new(1).build();
+    repository.push("latest", &former);
+    repository.push("latest", &Image::new(2).build());
 
-    let storage = format!(
-        "  filesystem: {{rootdirectory: '{}'}}\n",
-        cluster.root().display()
-    );
-    cluster.store_in(format!("{storage}{READ_ONLY}"));
-    cluster.restart_with(0, &node(super::GC));
-    cluster.store_in(storage);
-    cluster.add_with(&node(super::GC), None);
+    let config = cluster.node_with(keys, None);
+    let restore = || {
+        command()
+            .args(["restore", "app:latest", "--config"])
+            .arg(&config)
+    };
+    let image = Image::new(3).layers(1).layer_size(30_000_000).build();
+    let upload = SlowUpload::begin(cluster.node(0).addr(), &image.blobs()[1]);
+    let debug = debug_of(&cluster.node(0).log()).expect("a debug address");
+    debug.post("/debug/readonly/on").expect_status(200);
+    restore().fails();
+    upload.finish();
 
     wait_until(
-        "the writing node has collected",
-        Duration::from_mins(2),
-        || cluster.node(1).has_logged(OVER),
+        "the read-only node has given up the lead",
+        Duration::from_mins(1),
+        || cluster.node(0).has_logged("so that a writing node leads"),
     );
-    cluster
-        .node(0)
-        .repository("asked")
-        .assert_serves("kept", &kept);
+    restore().ok();
+    repository.assert_serves("latest", &former);
 }

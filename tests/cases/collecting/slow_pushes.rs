@@ -20,13 +20,13 @@ const GC: &str = "gc: {grace: 0s, window: 8s}\n";
 const PAUSE: Duration = Duration::from_secs(8);
 
 /// Sends all but the last byte of a layer, as the second chunk of its upload.
-struct SlowUpload<'a> {
+pub(super) struct SlowUpload<'a> {
     connection: Raw,
     layer: &'a Document,
 }
 
 impl<'a> SlowUpload<'a> {
-    fn begin(server: SocketAddr, layer: &'a Document) -> Self {
+    pub(super) fn begin(server: SocketAddr, layer: &'a Document) -> Self {
         let repository = Client::new(&format!("http://{server}")).repository("app");
         let (first, rest) = layer.bytes.split_at(100);
         let appended = repository
@@ -45,7 +45,7 @@ impl<'a> SlowUpload<'a> {
         Self { connection, layer }
     }
 
-    fn finish(self) {
+    pub(super) fn finish(self) {
         let last = &self.layer.bytes[self.layer.bytes.len() - 1..];
         assert_eq!(self.connection.send(last).answer().status, 201);
     }

@@ -49,7 +49,6 @@ impl Announcer {
             address: self.address.clone(),
             machine: config.machine().map(str::to_owned),
             version: roadstead_telemetry::program_version().to_owned(),
-            runs_jobs: !config.storage.read_only,
             ..Announcement::default()
         });
         tokio::join!(
@@ -88,6 +87,7 @@ impl Announcer {
             let mut state = state.lock();
             state.at = backend.metadata.clock()().into();
             state.lacks_lease = !backend.lease.is_held();
+            state.runs_jobs = !backend.is_read_only();
             (state.report, state.gateways) = (NodeReport::of(api), api.gateways.states());
             AnnounceRequest {
                 address: self.address.clone(),
@@ -100,19 +100,18 @@ impl Announcer {
         state.lock().is_cut_off = !is_heard;
     }
 
-    /// A read-only node runs no scheduled job, so as the leader it would stop collection, retention and replication for all.
+    /// As the leader, a read-only node would refuse restorations and stop replication for all; if it started so, each scheduled job.
     /// The oldest lease leads, so the node takes a new one. Among read-only nodes alone it stays, for requested collections.
     async fn yield_lead(&self) {
         let backend = self.service.0.backend();
-        if !backend.config.storage.read_only {
-            return;
-        }
-
         loop {
             sleep(YIELD_EVERY).await;
-            if let Some(epoch) = backend.lease.epoch()
+            if backend.is_read_only()
+                && let Some(epoch) = backend.lease.epoch()
                 && backend.collection.is_leader(&backend.lease).await
                 && self.has_node_for_jobs().await
+                // A push that began before the switch needs the lease to finish.
+                && !backend.collection.in_flight().has_pushes()
                 && backend.lease.renounce(epoch)
             {
                 tracing::info!(

@@ -119,6 +119,13 @@ impl InFlightRequests {
             .collect()
     }
 
+    /// Whether a chunk is arriving, or a request may write a link.
+    pub fn has_pushes(&self) -> bool {
+        let requests = self.lock();
+        !requests.running_uploads.is_empty()
+            || requests.by_id.values().any(|request| request.is_write)
+    }
+
     /// The time since which [`layer_times`](Self::layer_times) is complete.
     pub fn layers_known_since(&self) -> Timestamp {
         self.lock().layers_since
