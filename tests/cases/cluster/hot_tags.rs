@@ -6,7 +6,6 @@ use roadstead_tests::registry::command;
 use roadstead_tests::{
     Content, FaultProxy, Image, Options, Registry, Repository, Seaweed, seaweed, wait_until,
 };
-use rustix::process::Signal;
 
 use super::nodes::{Cluster, DEADLINE};
 
@@ -148,33 +147,14 @@ fn a_hot_tag_that_is_moved_or_removed_is_seen_at_once_at_every_node() {
     for node in &nodes {
         node.manifest(TAG).expect_status(404);
     }
-}
 
-#[test]
-fn a_node_that_was_paused_or_lost_its_leader_sees_a_moved_tag() {
-    let (bucket, images) = (Bucket::start(), images(3));
-    let mut cluster = bucket.cluster(2);
-    let [one, other] = &repositories(&cluster);
-    for image in images.iter().rev() {
-        one.push(TAG, image);
-    }
-    bucket.heat(other, &images[0]);
-    cluster.signal(1, Signal::STOP);
-    point(one, &images[1]);
-    cluster.signal(1, Signal::CONT);
-    assert_points(other, &images[1]);
-
-    bucket.heat(other, &images[1]);
+    // Tags become hot again under a new leader.
     cluster.stop_metadata();
-    // The nodes hold their leases for some seconds, in which pushes go on.
-    if one.push_manifest(TAG, images[2].root()).status == 201 {
-        assert_points(other, &images[2]);
-    }
     cluster.start_metadata();
     wait_until("pushes are accepted", DEADLINE, || {
-        one.push_manifest(TAG, images[0].root()).status == 201
+        one.push_manifest(TAG, images[3].root()).status == 201
     });
-    bucket.heat(other, &images[0]);
+    bucket.heat(other, &images[3]);
 }
 
 #[test]

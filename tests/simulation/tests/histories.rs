@@ -40,6 +40,22 @@ fn the_promises_hold_for_fixed_seeds() {
     }
 }
 
+/// Among all faults and actions, a deletion seldom meets a node that is cut off and still trusts its cache.
+#[test]
+fn the_promises_hold_for_deletions_during_partitions() {
+    let printed = simulate(&[
+        "--first=1",
+        "--seeds=2",
+        "--jobs=1",
+        "--nodes=3",
+        "--faults=partition",
+        "--actions=push,delete-image,race",
+        "--counts",
+    ]);
+    assert!(printed.contains("fault: Partition"), "{printed}");
+    assert!(printed.contains("client: delete: 202"), "{printed}");
+}
+
 #[test]
 fn a_seed_repeats_each_request_and_log_line() {
     let first = simulate(&["--seed=1", "--show=requests"]);
