@@ -1,5 +1,4 @@
-//! The group's clients: each keeps a lease by a node's real `LeaseRenewer`, and proposes commands that compete with those of
-//! the others. They have no storage, and imitate no protocol of a registry.
+//! Nodes: each one joins, keeps its lease, and runs writers that compete with those of other nodes.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,6 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::link_cache::{LinkCache, Store};
 use super::member::elapsed;
 use super::net::{Net, Process};
 use super::work::{Sessions, Worker, propose};
@@ -52,6 +52,7 @@ struct HeldLease {
     id: NodeId,
     lease: Lease,
     heard: Arc<Mutex<Vec<u8>>>,
+    links: LinkCache,
 }
 
 impl Node {
@@ -71,7 +72,7 @@ impl Node {
         self.running.is_some()
     }
 
-    pub(super) fn start(&mut self, net: &Net, sessions: &Sessions) {
+    pub(super) fn start(&mut self, net: &Net, sessions: &Sessions, links: &Store) {
         let (process, elapsed) = (Process::new(&self.name), elapsed());
         let remote = RemoteMetadata::over(
             net.from(&process),
@@ -83,6 +84,7 @@ impl Node {
         let node = NodeTask {
             id: NodeId(chance::bytes()),
             name: self.name.clone(),
+            links: LinkCache::new(Arc::clone(&remote), links.clone()),
             remote,
             sessions: sessions.clone(),
             ended: CancellationToken::new(),
@@ -142,12 +144,19 @@ impl Node {
             return;
         };
         let held = running.held.lock();
-        let Some(HeldLease { id, lease, heard }) = &*held else {
+        let Some(HeldLease {
+            id,
+            lease,
+            heard,
+            links,
+        }) = &*held
+        else {
             return;
         };
         let Some(epoch) = lease.epoch() else {
             return;
         };
+        links.check(&self.name);
         truth::look(|truth| {
             match truth.nodes.get(id) {
                 Some(node) if node.epoch >= epoch => {}
@@ -188,6 +197,7 @@ struct NodeTask {
     id: NodeId,
     name: String,
     remote: Arc<RemoteMetadata>,
+    links: LinkCache,
     sessions: Sessions,
     ended: CancellationToken,
     held: Arc<Mutex<Option<HeldLease>>>,
@@ -213,7 +223,7 @@ impl NodeTask {
                     has_ended: None,
                     secrets: Some(hook),
                     changes: roadstead_metadata_client::ChangeHooks::default(),
-                    epochs: None,
+                    epochs: Some(Arc::new(self.links.clone())),
                 },
             );
             match joined.await {
@@ -227,12 +237,18 @@ impl NodeTask {
             id: self.id,
             lease: renewer.lease(),
             heard,
+            links: self.links.clone(),
         });
         let writers = (0..WRITERS).map(|_| {
             let (remote, sessions) = (Arc::clone(&self.remote), self.sessions.clone());
             Worker::new(remote, sessions).run(&self.ended)
         });
-        tokio::join!(renewer.keep(self.ended.clone()), join_all(writers));
+        let lease = renewer.lease();
+        tokio::join!(
+            renewer.keep(self.ended.clone()),
+            join_all(writers),
+            self.links.run(&lease, &self.ended)
+        );
         truth::event(format_args!("{} has ended", self.name));
     }
 

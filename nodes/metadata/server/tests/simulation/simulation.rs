@@ -4,6 +4,7 @@
 //! `ROADSTEAD_SIMULATIONS=n` runs n seeds, from `ROADSTEAD_FIRST_SEED` on; `ROADSTEAD_SEED=n` runs one seed and prints its events.
 
 mod costs;
+mod link_cache;
 mod member;
 mod moves;
 mod net;
@@ -57,6 +58,8 @@ pub(crate) enum Mutant {
     IgnoresIncarnation,
     /// A deposed leader answers reads and renews leases.
     ReadsUnconfirmed,
+    /// Removals do not wait for acknowledgements.
+    SkipsAcknowledgements,
     /// Members can be removed even if no quorum remains.
     RemovesWithoutQuorum,
     /// Proposals do not wait for an import.
@@ -310,6 +313,11 @@ fn a_member_with_a_replaced_disk_is_detected() {
 #[test]
 fn reads_without_a_quorum_are_detected() {
     finds(Mutant::ReadsUnconfirmed);
+}
+
+#[test]
+fn removals_without_acknowledgements_are_detected() {
+    finds(Mutant::SkipsAcknowledgements);
 }
 
 #[test]

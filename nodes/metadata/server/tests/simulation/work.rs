@@ -78,9 +78,7 @@ fn exclusion(command: &Command) -> Option<&'static str> {
             InvalidationCommand::Announce { .. }
             | InvalidationCommand::Invalidate { .. }
             | InvalidationCommand::Settle { .. }
-            | InvalidationCommand::Acknowledge { .. } => {
-                Some("the real nodes of tests/simulation propose it")
-            }
+            | InvalidationCommand::Acknowledge { .. } => None,
             InvalidationCommand::Distrust { .. } => Some("the simulated nodes have no Redis"),
         },
         Command::SetTimeBack { .. } => {
