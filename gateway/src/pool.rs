@@ -36,6 +36,13 @@ pub(crate) struct NodeCriteria {
     pub(crate) session: Option<String>,
 }
 
+impl NodeCriteria {
+    /// Whether the node would refuse the request on purpose.
+    fn is_switched_off_at(&self, node: &UpstreamNode) -> bool {
+        self.writes && node.has_pushes_off.load(Ordering::Relaxed)
+    }
+}
+
 /// Why no node can be selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoNodeReason {
@@ -211,7 +218,7 @@ impl NodePool {
             let refuses = self.options.node.is_some() && !node.takes_pushes();
             let is_tried = !is_untried(node, tried);
             // A read-only node gets a push only for lack of another, so that the client learns why it fails.
-            let is_off = criteria.writes && node.has_pushes_off.load(Ordering::Relaxed);
+            let is_off = criteria.is_switched_off_at(node);
             (
                 (is_off, readiness, refuses, is_full, is_tried, is_avoided),
                 node,
@@ -248,6 +255,7 @@ impl NodePool {
         let last = tried.last().map(|node| node.penalties.rank());
         self.nodes.read().iter().any(|node| {
             node.is_available(criteria.writes)
+                && !criteria.is_switched_off_at(node)
                 && is_untried(node, tried)
                 && Some(node.penalties.rank()) <= last
         })

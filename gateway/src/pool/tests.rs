@@ -57,6 +57,16 @@ fn session(id: &str) -> NodeCriteria {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_read_only_node_is_an_alternative_only_for_reads() {
+    let pool = pool(&["writing", "read-only"]);
+    let nodes = pool.all();
+    nodes[1].has_pushes_off.store(true, Ordering::Relaxed);
+
+    assert!(pool.has_alternative(&NodeCriteria::default(), &nodes[..1]));
+    assert!(!pool.has_alternative(&session("1"), &nodes[..1]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn upload_sessions_keep_their_node_when_another_fails() {
     let pool = pool(&["a", "b", "c"]);
     let of = |id: usize| {
