@@ -107,8 +107,7 @@ fn a_read_only_cluster_collects_on_request() {
 }
 
 #[test]
-fn a_leader_that_is_switched_to_read_only_finishes_its_upload_and_leaves_commands_to_a_writing_node()
- {
+fn a_leader_that_turns_read_only_finishes_its_upload_and_gives_up_the_lead() {
     let keys = "http:\n  addr: 127.0.0.1:0\n  debug: {addr: '127.0.0.1:0'}\n";
     let mut cluster = Cluster::start(0);
     for _ in 0..2 {
@@ -125,6 +124,8 @@ fn a_leader_that_is_switched_to_read_only_finishes_its_upload_and_leaves_command
             .args(["restore", "app:latest", "--config"])
             .arg(&config)
     };
+
+    // More than the sockets buffer, so the node has begun the request before the switch.
     let image = Image::new(3).layers(1).layer_size(30_000_000).build();
     let upload = SlowUpload::begin(cluster.node(0).addr(), &image.blobs()[1]);
     let debug = debug_of(&cluster.node(0).log()).expect("a debug address");

@@ -100,7 +100,9 @@ impl Announcer {
         state.lock().is_cut_off = !is_heard;
     }
 
-    /// As the leader, a read-only node would refuse restorations and stop replication for all; if it started so, each scheduled job.
+    /// As the leader, a read-only node would refuse restorations and stop replication for the whole cluster.
+    /// A node that started read-only would also stop all scheduled jobs.
+    ///
     /// The oldest lease leads, so the node takes a new one. Among read-only nodes alone it stays, for requested collections.
     async fn yield_lead(&self) {
         let backend = self.service.0.backend();
