@@ -1,4 +1,5 @@
-//! Nodes: each one joins, keeps its lease, and runs writers that compete with those of other nodes.
+//! The group's clients: each keeps a lease by a node's real `LeaseRenewer`, and proposes commands that compete with those of
+//! the others. They have no storage, and imitate no protocol of a registry.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,7 +20,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::link_cache::{LinkCache, Store};
 use super::member::elapsed;
 use super::net::{Net, Process};
 use super::work::{Sessions, Worker, propose};
@@ -52,7 +52,6 @@ struct HeldLease {
     id: NodeId,
     lease: Lease,
     heard: Arc<Mutex<Vec<u8>>>,
-    links: LinkCache,
 }
 
 impl Node {
@@ -72,7 +71,7 @@ impl Node {
         self.running.is_some()
     }
 
-    pub(super) fn start(&mut self, net: &Net, sessions: &Sessions, links: &Store) {
+    pub(super) fn start(&mut self, net: &Net, sessions: &Sessions) {
         let (process, elapsed) = (Process::new(&self.name), elapsed());
         let remote = RemoteMetadata::over(
             net.from(&process),
@@ -84,7 +83,6 @@ impl Node {
         let node = NodeTask {
             id: NodeId(chance::bytes()),
             name: self.name.clone(),
-            links: LinkCache::new(Arc::clone(&remote), links.clone()),
             remote,
             sessions: sessions.clone(),
             ended: CancellationToken::new(),
@@ -144,19 +142,12 @@ impl Node {
             return;
         };
         let held = running.held.lock();
-        let Some(HeldLease {
-            id,
-            lease,
-            heard,
-            links,
-        }) = &*held
-        else {
+        let Some(HeldLease { id, lease, heard }) = &*held else {
             return;
         };
         let Some(epoch) = lease.epoch() else {
             return;
         };
-        links.check(&self.name);
         truth::look(|truth| {
             match truth.nodes.get(id) {
                 Some(node) if node.epoch >= epoch => {}
@@ -197,7 +188,6 @@ struct NodeTask {
     id: NodeId,
     name: String,
     remote: Arc<RemoteMetadata>,
-    links: LinkCache,
     sessions: Sessions,
     ended: CancellationToken,
     held: Arc<Mutex<Option<HeldLease>>>,
@@ -223,7 +213,7 @@ impl NodeTask {
                     has_ended: None,
                     secrets: Some(hook),
                     changes: roadstead_metadata_client::ChangeHooks::default(),
-                    epochs: Some(Arc::new(self.links.clone())),
+                    epochs: None,
                 },
             );
             match joined.await {
@@ -237,18 +227,12 @@ impl NodeTask {
             id: self.id,
             lease: renewer.lease(),
             heard,
-            links: self.links.clone(),
         });
         let writers = (0..WRITERS).map(|_| {
             let (remote, sessions) = (Arc::clone(&self.remote), self.sessions.clone());
             Worker::new(remote, sessions).run(&self.ended)
         });
-        let lease = renewer.lease();
-        tokio::join!(
-            renewer.keep(self.ended.clone()),
-            join_all(writers),
-            self.links.run(&lease, &self.ended)
-        );
+        tokio::join!(renewer.keep(self.ended.clone()), join_all(writers));
         truth::event(format_args!("{} has ended", self.name));
     }
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use roadstead_metadata_client::{Metadata as _, RemoteMetadata};
 use tokio::time::{Instant, sleep};
 
-use super::member::Member;
-use super::net::Block;
-use super::node::Node;
+use super::member::{Member, elapsed};
+use super::net::{Block, Process};
+use super::node::{BUDGET, Node};
 use super::world::World;
-use super::{STEP, chance, number, on_a_thread, truth, until};
+use super::{MUTANT, Mutant, STEP, chance, number, on_a_thread, truth, until};
 
 /// Seeds of each scenario; with `ROADSTEAD_SIMULATIONS`, a hundredth of that number.
 const SEEDS: u64 = 2;
@@ -106,6 +107,22 @@ impl Scene {
     /// As with a wrong listening address.
     fn block_all_calls(&self, to: usize) {
         self.block_calls(&[self.members(), self.node_names()].concat(), to);
+    }
+
+    /// Cuts the leader off from the other members. Returns whether a node can still read from it, before it resigns.
+    async fn reads_from_cut_off_leader(&self) -> bool {
+        let leader = self.address(self.leader().0);
+        let reader = Process::new("reader:1");
+        let connector = self.world.net.from(&reader);
+        let remote = RemoteMetadata::over(connector, leader.clone(), BUDGET, elapsed()).unwrap();
+        remote.open_sessions().await.expect("a read with a quorum");
+
+        let mut others = self.members();
+        others.retain(|member| !leader.contains(member));
+        self.world.net.cut(&leader, &others);
+        self.world.net.cut(&others, &leader);
+        self.world.net.cut(&["reader:1".to_owned()], &others);
+        remote.open_sessions().await.is_ok()
     }
 
     async fn disturb_with(&mut self, member: usize) {
@@ -206,6 +223,22 @@ fn a_single_node_at_fault_does_not_move_leadership() {
             scene.world.net.mend();
             scene.stays(LONG / 2).await;
         }
+    });
+}
+
+/// Random histories seldom show a stale read: a cut-off leader resigns about when its successor is elected.
+#[test]
+fn a_leader_without_a_quorum_answers_no_read() {
+    play(&[3, 5], 0, async |scene| {
+        assert!(!scene.reads_from_cut_off_leader().await);
+    });
+}
+
+#[test]
+fn reads_without_a_quorum_are_detected() {
+    play(&[3, 5], 0, async |scene| {
+        MUTANT.set(Some(Mutant::ReadsUnconfirmed));
+        assert!(scene.reads_from_cut_off_leader().await);
     });
 }
 

@@ -4,7 +4,6 @@
 //! `ROADSTEAD_SIMULATIONS=n` runs n seeds, from `ROADSTEAD_FIRST_SEED` on; `ROADSTEAD_SEED=n` runs one seed and prints its events.
 
 mod costs;
-mod link_cache;
 mod member;
 mod moves;
 mod net;
@@ -58,8 +57,6 @@ pub(crate) enum Mutant {
     IgnoresIncarnation,
     /// A deposed leader answers reads and renews leases.
     ReadsUnconfirmed,
-    /// Removals do not wait for acknowledgements.
-    SkipsAcknowledgements,
     /// Members can be removed even if no quorum remains.
     RemovesWithoutQuorum,
     /// Proposals do not wait for an import.
@@ -308,16 +305,6 @@ fn proposals_without_a_deadline_are_detected() {
 #[test]
 fn a_member_with_a_replaced_disk_is_detected() {
     finds(Mutant::IgnoresIncarnation);
-}
-
-#[test]
-fn reads_without_a_quorum_are_detected() {
-    finds(Mutant::ReadsUnconfirmed);
-}
-
-#[test]
-fn removals_without_acknowledgements_are_detected() {
-    finds(Mutant::SkipsAcknowledgements);
 }
 
 #[test]

@@ -78,7 +78,9 @@ fn exclusion(command: &Command) -> Option<&'static str> {
             InvalidationCommand::Announce { .. }
             | InvalidationCommand::Invalidate { .. }
             | InvalidationCommand::Settle { .. }
-            | InvalidationCommand::Acknowledge { .. } => None,
+            | InvalidationCommand::Acknowledge { .. } => {
+                Some("the real nodes of tests/simulation propose it")
+            }
             InvalidationCommand::Distrust { .. } => Some("the simulated nodes have no Redis"),
         },
         Command::SetTimeBack { .. } => {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::link_cache::Store;
 use super::member::{BEGINNING, FAST_DISK, Member};
 use super::net::{Block, Net, NetworkFaults};
 use super::node::Node;
@@ -42,7 +41,6 @@ pub(super) struct World {
     pub(super) members: Vec<Member>,
     pub(super) nodes: Vec<Node>,
     pub(super) sessions: Sessions,
-    links: Store,
     pub(super) operator: Operator,
     stability: Stability,
     /// Members of the first group.
@@ -95,7 +93,6 @@ impl World {
                 .map(|n| Node::new(n, addresses.clone()))
                 .collect(),
             sessions: Sessions::default(),
-            links: Store::default(),
             stability: Stability::default(),
             peers,
             later: Vec::new(),
@@ -120,7 +117,7 @@ impl World {
 
     pub(super) fn start_nodes(&mut self, count: usize) {
         for node in &mut self.nodes[..count] {
-            node.start(&self.net, &self.sessions, &self.links);
+            node.start(&self.net, &self.sessions);
         }
     }
 
@@ -191,7 +188,7 @@ impl World {
             }
             Scheduled::StartNode(at) => {
                 if !self.nodes[at].is_running() {
-                    self.nodes[at].start(&self.net, &self.sessions, &self.links);
+                    self.nodes[at].start(&self.net, &self.sessions);
                 }
             }
             Scheduled::CrashNode(at) => self.nodes[at].crash(),
