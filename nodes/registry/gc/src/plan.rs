@@ -234,8 +234,8 @@ async fn read_views(
     Ok(views)
 }
 
-/// A client may be pushing a manifest whose link is this new, with its content still to come. The mark of a stopped
-/// registry has no time.
+/// A node of 1.1.0 writes a manifest's link and content at once, so the content of a new link may be still to come. The
+/// mark of a stopped registry has no time.
 fn may_be_a_push(entry: &DamagedEntry, rules: &MarkRules) -> bool {
     let is_new = |linked: SystemTime| {
         let age = rules.now.duration_since(linked);

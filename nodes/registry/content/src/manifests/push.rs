@@ -326,20 +326,22 @@ impl Manifests {
             bytes,
             ..
         } = pushed;
-        // Another registry may have left torn bytes: then they are written again.
-        let data = self.backend.store.ensure(vec![Put {
+
+        // The content comes first. A link without it looks like damage, and a collection then keeps all garbage of the
+        // repository. Torn bytes that another registry has left are written again.
+        let content = Put {
             path: layout::blob_data(digest),
             content: bytes.clone(),
-        }]);
-        let data = async { Ok::<_, RegistryError>(data.await?) };
-        let link = async {
-            if pushed.origin.cause != Cause::Mirror {
-                return self.backend.link_manifest(name, digest, guard).await;
-            }
-            let image = (name, digest, pushed.tags);
-            Box::pin(fetched::link_manifest(&self.backend, guard, image)).await
         };
-        tokio::try_join!(data, link)?;
+        self.backend.store.ensure(vec![content]).await?;
+
+        if pushed.origin.cause == Cause::Mirror {
+            let image = (name, digest, pushed.tags);
+            Box::pin(fetched::link_manifest(&self.backend, guard, image)).await?;
+        } else {
+            self.backend.link_manifest(name, digest, guard).await?;
+        }
+
         if !pushed.origin.cause.is_restoration() {
             self.backend.problems.write_succeeded();
         }

@@ -9,7 +9,10 @@ use roadstead_metadata_client::{
     BootClock, ConfigFingerprint, LEASE, LeaseHooks, LeaseRenewer, LocalMetadata, LogLocation,
     Metadata, NodeDescription, NodeId,
 };
-use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
+use roadstead_storage_driver::{
+    Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, MeteredDriver, Operation,
+    StoreError,
+};
 use roadstead_util::system_clock;
 
 use super::*;
@@ -88,4 +91,43 @@ async fn a_paused_node_moves_no_tag() {
         .read_link(&layout::tag_current(&name, &tag))
         .await;
     assert_eq!(current.unwrap(), Some(first));
+}
+
+/// Fails each write of a manifest's content, after all other writes had their turn.
+#[derive(Debug)]
+struct FailingContent;
+
+impl Interceptor for FailingContent {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
+        if call.operation != Operation::Ensure {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Err(StoreError::Vanished)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_push_leaves_no_link_without_its_manifest() {
+    let store = Intercepted::with(Arc::new(MemoryDriver::new()), FailingContent);
+    let metadata = LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap();
+    let registry = Content::open(Arc::new(store), Arc::new(metadata), Config::default())
+        .await
+        .unwrap();
+    let name: Name = "team/app".parse().unwrap();
+    let bytes = br#"{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[]}"#;
+    let digest = Digest::of(Algorithm::Sha256, bytes);
+
+    let push = ManifestPush {
+        name: &name,
+        reference: &Reference::Digest(digest.clone()),
+        tags: Vec::new(),
+        content_type: None,
+        bytes: Bytes::from_static(bytes),
+    };
+    let error = registry.manifests.push(push).await.unwrap_err();
+
+    assert!(matches!(error, RegistryError::Store(_)), "{error}");
+    let link = registry.backend.linked_manifest(&name, &digest).await;
+    assert_eq!(link.unwrap(), None);
 }
