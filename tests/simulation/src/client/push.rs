@@ -204,7 +204,17 @@ impl Push {
             // The upload has been purged, or has expired before its first byte.
             404 => {
                 let lifetime = Duration::from_hours(if self.is_upload_empty { 1 } else { 24 });
-                may_lose(&self.image.top) || self.longest_pause + model.clock_error * 2 >= lifetime
+                let has_expired = self.longest_pause + model.clock_error * 2 >= lifetime;
+
+                // A clock has stepped back, or a member with a slower one leads. Nodes learn that when they renew their lease.
+                let since_renewal = Span {
+                    began: span.began.saturating_sub(Duration::from_secs(10)),
+                    ..span
+                };
+                let seems_from_the_future = self.is_upload_empty
+                    && model.clock_error > Duration::from_mins(1)
+                    && model.faults.overlap(since_renewal);
+                may_lose(&self.image.top) || has_expired || seems_from_the_future
             }
             0 | 201 | 500.. => true,
             _ => false,
