@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use roadstead_config::UpstreamTls;
 use roadstead_pem::{Contents, FileError, Pair, PairError};
+use roadstead_util::{Alarm, Problem};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, Error as Tls, InvalidMessage};
 use sha2::{Digest as _, Sha256};
@@ -28,6 +29,7 @@ struct ClientTlsState {
     digest: FilesDigest,
     /// The configuration for new connections.
     current: RwLock<Arc<ClientConfig>>,
+    refused_reload: Alarm,
 }
 
 /// A digest of the contents of all files.
@@ -55,6 +57,7 @@ impl ClientTls {
             alpn,
             digest: digest(settings),
             current: RwLock::new(Arc::new(read(settings, alpn)?)),
+            refused_reload: Alarm::default(),
         })))
     }
 
@@ -108,10 +111,17 @@ impl ClientTlsState {
             match read(&self.settings, self.alpn) {
                 Ok(config) => {
                     *self.current.write() = Arc::new(config);
+                    self.refused_reload.clear();
                     tracing::info!("gateway.upstreamtls: reloaded the certificate files");
                 }
                 Err(error) => {
                     tracing::error!(%error, "gateway.upstreamtls: could not reload the certificate files; still using the previous ones");
+
+                    let sentence = format!(
+                        "The files of gateway.upstreamtls could not be reloaded, and the previous ones stay in use: {error}"
+                    );
+                    self.refused_reload
+                        .raise(Problem::warning("certificate renewal", sentence));
                 }
             }
         }

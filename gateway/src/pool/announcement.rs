@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_metadata_client::{AnnounceRequest, RemoteMetadata, Timestamp};
+use roadstead_util::Problems;
 use serde_json::json;
 
 use super::NodePool;
@@ -22,6 +23,18 @@ impl NodePool {
             let with = |state| nodes.iter().filter(move |node| node.state() == state);
             let now = with(NodeState::Down).map(|node| node.name().to_owned());
             let before = std::mem::replace(&mut down, now.collect());
+
+            // The node of a machine reports the problems of the whole process.
+            let problems = if self.options.node.is_none() {
+                Problems::current().all()
+            } else {
+                Vec::new()
+            };
+            let problems: Vec<_> = problems
+                .into_iter()
+                .map(|problem| problem.sentence)
+                .collect();
+
             let gateway = json!({
                 "name": name,
                 "version": roadstead_telemetry::program_version(),
@@ -29,6 +42,7 @@ impl NodePool {
                 "healthy_nodes": with(NodeState::Up).count(),
                 "nodes": nodes.len(),
                 "down": &down & &before,
+                "problems": problems,
             });
             let at = Timestamp::from(roadstead_util::system_clock()());
             let request = AnnounceRequest {

@@ -371,6 +371,7 @@ impl OrderAttempt<'_> {
 
     /// Logs and stores the failure, and when the next attempt may begin.
     async fn failed(&mut self, failure: &OrderFailure) {
+        let consequence = self.inner.consequence("serving the current one").await;
         let (document, now) = (&mut self.document, self.inner.now());
         let mut pause = renewal::pause(document.tries, random());
         match failure.remedy() {
@@ -391,7 +392,7 @@ impl OrderAttempt<'_> {
             error = words,
             tries = document.tries,
             again_in = ?Duration::from_secs(pause),
-            "{}: no certificate was issued; serving the current one",
+            "{}: no certificate was issued; {consequence}",
             self.setting
         );
         document.failure = Some(words);

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_http_client::TlsTrust;
 use roadstead_listen::ServerTls;
-use roadstead_util::{FailureStreak, Supervisor, error_chain, unix_seconds};
+use roadstead_util::{Alarm, Problem, Supervisor, Worker, error_chain, unix_seconds};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -27,6 +27,9 @@ use crate::{AcmeError, AcmeOptions, AcmeStorage, order, renewal, renewal_info};
 /// The start waits for the stored certificate, so that the first connection gets it, but no longer than this.
 const FIRST_REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The label in the metrics.
+const PROBLEM: &str = "certificate renewal";
+
 /// Orders, renews and serves a certificate.
 #[derive(derive_more::Debug)]
 #[debug("Acme({:?})", self.0.options.settings.hosts)]
@@ -40,8 +43,8 @@ pub(crate) struct AcmeService {
     /// The adopted state: this process answers its challenges and serves its certificate.
     known: Arc<Mutex<AcmeDocument>>,
     known_version: AtomicU64,
-    /// The last refresh failed, and the log says so.
-    failures: FailureStreak,
+    refreshes: Worker,
+    failed_order: Alarm,
     /// The store has answered, so copies of its state are not needed any more.
     has_refreshed: AtomicBool,
     /// The expiry of the served certificate. Locked while it is replaced.
@@ -65,7 +68,8 @@ impl Acme {
             tls,
             known: Arc::default(),
             known_version: AtomicU64::new(0),
-            failures: FailureStreak::default(),
+            refreshes: Worker::new(PROBLEM, "the ACME state cannot be read"),
+            failed_order: Alarm::default(),
             has_refreshed: AtomicBool::new(false),
             served_until: tokio::sync::Mutex::default(),
         });
@@ -182,7 +186,7 @@ impl AcmeService {
         let adopted = self.known_version.load(Ordering::Relaxed);
         match self.store.refresh(adopted).await {
             Ok(mut seen) => {
-                self.failures.end();
+                self.refreshes.succeeded();
                 self.has_refreshed.store(true, Ordering::Relaxed);
                 if let Some(document) = seen.document.take() {
                     self.adopt(document, seen.version).await;
@@ -190,11 +194,8 @@ impl AcmeService {
                 Some(seen)
             }
             Err(error) => {
-                if self.failures.begin() {
-                    let consequence = match *self.served_until.lock().await {
-                        Some(_) => "serving the current certificate",
-                        None => "TLS handshakes fail until there is a certificate",
-                    };
+                if self.refreshes.failed(&error_chain(&error)) {
+                    let consequence = self.consequence("serving the current certificate").await;
                     tracing::warn!(
                         error = error_chain(&error),
                         "{}: the ACME state cannot be read; {consequence}",
@@ -203,6 +204,14 @@ impl AcmeService {
                 }
                 None
             }
+        }
+    }
+
+    /// What clients get after a failure: this, if there is a certificate.
+    pub(crate) async fn consequence(&self, with_certificate: &'static str) -> &'static str {
+        match *self.served_until.lock().await {
+            Some(_) => with_certificate,
+            None => "TLS handshakes fail until there is a certificate",
         }
     }
 
@@ -239,6 +248,15 @@ impl AcmeService {
             let mut served_until = self.served_until.lock().await;
             self.serve(certificate, &mut served_until).await;
         }
+
+        if let Some(failure) = &document.failure {
+            let hosts = self.options.settings.hosts.join(" ");
+            let sentence = format!("No certificate was issued for {hosts}: {failure}");
+            self.failed_order.raise(Problem::warning(PROBLEM, sentence));
+        } else {
+            self.failed_order.clear();
+        }
+
         *self.known.lock() = document;
         self.known_version.store(version, Ordering::Relaxed);
     }

@@ -77,6 +77,22 @@ async fn socket(config: &Config) -> io::Result<AdminClient> {
     AdminClient::connect(&roadstead_storage_driver::home(root), false).await
 }
 
+/// Reaches a server of a bucket on this machine, without a request to the bucket.
+pub(crate) async fn socket_of_bucket(config: &Config) -> Option<AdminClient> {
+    storage::BucketLocation::of(&config.storage.driver)?;
+    match fixed_socket(config).await {
+        Some(client) => Some(client),
+        None => AdminClient::at(full::socket(config)?).await,
+    }
+}
+
+pub(crate) async fn fixed_socket(config: &Config) -> Option<AdminClient> {
+    // Any user may have created a socket of this name.
+    let path = storage::local_directory::fixed_socket(config)?;
+    let is_own = path.symlink_metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
+    AdminClient::at(is_own.then_some(path)?).await
+}
+
 async fn socket_of_full_bucket(config: &Config) -> Option<AdminClient> {
     let client = AdminClient::at(full::socket(config)?).await?;
     let store = storage::open_unclaimed(config).await.ok()?;

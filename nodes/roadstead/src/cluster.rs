@@ -7,7 +7,6 @@ mod report;
 mod rotate;
 mod secret_change;
 mod tables;
-mod view;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,6 +22,7 @@ use roadstead_metadata_client::{
 use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
 use roadstead_retention::retention_differences;
 use roadstead_server::cluster_state::StoredReports;
+use roadstead_server::status::{ClusterReport, MemberAnswers};
 use roadstead_server::storage;
 use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::Driver;
@@ -31,7 +31,6 @@ use tokio::time::Instant;
 
 use crate::output::{self, Output};
 use crate::{configuration, process, progress};
-use view::{ClusterReport, MemberAnswers};
 
 /// Time limit of a call of `status`. Members that are down cost time, and an operator waits for the answer.
 const STATUS_WITHIN: Duration = Duration::from_secs(4);
@@ -82,7 +81,7 @@ pub(crate) enum ClusterSubcommand {
     /// /readyz of these nodes answers 503, so that load balancers remove them. Open requests are finished, and new ones
     /// are still served. To stop a node, SIGTERM is enough: it drains by itself.
     Drain {
-        /// The address of the nodes, as `status` shows it (`cluster.advertise`).
+        /// A machine, or the address of the nodes (`cluster.advertise`), as `status` shows it.
         addr: String,
         /// Send requests to the nodes again.
         #[arg(long)]
@@ -190,12 +189,14 @@ async fn ask_members(remote: &RemoteMetadata, within: Duration) -> (MemberAnswer
         .iter()
         .any(|(_, answer)| answer.as_ref().is_ok_and(|status| status.leader.is_some()));
     // A leader may have lost its followers without noticing. Only an answer here proves that a quorum confirms it.
-    let nodes = if is_led {
-        remote.cluster_view().await.ok().map(|view| view.nodes)
-    } else {
-        None
-    };
-    (answers, nodes)
+    if !is_led {
+        return (answers, None);
+    }
+    match remote.cluster_view().await {
+        Ok(view) => (answers, Some(view.nodes)),
+        // Those answers may name a leader that had just failed.
+        Err(_unconfirmed) => (remote.status_within(within).await, None),
+    }
 }
 
 async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<ExitCode> {
@@ -220,10 +221,10 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
     let (asked, mirrors, stored) = tokio::join!(asking, mirror_space(config), stored);
     let (answers, nodes) = asked?;
     let retention = retention_problems(config, nodes.as_ref()).await;
-    let mut view = ClusterReport::new(answers, nodes).with_stored(stored);
+    let mut view = ClusterReport::new(answers, nodes)
+        .with_stored(stored)
+        .expecting(config);
     view.mirrors = mirrors;
-    let machines = config.cluster.as_ref().and_then(|it| it.machines.as_ref());
-    view.machines = machines.map(|it| it.all.clone()).unwrap_or_default();
     view.retention = retention;
     let text = if json {
         report::json(&view)
@@ -231,7 +232,7 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
         report::report_text(&view)
     };
     output::line(text)?;
-    Ok(ExitCode::from(u8::from(!view.is_well())))
+    Ok(ExitCode::from(u8::from(!view.is_complete())))
 }
 
 /// The space of the mirrors, if the configuration has some, and the storage of the nodes.
@@ -282,12 +283,25 @@ async fn retention_problems(config: &Config, nodes: Option<&Nodes>) -> Vec<Strin
     })
 }
 
+/// The node's address for the name of a machine, with or without its port. Any other name stays as it is.
+async fn node_address(remote: &RemoteMetadata, name: String) -> String {
+    let cluster = ClusterReport::new(remote.status().await, None);
+    let is_meant = |machine: &&String| **machine == name || cluster.short_name(machine) == name;
+
+    let node = cluster
+        .machines()
+        .find(is_meant)
+        .and_then(|machine| cluster.node_of(machine));
+    node.map_or(name, |node| node.address.clone())
+}
+
 async fn drain(
     remote: &RemoteMetadata,
     addr: String,
     on: bool,
     output: &Output,
 ) -> Result<ExitCode> {
+    let addr = node_address(remote, addr).await;
     let command = Proposal::Cluster(ClusterCommand::Drain {
         address: addr.clone(),
         on,

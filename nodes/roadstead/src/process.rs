@@ -23,6 +23,15 @@ pub(crate) fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T>
     }
 }
 
+/// As [`block_on`], for a local command that ends in time even if one of its threads hangs on a dead mount.
+pub(crate) fn block_on_without_waiting<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = Runtime::new()?;
+    let ended = runtime.block_on(Box::pin(command));
+    // Its shutdown would make the timers of such a thread panic. The process is about to end.
+    let _until_the_exit = std::mem::ManuallyDrop::new(runtime);
+    ended
+}
+
 /// Runs a command with a log. It gets a unique name for this process.
 pub(crate) fn run_command<T>(
     config: &Config,

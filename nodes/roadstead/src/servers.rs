@@ -14,7 +14,7 @@ use roadstead_objects::ObjectDriver;
 use roadstead_server::serve::{self, ServerProcess};
 use roadstead_server::wiring::metadata::identity;
 use roadstead_server::{ServerRole, gateway, machine, member};
-use roadstead_util::Supervisor;
+use roadstead_util::{Problems, Supervisor};
 
 use crate::{configuration, process};
 
@@ -44,13 +44,14 @@ fn watch_pushes(backend: &Backend, bucket: Option<ObjectDriver>, workers: &Super
     let Some(trial) = PushTrial::of(&backend.config.storage, bucket) else {
         return;
     };
-    let (server, problems) = (backend.clone(), Arc::clone(&backend.problems));
+    let server = backend.clone();
+    let refusals = Arc::clone(&backend.refusals);
     let may_write = move || {
         server.lease.is_held() && !server.is_read_only() && !server.store.health().is_degraded()
     };
     let report = move |detail: Option<String>| {
         let cause = "refused at the start";
-        *problems.of_trial.lock() = detail.map(|detail| PushRefusal { cause, detail });
+        *refusals.trial.lock() = detail.map(|detail| PushRefusal { cause, detail });
     };
     // The process waits for it at its end, so that the trial removes its objects.
     let workers = workers.clone().tracked_by(backend.background.clone());
@@ -62,7 +63,8 @@ pub(crate) fn gateway(path: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = configuration::load_for_gateway(path)?;
     process::run_server(loaded, Role::Gateway, |config, _instance, log| {
         let settings = config.gateway.clone().unwrap_or_default();
-        process::block_on(gateway::serve(&config, &settings, log))
+        let serving = Box::pin(gateway::serve(&config, &settings, log));
+        process::block_on(Problems::default().around(serving))
     })
 }
 

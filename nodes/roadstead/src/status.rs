@@ -2,31 +2,74 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
 use roadstead_config::Config;
+use roadstead_metadata_client::BUDGET;
+use roadstead_server::status::Status;
+use roadstead_server::storage;
+use roadstead_server::wiring::metadata;
+use roadstead_storage_driver::budget::RequestBudget;
 use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout_at};
 
 use crate::output::Output;
 use crate::table::columns;
-use crate::{admin, caller, configuration, process};
+use crate::{admin, caller, configuration, owner, process};
 
-/// A remote command is in its server, and sees what its caller may see.
-async fn ask(config: &Config) -> Result<Value> {
-    if let Some(caller) = caller::get() {
-        return Ok(caller.status().await);
+/// An operator gets an answer within five seconds.
+const WITHIN: Duration = Duration::from_millis(4700);
+
+/// A server looks into its mailbox only every five seconds, and may then wait for its storage.
+const BY_MAILBOX_WITHIN: Duration = Duration::from_secs(15);
+
+pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
+    let status = if let Some(caller) = caller::get() {
+        process::block_on(async { Ok(caller.status().await) })?
+    } else {
+        let config = configuration::load_expecting(path, Some(configuration::STORAGE))?;
+        ask(&config)?
+    };
+
+    output.report(text(&status), &status)?;
+    Ok(ExitCode::from(u8::from(
+        !list(&status, "problems").is_empty(),
+    )))
+}
+
+fn ask(config: &Config) -> Result<Value> {
+    let knows_members = metadata::members(config).is_ok();
+    if knows_members && metadata::identity(config.cluster.as_ref()).is_ok() {
+        return process::block_on_without_waiting(observe_cluster(config));
     }
-    admin::check_storage(config)?;
-    let server = admin::server(config).await?;
-    let server = server.context(
-        "no registry serves this storage; start it, or name a running one with --server URL",
-    )?;
-    // A registry in an outage does not read its mailbox.
-    if let AdminClient::Store(store) = &server {
-        let read = store.check_image_reads().await;
-        read.context("the storage does not return images; for the registry's own status, name it with --server URL")?;
-    }
+
+    owner::act_as_owner(config)?;
+    process::block_on_without_waiting(ask_server(config))
+}
+
+/// The members know the state of all nodes, so this needs no node, leader or quorum.
+async fn observe_cluster(config: &Config) -> Result<Value> {
+    let members = metadata::client(config, BUDGET)?;
+    let opening = async {
+        let opened = on_a_thread(config, async |config| storage::open_to_read(config).await);
+        opened.await.map_err(|error| format!("{error:#}"))
+    };
+    Ok(Status::of_cluster(config, &members, opening)
+        .await
+        .document())
+}
+
+/// Asks a single registry. Without the cluster's secret, it asks the leading node.
+async fn ask_server(config: &Config) -> Result<Value> {
+    let began = Instant::now();
+    let finding = on_a_thread(config, async |config| Box::pin(find_server(config)).await);
+    let server = timeout_at(began + WITHIN, finding).await.map_err(|_elapsed| {
+        anyhow!("the storage does not answer; for the registry's own status, name it with --server URL")
+    })??;
+
     let mut status = String::new();
     let mut on_reply = |reply| {
         if let AdminReply::Status(document) = reply {
@@ -34,35 +77,63 @@ async fn ask(config: &Config) -> Result<Value> {
         }
         Ok(())
     };
-    let command = AdminCommand::Status.into();
-    server.send(command, &mut on_reply).await?;
+    let limit = match server {
+        AdminClient::Store(_) => BY_MAILBOX_WITHIN,
+        AdminClient::Socket(..) | AdminClient::Node(_) => WITHIN,
+    };
+    let sending = server.send(AdminCommand::Status.into(), &mut on_reply);
+    let sent = timeout_at(began + limit, Box::pin(sending)).await;
+
+    sent.map_err(|_elapsed| {
+        if metadata::is_cluster(config) {
+            anyhow!("no node answers: none is running, or the cluster has no quorum. With cluster.secret, this command asks the members, and names the cause")
+        } else {
+            anyhow!("the registry does not answer: it has stopped, or it hangs")
+        }
+    })??;
     Ok(serde_json::from_str(&status)?)
 }
 
-pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
-    let config = &configuration::load_for_command(path)?;
-    let status = process::run_command(config, async |_instance| Box::pin(ask(config)).await)?;
-    let cell = |of: &Value, field: &str| match of.get(field) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Bool(it)) => if *it { "yes" } else { "no" }.to_owned(),
-        None | Some(Value::Null) => "-".to_owned(),
-        Some(number) => number.to_string(),
-    };
-    let list = |field| {
-        status
-            .get(field)
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-    };
-    let problems = list("problems").filter_map(Value::as_str);
-    let problems: Vec<_> = problems.map(|it| format!("problem: {it}")).collect();
-    let is_well = problems.is_empty();
-    let mut sections = vec![if is_well {
-        "All is well.".to_owned()
-    } else {
-        problems.join("\n")
-    }];
+async fn find_server(config: &Config) -> Result<AdminClient> {
+    admin::check_storage(config)?;
+    if let Some(server) = admin::socket_of_bucket(config).await {
+        return Ok(server);
+    }
+
+    let server = admin::server(config).await?.context(
+        "no registry serves this storage; start it, or name a running one with --server URL",
+    )?;
+    // A registry in an outage does not read its mailbox.
+    if let AdminClient::Store(store) = &server {
+        let read = store.check_image_reads().await;
+        read.context("the storage does not return images; for the registry's own status, name it with --server URL")?;
+    }
+    Ok(server)
+}
+
+/// A directory that hangs blocks the thread that opens it, which must not be the one that keeps the time.
+async fn on_a_thread<T: Send + 'static>(
+    config: &Config,
+    work: impl AsyncFnOnce(&Config) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let config = config.clone();
+    let runtime = Handle::current();
+    let budget = RequestBudget::for_diagnosis(WITHIN);
+
+    let run = move || runtime.block_on(RequestBudget::scope(Some(budget), Box::pin(work(&config))));
+    tokio::task::spawn_blocking(run).await?
+}
+
+/// A server of 1.1.0 sends neither `summary` nor `machines`.
+fn text(status: &Value) -> String {
+    let problems = list(status, "problems").iter().filter_map(Value::as_str);
+    let problems: Vec<_> = problems
+        .map(|sentence| format!("problem: {sentence}"))
+        .collect();
+
+    let mut head = Vec::from_iter(problems.is_empty().then_some("All is well."));
+    head.extend(status.get("summary").and_then(Value::as_str));
+
     let facts = [
         ("Accepts pushes", "accepts_pushes"),
         ("Uploads in progress", "uploads"),
@@ -72,12 +143,52 @@ pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
         ("Login", "login"),
         ("TLS", "tls"),
     ];
-    let facts = facts.map(|(label, field)| [label.to_owned(), cell(&status, field)]);
-    sections.push(columns(&facts, [false; 2]));
-    let fields = ["kind", "name", "state", "version"];
-    let mut rows = vec![fields.map(str::to_uppercase)];
-    rows.extend(list("parts").map(|part| fields.map(|field| cell(part, field))));
-    sections.extend((rows.len() > 1).then(|| columns(&rows, [false; 4])));
-    output.report(sections.join("\n\n"), &status)?;
-    Ok(ExitCode::from(u8::from(!is_well)))
+    let facts = facts.map(|(label, field)| [label.to_owned(), cell(status, field)]);
+
+    let machine_fields = ["name", "state", "member", "version"];
+    let part_fields = ["kind", "name", "state", "version"];
+    let mut sections = vec![
+        head.join("\n"),
+        table(
+            ["machine", "state", "member", "version"],
+            machine_fields,
+            list(status, "machines"),
+        ),
+        problems.join("\n"),
+        columns(&facts, [false; 2]),
+        table(part_fields, part_fields, list(status, "parts")),
+    ];
+    sections.retain(|section| !section.is_empty());
+    sections.join("\n\n")
+}
+
+fn table(titles: [&str; 4], fields: [&str; 4], items: &[Value]) -> String {
+    if items.is_empty() {
+        return String::new();
+    }
+
+    let mut rows = vec![titles.map(str::to_uppercase)];
+    rows.extend(
+        items
+            .iter()
+            .map(|item| fields.map(|field| cell(item, field))),
+    );
+    columns(&rows, [false; 4])
+}
+
+fn list<'a>(status: &'a Value, field: &str) -> &'a [Value] {
+    status
+        .get(field)
+        .and_then(Value::as_array)
+        .map_or(&[], Vec::as_slice)
+}
+
+fn cell(item: &Value, field: &str) -> String {
+    match item.get(field) {
+        Some(Value::String(text)) => text.clone(),
+        Some(Value::Bool(true)) => "yes".to_owned(),
+        Some(Value::Bool(false)) => "no".to_owned(),
+        None | Some(Value::Null) => "-".to_owned(),
+        Some(number) => number.to_string(),
+    }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Secret};
+use roadstead_config::{Config, DriverKind, PreviousHttpSecret, Secret};
 use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{
@@ -34,7 +34,6 @@ use claiming::StorageClaiming;
 pub use cold_start::{ColdNode, ColdStart};
 use record_writer::RecordWriter;
 use storage_proof::StorageProof;
-use user_comparison::UserComparison;
 
 mod claiming;
 mod cold_start;
@@ -46,7 +45,6 @@ mod start_records;
 pub mod storage_id;
 mod storage_marks;
 mod storage_proof;
-mod user_comparison;
 
 /// The limit for the ids of the storage and of the cluster.
 const MARK_BYTES: usize = 64;
@@ -210,11 +208,7 @@ impl JoiningNode {
                     );
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
-                joined => {
-                    let member = joined?;
-                    self.compare_users(backend, address.to_owned());
-                    return Ok(member);
-                }
+                joined => return Ok(joined?),
             }
         }
     }
@@ -254,19 +248,6 @@ impl JoiningNode {
         let writer = RecordWriter::new(backend.clone(), self.cluster.to_string(), secrets);
         writer.start().await;
         Ok(())
-    }
-
-    fn compare_users(&self, backend: &Backend, address: String) {
-        if let AuthSettings::Htpasswd { path, .. } = &backend.config.auth {
-            let users = UserComparison {
-                file: path.clone(),
-                address,
-                cluster: self.cluster.to_string(),
-                store: self.claiming.claimed_driver(),
-                metadata: self.claiming.metadata(),
-            };
-            spawn_worker("user comparison", users.compare(backend.is_on_bucket()));
-        }
     }
 
     /// Identifies a configured secret without revealing it.

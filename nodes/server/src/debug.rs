@@ -91,11 +91,8 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
             metrics.set_endpoint(&now.name, figures(&now));
         }
         metrics.set_degraded(health.is_degraded());
-        let problems = &registry.content.backend.problems;
-        metrics.set_push_refusal(problems.push_refusal().map(|it| it.cause));
-        for (kind, (count, _)) in problems.all() {
-            metrics.set_problem(kind, count);
-        }
+        let refusal = registry.content.backend.refusals.push_refusal();
+        metrics.set_push_refusal(refusal.map(|refusal| refusal.cause));
         metrics.set_orphaned_events(events.orphaned());
         if let Some(remote) = &remote {
             let lease = &registry.content.backend.lease;

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 pub use environment::{Environment, Platform, ThisMachine};
 pub use node::{Node, NodeStart, ServingNode};
-pub use roadstead_api::{GatewayStatus, cluster_state};
+pub use roadstead_api::{GatewayStatus, cluster_state, status};
 use roadstead_config::ProgramName;
 pub use roadstead_content::PullRecorder;
 pub use roadstead_web::{Caller, Right, remote};

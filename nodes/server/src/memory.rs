@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use roadstead_util::Supervisor;
+use roadstead_util::spawn_worker;
 
 /// Often enough for an operator who watches the memory after a burst, seldom enough to cost nothing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
@@ -60,15 +60,16 @@ pub fn configure_allocator() {}
 
 /// Returns freed memory regularly.
 pub(crate) fn return_periodically() {
-    Supervisor::default().every("memory", CHECK_INTERVAL, (), async |()| {
-        let before = resident();
-        if before < LEFT_ALONE {
-            return;
-        }
-        // Allocations of other threads may wait meanwhile, so this does not run on a thread of the runtime.
-        if tokio::task::spawn_blocking(trim).await.is_ok() {
-            let returned = before.saturating_sub(resident());
-            tracing::debug!(returned, "returned freed memory to the system");
+    spawn_worker("memory", async {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+
+            // Allocations of other threads may wait meanwhile, so this does not run on a thread of the runtime.
+            let before = resident();
+            if before >= LEFT_ALONE && tokio::task::spawn_blocking(trim).await.is_ok() {
+                let returned = before.saturating_sub(resident());
+                tracing::debug!(returned, "returned freed memory to the system");
+            }
         }
     });
 }

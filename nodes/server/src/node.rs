@@ -98,6 +98,20 @@ struct RunningParts {
 impl Node {
     /// Waits for the storage and the metadata service without a time limit, until the drain.
     pub async fn start(config: &Config, environment: Environment) -> Result<NodeStart> {
+        let platform = Arc::clone(&environment.platform);
+        let role = environment.role;
+        let problems = environment.workers.problems.clone();
+
+        let started = problems
+            .around(Box::pin(Self::open(config, environment)))
+            .await;
+        if let (Err(error), ServerRole::Node) = (&started, role) {
+            outages::announce_failed_start(config, &*platform, error).await;
+        }
+        started
+    }
+
+    async fn open(config: &Config, environment: Environment) -> Result<NodeStart> {
         let redirects = Box::pin(Redirects::start(&config.redirects, system_clock()))
             .await
             .context("privatekey of the middleware cloudfront")?;
@@ -144,8 +158,9 @@ impl Node {
         sockets: Vec<AdminSocket>,
         runner: Option<CommandRunner>,
     ) -> Result<ServingNode> {
+        let problems = self.parts.workers.problems.clone();
         let starting = Box::pin(self.parts.run(sockets, runner, &self.telemetry.metrics));
-        match starting.await {
+        match problems.around(starting).await {
             Ok(running) => Ok(ServingNode {
                 running,
                 telemetry: self.telemetry,
@@ -259,6 +274,7 @@ impl NodeParts {
             &*self.platform,
             &workers,
         )?;
+        workers.spawn("status", service.clone().monitor(metrics.clone()));
         membership.begin_serving(&registry.content.backend);
 
         Ok(RunningParts {

@@ -12,7 +12,7 @@ use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_objects::ObjectDriver;
 use roadstead_telemetry::log::LogHandle;
-use roadstead_util::Supervisor;
+use roadstead_util::{Problems, Supervisor};
 use roadstead_web::CommandRunner;
 
 use crate::debug::{self, DebugSources};
@@ -44,9 +44,11 @@ pub fn run(config: Config, process: ServerProcess, log: LogHandle) -> Result<Exi
         .max_blocking_threads(disk_threads)
         .build()?;
     roadstead_util::BUFFERS.set_limit(config.limits.memory);
-    let signals = runtime.block_on(async { signals::listen(log) })?;
+
+    let problems = Problems::default();
+    let signals = runtime.block_on(problems.clone().around(async { signals::listen(log) }))?;
     let member = member::Embedded::start(&config, &signals.drain)?;
-    let served = runtime.block_on(serve(config, process, signals));
+    let served = runtime.block_on(problems.around(Box::pin(serve(config, process, signals))));
     // The member ends last: the node needs a quorum for its open pushes, and to release its lease.
     member.map_or(Ok(()), member::Embedded::end).and(served)
 }

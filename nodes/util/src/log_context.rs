@@ -23,6 +23,14 @@ impl LogContext {
         Self { fields, span }
     }
 
+    /// For work that a request starts, but that serves later requests, too.
+    pub fn none() -> Self {
+        Self {
+            fields: None,
+            span: Span::none(),
+        }
+    }
+
     pub fn current_fields() -> Fields {
         FIELDS.try_with(Clone::clone).ok().flatten()
     }

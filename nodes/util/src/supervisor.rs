@@ -2,28 +2,41 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::LogContext;
+use crate::{LogContext, Problems};
 
 /// Workers that end together. Clones share them, and dropping the supervisor does not end them.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Supervisor {
     /// Tells the workers to end.
     pub stop: CancellationToken,
+    /// The list that was current when the supervisor was made. It is current in each worker.
+    pub problems: Problems,
     tasks: TaskTracker,
+}
+
+impl Default for Supervisor {
+    fn default() -> Self {
+        Self {
+            stop: CancellationToken::new(),
+            problems: Problems::current(),
+            tasks: TaskTracker::new(),
+        }
+    }
 }
 
 impl Supervisor {
     /// The workers also end when `stop` is cancelled.
     pub fn until(stop: &CancellationToken) -> Self {
-        let (stop, tasks) = (stop.child_token(), TaskTracker::new());
-        Self { stop, tasks }
+        Self {
+            stop: stop.child_token(),
+            ..Self::default()
+        }
     }
 
     /// Adds the workers to `tasks`, so that a wait for those includes them.
@@ -38,33 +51,22 @@ impl Supervisor {
         self.spawn_graceful(name, self.stop.clone().run_until_cancelled_owned(work));
     }
 
-    /// Starts such a worker that runs `step` after each pause of `interval`, with a clone of `state`.
-    pub fn every<S: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
-        &self,
-        name: &'static str,
-        interval: Duration,
-        state: S,
-        step: impl Fn(S) -> F + Send + 'static,
-    ) {
-        self.spawn(name, async move {
-            loop {
-                tokio::time::sleep(interval).await;
-                step(state.clone()).await;
-            }
-        });
-    }
-
     /// Starts a worker that ends by itself, for example after a last save. Its result is `None` after a panic.
     pub fn spawn_graceful<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<Option<T>> {
-        let work = AssertUnwindSafe(work.boxed()).catch_unwind();
+        let problems = self.problems.clone();
+        let work = AssertUnwindSafe(problems.clone().around(work.boxed())).catch_unwind();
         let work = work.map(move |ended| {
             if ended.is_err() {
                 // The panic hook has logged the message and the place.
                 tracing::error!(worker = name, error = "panic", "a background job failed");
+                let sentence = format!(
+                    "The background job \"{name}\" has crashed: restart the process, and report the panic in its log as a bug"
+                );
+                problems.set(name, 1, sentence);
             }
             ended.ok()
         });
@@ -84,7 +86,8 @@ pub fn spawn_worker(name: &'static str, work: impl Future + Send + 'static) {
     Supervisor::default().spawn(name, work);
 }
 
-/// Failures in a row, of which only the first one and the recovery are logged.
+/// Failures in a row, of which only the first one and the recovery are logged. Status does not learn of them, so this is for
+/// the waits of a start, and for facts that Status observes itself. Background work takes a [`Worker`](crate::Worker).
 #[derive(Debug, Default)]
 pub struct FailureStreak(AtomicBool);
 
@@ -110,6 +113,7 @@ impl FailureStreak {
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::AtomicU32;
+    use std::time::Duration;
 
     use tokio::time::sleep;
 
@@ -136,8 +140,12 @@ mod tests {
     async fn steps_continue_after_the_panic_of_another_worker_until_the_drain() {
         let (drain, steps) = (CancellationToken::new(), Arc::new(AtomicU32::new(0)));
         let workers = Supervisor::until(&drain);
-        workers.every("steps", SECOND * 2, Arc::clone(&steps), async |steps| {
-            steps.fetch_add(1, Ordering::Relaxed);
+        let counted = Arc::clone(&steps);
+        workers.spawn("steps", async move {
+            loop {
+                sleep(SECOND * 2).await;
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
         });
         let broken = workers.spawn_graceful::<()>("broken", async { panic!("in a worker") });
         assert_eq!(broken.await.unwrap(), None);
@@ -145,6 +153,18 @@ mod tests {
         drain.cancel();
         sleep(SECOND * 5).await;
         assert_eq!(steps.load(Ordering::Relaxed), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_panic_is_a_problem_also_in_a_worker_that_another_has_started() {
+        let workers = Supervisor::default();
+        workers.spawn("outer", async {
+            spawn_worker("inner", async { panic!("in a worker") });
+        });
+        sleep(SECOND).await;
+
+        let kinds = Vec::from_iter(workers.problems.all().iter().map(|problem| problem.kind));
+        assert_eq!(kinds, ["inner"]);
     }
 
     #[test]

@@ -90,7 +90,8 @@ pub(crate) fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
         tls: tls.unwrap(),
         known: Arc::default(),
         known_version: AtomicU64::new(0),
-        failures: FailureStreak::default(),
+        refreshes: Worker::new(PROBLEM, "the ACME state cannot be read"),
+        failed_order: Alarm::default(),
         has_refreshed: AtomicBool::new(false),
         served_until: tokio::sync::Mutex::default(),
     };

@@ -418,6 +418,7 @@ impl RemoteMetadata {
 
     /// The same, with this time for each answer.
     pub async fn status_within(&self, within: Duration) -> Vec<MemberAnswer> {
+        let began = tokio::time::Instant::now();
         let mut all = self.ask_each(self.group.members(), within).await;
         let answers = all.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let known = answers.flat_map(|status| status.members.iter().map(|member| &member.addr));
@@ -426,7 +427,10 @@ impl RemoteMetadata {
             .filter(|addr| !queried.contains(addr))
             .cloned()
             .collect();
-        all.extend(self.ask_each(more, within).await);
+
+        // A silent member must not double the wait.
+        let left = within.saturating_sub(began.elapsed()).max(within / 2);
+        all.extend(self.ask_each(more, left).await);
         all
     }
 

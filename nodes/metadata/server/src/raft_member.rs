@@ -14,7 +14,7 @@ use roadstead_proto::metadata::v1::metadata_server::MetadataServer;
 use roadstead_proto::metadata::v1::peer_server::PeerServer;
 use roadstead_proto::{MESSAGE_BYTES, PEER_MESSAGE_BYTES};
 use roadstead_telemetry::metrics::MemberMetrics;
-use roadstead_util::{Clock, Supervisor};
+use roadstead_util::{Clock, Problems, Supervisor};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -65,6 +65,8 @@ pub(crate) struct RaftMember {
     pub(crate) group: MembershipAdmin,
     pub(crate) metrics: MemberMetrics,
     pub(crate) started: Instant,
+    /// Its workers that have crashed.
+    pub(crate) problems: Problems,
 }
 
 impl RaftMember {
@@ -80,9 +82,17 @@ impl RaftMember {
         let (logs, states) = (store.logs(), store.states());
         let config = Arc::new(raft_config()?);
         let raft = Raft::new(store.id(), config, network.clone(), logs, states).await?;
-        let reads = ReadBarrier::start(raft.clone());
+
+        let problems = Problems::default();
+        let reads = problems
+            .clone()
+            .in_scope(|| ReadBarrier::start(raft.clone()));
+        let proposer = problems
+            .clone()
+            .in_scope(|| Proposer::start(raft.clone(), &settings, metrics.clone()));
         Ok(Self {
-            proposer: Proposer::start(raft.clone(), &settings, metrics.clone()),
+            proposer,
+            problems,
             leases: Leases::new(Arc::clone(&settings.elapsed)),
             tags: TagRelay::new(raft.clone(), reads.clone(), store.clone()),
             group: MembershipAdmin::new(raft.clone(), network.clone(), reads.clone()),
@@ -131,7 +141,7 @@ impl RaftMember {
 
     /// Starts the member's background tasks, until `stop`.
     pub(crate) fn start_helpers(self: &Arc<Self>, stop: &CancellationToken) {
-        let workers = Supervisor::until(stop);
+        let workers = self.problems.clone().in_scope(|| Supervisor::until(stop));
         workers.spawn("bootstrap", Arc::clone(self).keep_in_group());
         let snapshots = take_snapshots(self.raft.clone(), self.store.clone());
         workers.spawn("snapshots", snapshots);

@@ -44,6 +44,7 @@ pub(crate) fn status(own: &RaftMember) -> wire::StatusResponse {
         .as_ref()
         .err()
         .map(ToString::to_string);
+    let crashed = own.problems.all().pop().map(|problem| problem.sentence);
     let blank = store.is_blank();
     store.read(|machine| wire::StatusResponse {
         id: metrics.id,
@@ -55,7 +56,7 @@ pub(crate) fn status(own: &RaftMember) -> wire::StatusResponse {
         snapshot: metrics.snapshot.map(|log_id| log_id.index),
         members: members.collect(),
         open_sessions: machine.open_sessions() as u64,
-        failure: failed.or(stopped).unwrap_or_default(),
+        failure: failed.or(stopped).or(crashed).unwrap_or_default(),
         blank,
         slow_disk: trouble(DiskTrouble::Slow).unwrap_or_default(),
         incarnation: store.incarnation().to_vec(),

@@ -38,7 +38,7 @@ pub use retention::{
     ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage, RetentionCommand,
     RetentionFingerprint, RetentionReply, TagSelection,
 };
-pub use scheduler::{Job, NextRun, Schedule, Scheduler, StopReason, Turn};
+pub use scheduler::{Job, JobProgress, NextRun, Schedule, Scheduler, StopReason, Turn};
 pub use socket::AdminSocket;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

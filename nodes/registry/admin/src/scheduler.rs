@@ -4,13 +4,13 @@
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::{Backend, CollectionTracker, Problems, RegistryError};
+use roadstead_content::{Backend, CollectionTracker, RegistryError};
 use roadstead_metadata_client::{Lease, Unavailable};
 use roadstead_repository::CollectError;
 use roadstead_storage_driver::StoreError;
+use roadstead_util::{Alarm, Problem, Problems, Severity, Worker};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -62,6 +62,8 @@ pub struct Schedule {
     /// The delay if another node leads when the job is due.
     pub standby_delay: Duration,
     pub retry_delay: Duration,
+    /// A run without [progress](JobProgress) for this time is a problem.
+    pub overdue_after: Duration,
     /// After a failure, requests wait for this time, too.
     pub failure_pause: Duration,
     /// A run is not dropped at the drain: it watches [`Turn::stop`], and saves its position.
@@ -72,14 +74,16 @@ impl Schedule {
     /// A delay that stands for the whole interval.
     pub const INTERVAL: Duration = Duration::MAX;
 
-    /// A schedule with this interval, in which all other delays are a minute.
+    /// A schedule with this interval, and the usual delays.
     pub fn every(interval: Option<Duration>) -> Self {
         let minute = Duration::from_mins(1);
         Self {
             interval,
             first_delay: minute,
             standby_delay: minute,
-            retry_delay: minute,
+            // So that Status is well within a minute after the cause has ended.
+            retry_delay: minute / 2,
+            overdue_after: Duration::from_hours(24),
             failure_pause: Duration::ZERO,
             stops_itself: false,
         }
@@ -102,6 +106,22 @@ pub struct Turn<'a> {
     pub epoch: u64,
     /// Cancelled at the drain. For a job that stops itself, also when the lead is lost.
     pub stop: &'a CancellationToken,
+    pub progress: &'a JobProgress,
+}
+
+/// Lets a run that waits for days show that it is well. The end of a run needs no report.
+#[derive(Debug, Clone)]
+pub struct JobProgress {
+    worker: Worker,
+    failure: Alarm,
+}
+
+impl JobProgress {
+    /// The run is not overdue, and has got past the failure of an earlier one.
+    pub fn report(&self) {
+        self.worker.made_progress();
+        self.failure.clear();
+    }
 }
 
 pub trait Job: Send {
@@ -137,7 +157,7 @@ pub struct Scheduler {
     pub lease: Lease,
     pub collection: CollectionTracker,
     pub drain: CancellationToken,
-    pub problems: Arc<Problems>,
+    pub problems: Problems,
 }
 
 impl Scheduler {
@@ -146,7 +166,7 @@ impl Scheduler {
             lease: backend.lease.clone(),
             collection: backend.collection.clone(),
             drain,
-            problems: Arc::clone(&backend.problems),
+            problems: backend.problems.clone(),
         }
     }
 
@@ -154,7 +174,14 @@ impl Scheduler {
     pub async fn run<J: Job>(self, mut job: J) {
         let schedule = job.schedule();
         let mut due = schedule.due_after(schedule.first_delay);
-        let mut last_failure = None;
+        let progress = JobProgress {
+            worker: Worker::new(J::NAME, "").overdue_after(schedule.overdue_after),
+            failure: Alarm::default(),
+        };
+        let mut logged_failure = None;
+        // The metric has a series for each job.
+        self.problems.set(J::NAME, 0, "");
+
         loop {
             let waiting = async {
                 let _or_elapsed = timeout(CHECK_INTERVAL, job.woken()).await;
@@ -167,26 +194,37 @@ impl Scheduler {
             if !is_due && !has_work {
                 continue;
             }
-            let result = Box::pin(self.take_turn(&mut job, is_due)).await;
-            if result.is_ok() {
-                self.problems.set(J::NAME, 0, "");
-            }
-            match result {
-                Ok(None) | Err(StopReason::NotLeading | StopReason::Stopping) => {}
-                Ok(Some(delay)) => (due, last_failure) = (schedule.due_after(delay), None),
-                Err(StopReason::Cancelled) => due = schedule.due_after(Schedule::INTERVAL),
+
+            let turn = Box::pin(self.take_turn(&mut job, is_due, &progress));
+            match progress.worker.timed(turn).await {
+                Ok(None) => progress.report(),
+                Ok(Some(delay)) => {
+                    progress.report();
+                    logged_failure = None;
+                    due = schedule.due_after(delay);
+                }
+                // The next leader reports the job.
+                Err(StopReason::NotLeading | StopReason::Stopping) => progress.failure.clear(),
+                Err(StopReason::Cancelled) => {
+                    progress.report();
+                    due = schedule.due_after(Schedule::INTERVAL);
+                }
                 Err(reason) => {
                     job.failed();
                     let failure = reason.to_string();
-                    if last_failure.as_ref() != Some(&failure) {
+                    if logged_failure.as_ref() != Some(&failure) {
                         tracing::error!("{} failed, and will be tried again: {failure}", J::NAME);
                     }
+
                     // Status reports the metadata service itself.
                     if !J::HAS_OWN_STATUS && !matches!(reason, StopReason::Metadata(_)) {
                         let sentence = format!("The last run of {} failed: {failure}", J::NAME);
-                        self.problems.set(J::NAME, 1, sentence);
+                        progress
+                            .failure
+                            .raise(Problem::new(Severity::Symptom, J::NAME, sentence));
                     }
-                    last_failure = Some(failure);
+                    logged_failure = Some(failure);
+
                     let pause = sleep(schedule.failure_pause);
                     self.drain.run_until_cancelled(pause).await;
                     due = schedule.due_after(schedule.retry_delay);
@@ -195,7 +233,12 @@ impl Scheduler {
         }
     }
 
-    async fn take_turn<J: Job>(&self, job: &mut J, is_due: bool) -> NextRun {
+    async fn take_turn<J: Job>(
+        &self,
+        job: &mut J,
+        is_due: bool,
+        progress: &JobProgress,
+    ) -> NextRun {
         let (schedule, stop) = (job.schedule(), self.drain.child_token());
         let epoch = self.lease.epoch().ok_or(StopReason::NotLeading)?;
         let leads = stop.run_until_cancelled(self.collection.may_lead(epoch));
@@ -210,6 +253,7 @@ impl Scheduler {
             is_due,
             epoch,
             stop: &stop,
+            progress,
         });
         tokio::select! {
             next = running => next,

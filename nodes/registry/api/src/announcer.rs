@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 use roadstead_metadata_client::{AnnounceRequest, RemoteMetadata, Timestamp};
 use roadstead_repository::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own;
@@ -11,9 +11,9 @@ use roadstead_storage_driver::{DiskSpace, Driver, StoreError, StorePath};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_state::{Announcement, CUT_OFF, ClusterState, StoredReports};
-use crate::node_reports::NodeReport;
+use crate::cluster_state::{Announcement, CUT_OFF, ClusterState, FailedStart, StoredReports};
 use crate::service::ApiService;
+use crate::state::Observed;
 
 /// Gateways ask the members as often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -44,29 +44,22 @@ pub struct Announcer {
 impl Announcer {
     /// Neither the storage nor the members can keep it from using the other.
     pub async fn run(self, stop: CancellationToken) {
-        let config = self.service.0.registry.config();
-        let state = Mutex::new(Announcement {
-            address: self.address.clone(),
-            machine: config.machine().map(str::to_owned),
-            version: roadstead_telemetry::program_version().to_owned(),
-            ..Announcement::default()
-        });
+        self.observed().address.clone_from(&self.address);
         tokio::join!(
-            self.tell_members(&state, &stop),
-            stop.run_until_cancelled(self.watch_storage(&state)),
-            stop.run_until_cancelled(self.tell_storage(&state)),
+            self.tell_members(&stop),
+            stop.run_until_cancelled(self.watch_storage()),
+            stop.run_until_cancelled(self.tell_storage()),
             stop.run_until_cancelled(self.yield_lead())
         );
     }
 
-    async fn tell_members(&self, state: &Mutex<Announcement>, stop: &CancellationToken) {
+    async fn tell_members(&self, stop: &CancellationToken) {
         let (api, lease) = (&self.service.0, &self.service.0.backend().lease);
         let mut is_listed_unleased = false;
         let repeating = async {
             loop {
                 is_listed_unleased |= !lease.is_held();
-                self.announce(state).await;
-                is_listed_unleased = state.lock().lacks_lease;
+                is_listed_unleased = self.announce().await;
                 if !lease.is_held() {
                     let revoked = self.remote.revoked_tokens().await;
                     api.registry.logins.access_tokens.refuse(revoked);
@@ -77,27 +70,43 @@ impl Announcer {
         stop.run_until_cancelled(repeating).await;
         // Once its new lease is released, the node would be listed by the announcement from before it.
         if is_listed_unleased && lease.is_held() {
-            self.announce(state).await;
+            self.announce().await;
         }
     }
 
-    async fn announce(&self, state: &Mutex<Announcement>) {
-        let (api, backend) = (&self.service.0, self.service.0.backend());
-        let request = {
-            let mut state = state.lock();
-            state.at = backend.metadata.clock()().into();
-            state.lacks_lease = !backend.lease.is_held();
-            state.runs_jobs = !backend.is_read_only();
-            (state.report, state.gateways) = (NodeReport::of(api), api.gateways.states());
-            AnnounceRequest {
-                address: self.address.clone(),
-                cluster: state.cluster.clone(),
-                is_degraded: backend.store.health().is_degraded(),
-                report: serde_json::to_vec(&*state).unwrap_or_default(),
-            }
+    /// Returns whether it has announced that it lacks a lease.
+    async fn announce(&self) -> bool {
+        let api = &self.service.0;
+        let announcement = Announcement::of(api);
+        let request = AnnounceRequest {
+            address: self.address.clone(),
+            cluster: announcement.cluster.clone(),
+            is_degraded: api.options.health.is_degraded(),
+            report: serde_json::to_vec(&announcement).unwrap_or_default(),
         };
+
         let is_heard = self.remote.announce(request).await;
-        state.lock().is_cut_off = !is_heard;
+        self.observed().is_cut_off = !is_heard;
+        announcement.lacks_lease
+    }
+
+    /// Tells the members why a node ends at its start. Its service manager starts it again, so the reason stays in Status.
+    pub async fn announce_failed_start(remote: &RemoteMetadata, name: String, reason: String) {
+        let address = format!("failed start {name}");
+        let announcement = Announcement {
+            failed_start: Some(FailedStart { name, reason }),
+            ..Announcement::default()
+        };
+        let request = AnnounceRequest {
+            address,
+            report: serde_json::to_vec(&announcement).unwrap_or_default(),
+            ..AnnounceRequest::default()
+        };
+        let _or_unheard = timeout(INTERVAL, remote.announce(request)).await;
+    }
+
+    fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.service.0.observed.lock()
     }
 
     /// As the leader, a read-only node would refuse restorations and stop replication for the whole cluster.
@@ -138,7 +147,7 @@ impl Announcer {
     }
 
     /// Looks as `/readyz` does, but with one call at a time: each call that hangs takes a thread.
-    async fn watch_storage(&self, state: &Mutex<Announcement>) {
+    async fn watch_storage(&self) {
         let (backend, mut cluster) = (self.service.0.backend(), None);
         loop {
             let is_held = backend.lease.is_held();
@@ -148,7 +157,7 @@ impl Announcer {
                 cluster = read.ok().and_then(Result::ok);
             }
             let id = cluster.as_deref().filter(|_| !is_held).unwrap_or_default();
-            state.lock().cluster = String::from_utf8_lossy(id).into_owned();
+            self.observed().cluster = String::from_utf8_lossy(id).into_owned();
             let mut looking = Box::pin(async {
                 let is_there = self.store.are_still_there(&[StorePath::root()]).await;
                 (matches!(is_there, Ok(true)), self.store.disk_space().await)
@@ -156,17 +165,17 @@ impl Announcer {
             let (is_there, space) = loop {
                 match timeout(STORAGE_WITHIN, &mut looking).await {
                     Ok(found) => break found,
-                    Err(_elapsed) => state.lock().lacks_storage = true,
+                    Err(_elapsed) => self.observed().lacks_storage = true,
                 }
             };
-            state.lock().lacks_storage = !is_there;
-            state.lock().low_space = space.filter(DiskSpace::is_low).map(|it| it.to_string());
+            self.observed().lacks_storage = !is_there;
+            self.observed().low_space = space.filter(DiskSpace::is_low).map(|it| it.to_string());
             sleep(INTERVAL).await;
         }
     }
 
     /// In a directory, the node writes with each renewal of the claim: so it writes nothing unless a node has joined.
-    async fn tell_storage(&self, state: &Mutex<Announcement>) {
+    async fn tell_storage(&self) {
         let backend = self.service.0.backend();
         let (mut last_beat, mut file) = (None, None);
         if backend.config.storage.read_only {
@@ -174,19 +183,18 @@ impl Announcer {
         }
         loop {
             sleep(INTERVAL).await;
-            let announcement = state.lock().clone();
-            let is_needed = announcement.is_cut_off && announcement.lacks_lease;
+            let is_needed = self.observed().is_cut_off && !backend.lease.is_held();
             let beat = if !is_needed {
                 None
             } else if backend.is_on_bucket() {
-                Some(announcement.at.0 / WRITE_EVERY_MS)
+                Some(Timestamp::from(backend.metadata.clock()()).0 / WRITE_EVERY_MS)
             } else {
                 let renewed = self.store.modified(&own::SERVER).await.ok().flatten();
                 renewed.map(|it| Timestamp::from(it).0)
             };
             let is_due = std::mem::replace(&mut last_beat, beat).is_some_and(|it| Some(it) != beat);
             let next = match (is_needed, is_due) {
-                (true, true) => self.write(&announcement).await.ok(),
+                (true, true) => self.write(&Announcement::of(&self.service.0)).await.ok(),
                 (true, false) => continue,
                 (false, _) => None,
             };

@@ -14,7 +14,8 @@ use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 
 use crate::gateways::GatewayStatus;
-use crate::node_reports::{self, NodeReport, NodeReports};
+use crate::node_reports::{self, NodeDetails, NodeReport, NodeReports, ServerSetup};
+use crate::state::Api;
 
 pub const LOST_GROUP: &str = "The metadata service has lost its state, so pushes are refused. Unless the disks of most members return, run `roadstead cluster recover`";
 
@@ -51,7 +52,42 @@ pub struct Announcement {
     /// The free space of its directory, if it is low.
     pub low_space: Option<String>,
     pub report: NodeReport,
+    pub(crate) details: NodeDetails,
     pub(crate) gateways: Vec<GatewayStatus>,
+    /// The last words of a process whose node could not start. Such an announcement has no address.
+    pub(crate) failed_start: Option<FailedStart>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct FailedStart {
+    /// The entry of `cluster.machines`, or else the node's host.
+    pub(crate) name: String,
+    pub(crate) reason: String,
+}
+
+impl Announcement {
+    /// The present state of this server, from its memory.
+    pub(crate) fn of(api: &Api) -> Self {
+        let backend = api.backend();
+        let problems = node_reports::own_problems(api);
+        let observed = api.observed.lock().clone();
+        Self {
+            at: backend.metadata.clock()().into(),
+            version: roadstead_telemetry::program_version().to_owned(),
+            machine: backend.config.machine().map(str::to_owned),
+            lacks_lease: !backend.lease.is_held(),
+            runs_jobs: !backend.is_read_only(),
+            report: NodeReport::of(api, &problems),
+            details: NodeDetails::of(api, &problems),
+            gateways: api.gateways.states(),
+            address: observed.address,
+            is_cut_off: observed.is_cut_off,
+            cluster: observed.cluster,
+            lacks_storage: observed.lacks_storage,
+            low_space: observed.low_space,
+            failed_start: None,
+        }
+    }
 }
 
 /// The reports that did not pass through a member: those of nodes that are cut off, or of 1.0.0.
@@ -93,9 +129,57 @@ pub struct NodeStatus {
     down_at: Vec<String>,
     /// It is part of a machine whose member does not answer, so its lease and its last announcement prove nothing.
     is_silent: bool,
+    /// It is the process that has made this status.
+    pub(crate) is_observer: bool,
+}
+
+/// Why clients miss a node. The gravest comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeFault {
+    NoAnswer,
+    NoStorage,
+    NoLease,
+    Degraded,
+    OutOfService,
+    Unreachable,
+    RefusesPushes,
 }
 
 impl NodeStatus {
+    /// A single registry has an empty address.
+    pub(crate) fn of_server(api: &Api) -> Self {
+        let announced = Announcement::of(api);
+        Self {
+            address: announced.address.clone(),
+            version: announced.version.clone(),
+            is_degraded: api.options.health.is_degraded(),
+            announced,
+            is_observer: true,
+            ..Self::default()
+        }
+    }
+
+    /// Whether balancers send it requests, and it can answer any. Clients of a machine need no gateway to reach it.
+    pub(crate) fn takes_requests(&self) -> bool {
+        let own = &self.announced;
+        let is_reached = own.machine.is_some() || self.down_at.is_empty();
+        let is_in_service = !self.is_draining() && own.report.failing_checks.is_empty();
+        is_reached
+            && is_in_service
+            && !self.is_silent
+            && !own.lacks_storage
+            && !own.details.lacks_certificate
+    }
+
+    /// Whether its directory or its bucket fails.
+    pub(crate) fn lacks_storage(&self) -> bool {
+        self.is_degraded || self.announced.lacks_storage
+    }
+
+    pub(crate) fn setup(&self) -> Option<ServerSetup> {
+        self.announced.details.setup.clone()
+    }
+
     pub fn is_draining(&self) -> bool {
         self.lease.as_ref().is_some_and(|(_, it)| it.draining)
     }
@@ -109,70 +193,69 @@ impl NodeStatus {
     pub fn state(&self) -> &'static str {
         match self.fault() {
             _ if self.is_draining() => "draining",
-            Some((state, _)) => state,
+            Some(NodeFault::NoAnswer) => "no answer",
+            Some(NodeFault::NoStorage) => "no storage",
+            Some(NodeFault::NoLease) => "no lease",
+            Some(NodeFault::Degraded) => "degraded",
+            Some(NodeFault::OutOfService) => "out of service",
+            Some(NodeFault::Unreachable) => "unreachable",
+            Some(NodeFault::RefusesPushes) => "refuses pushes",
             None => "serving",
         }
     }
 
-    pub fn problem(&self) -> Option<String> {
-        self.fault().map(|(_, sentence)| sentence)
+    pub fn fault(&self) -> Option<NodeFault> {
+        let own = &self.announced;
+        let faults = [
+            (self.is_silent, NodeFault::NoAnswer),
+            (own.lacks_storage, NodeFault::NoStorage),
+            (own.lacks_lease, NodeFault::NoLease),
+            (self.is_degraded, NodeFault::Degraded),
+            (
+                !own.report.failing_checks.is_empty(),
+                NodeFault::OutOfService,
+            ),
+            (!self.down_at.is_empty(), NodeFault::Unreachable),
+            (own.report.refuses_pushes, NodeFault::RefusesPushes),
+        ];
+        faults
+            .into_iter()
+            .find_map(|(has_it, fault)| has_it.then_some(fault))
     }
 
-    /// The gravest reason why clients miss this node: its state, and a sentence.
-    fn fault(&self) -> Option<(&'static str, String)> {
-        let (address, own) = (&self.address, &self.announced);
-        let (checks, gateways) = (
-            own.report.failing_checks.join(", "),
-            self.down_at.join(", "),
-        );
-        Some(
-            if let (true, Some(machine)) = (self.is_silent, &own.machine) {
-                let remedy = "check that it runs, and that its port is reachable";
-                (
-                    "no answer",
-                    format!("Machine {machine} does not answer: {remedy}"),
-                )
-            } else if own.lacks_storage {
-                let cause = "hangs or is gone, so it serves nothing: check its disk or mount";
-                (
-                    "no storage",
-                    format!("The storage of node {address} {cause}"),
-                )
-            } else if own.lacks_lease {
-                let cause = if own.is_cut_off {
+    /// A sentence about its fault.
+    pub fn problem(&self) -> Option<String> {
+        let address = &self.address;
+        let checks = self.announced.report.failing_checks.join(", ");
+
+        Some(match self.fault()? {
+            NodeFault::NoAnswer => format!("The machine of node {address} does not answer"),
+            NodeFault::NoStorage => format!(
+                "The storage of node {address} hangs or is gone, so it serves nothing: check its disk or mount"
+            ),
+            NodeFault::NoLease => {
+                let cause = if self.announced.is_cut_off {
                     "it reaches no member. Check its list of members, its secret, and firewalls"
                 } else {
                     "no leader renews it. Its log has the cause"
                 };
-                (
-                    "no lease",
-                    format!("Node {address} has no lease, and stores no pushes: {cause}"),
-                )
-            } else if self.is_degraded {
-                let effect =
-                    "it serves last-known content, and refuses pushes that no other node can take";
-                (
-                    "degraded",
-                    format!("The storage fails at node {address}: {effect}"),
-                )
-            } else if !checks.is_empty() {
-                let sentence =
-                    format!("Node {address} is out of service; failing health checks: {checks}");
-                ("out of service", sentence)
-            } else if !gateways.is_empty() {
-                let remedy = "If it runs, check its `cluster.advertise`, and firewalls";
-                (
-                    "unreachable",
-                    format!("Gateway {gateways} finds no node at {address}. {remedy}"),
-                )
-            } else if own.report.refuses_pushes {
-                let sentence =
-                    format!("The storage refuses node {address} an operation that pushes need");
-                ("refuses pushes", sentence)
-            } else {
-                return None;
-            },
-        )
+                format!("Node {address} has no lease, and stores no pushes: {cause}")
+            }
+            NodeFault::Degraded => format!("The storage fails at node {address}"),
+            NodeFault::OutOfService if address.is_empty() => {
+                format!("The health check {checks} fails")
+            }
+            NodeFault::OutOfService => {
+                format!("Node {address} is out of service; failing health checks: {checks}")
+            }
+            NodeFault::Unreachable => format!(
+                "Gateway {} finds no node at {address}. If it runs, check its `cluster.advertise`, and firewalls",
+                self.down_at.join(", ")
+            ),
+            NodeFault::RefusesPushes => {
+                format!("The storage refuses node {address} an operation that pushes need")
+            }
+        })
     }
 }
 
@@ -183,6 +266,8 @@ pub struct ClusterState {
     /// By name.
     pub gateways: Vec<GatewayStatus>,
     pub is_group_lost: bool,
+    /// By machine or host: why its node has just failed to start.
+    pub(crate) failed_starts: BTreeMap<String, String>,
 }
 
 impl ClusterState {
@@ -197,15 +282,30 @@ impl ClusterState {
         let mut all = stored.cut_off;
         all.extend(reports.filter_map(|it| serde_json::from_slice::<Announcement>(it).ok()));
         all.sort_by_key(|it| it.at);
-        let gateways = gateways(&all);
+
+        let is_silent = |machine: &String| {
+            members
+                .iter()
+                .any(|(asked, answer)| asked == machine && answer.is_err())
+        };
+        let mut gateways = gateways(&all);
+        // Its machine's problem names it, and its last words prove nothing.
+        gateways.retain(|gateway| !is_silent(&gateway.name));
+        let failed_starts = all
+            .iter()
+            .filter_map(|announcement| announcement.failed_start.clone());
+        let failed_starts = failed_starts
+            .map(|start| (start.name, start.reason))
+            .collect();
+
         all.retain(|it| !it.address.is_empty());
         let mut latest: BTreeMap<_, _> =
             all.into_iter().map(|it| (it.address.clone(), it)).collect();
         let node = |address: &String, version: &String, announced: Announcement| {
             let failing = gateways.iter().filter(|it| it.down.contains(address));
-            let mut silent = members.iter().filter(|(_, answer)| answer.is_err());
             NodeStatus {
-                is_silent: silent.any(|(at, _)| announced.machine.as_ref() == Some(at)),
+                is_silent: announced.machine.as_ref().is_some_and(is_silent),
+                is_observer: false,
                 address: address.clone(),
                 version: version.clone(),
                 lease: None,
@@ -239,14 +339,39 @@ impl ClusterState {
             is_group_lost: (is_new_group && leases.is_empty()) || are_most_disks_lost(members),
             nodes,
             gateways,
+            failed_starts,
+        }
+    }
+
+    /// The observing server knows its own state better than the members do, and also if none answers.
+    pub(crate) fn insert_own(&mut self, mut own: NodeStatus) {
+        if self.gateways.is_empty() {
+            self.gateways.clone_from(&own.announced.gateways);
+        }
+
+        if let Some(listed) = self
+            .nodes
+            .iter_mut()
+            .find(|node| node.address == own.address)
+        {
+            own.lease = listed.lease.take();
+            own.down_at = std::mem::take(&mut listed.down_at);
+            *listed = own;
+        } else {
+            self.nodes.push(own);
         }
     }
 
     pub fn gateway_problems(&self) -> impl Iterator<Item = String> {
-        let is_listed = |address: &str| self.nodes.iter().any(|it| it.address == address);
-        self.gateways
-            .iter()
-            .filter_map(move |it| it.problem(is_listed))
+        let is_listed = |address: &str| self.nodes.iter().any(|node| node.address == address);
+        self.gateways.iter().flat_map(move |gateway| {
+            let name = &gateway.name;
+            let of_parts = gateway
+                .problems
+                .iter()
+                .map(move |sentence| format!("{sentence} (at gateway {name})"));
+            gateway.problem(is_listed).into_iter().chain(of_parts)
+        })
     }
 }
 

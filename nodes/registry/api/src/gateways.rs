@@ -31,6 +31,8 @@ pub struct GatewayStatus {
     pub silent: Option<Duration>,
     /// The addresses of the nodes that fail its checks. Only an announcement has them.
     pub down: Vec<String>,
+    /// Sentences about its own parts, such as its certificate. Only an announcement has them.
+    pub(crate) problems: Vec<String>,
     /// It is known by its own announcement.
     #[serde(skip)]
     pub(crate) is_announced: bool,

@@ -6,12 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::PushRefusal;
 use roadstead_repository::NodeFiles;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::{Problem, Severity, fingerprint};
 use serde::{Deserialize, Serialize};
 
+use crate::failed_requests::FailedRequests;
 use crate::state::Api;
 
 /// Enough for a sentence about each of the gateways that a node remembers.
@@ -37,39 +40,63 @@ pub struct NodeReport {
 /// By [`NodeFiles::lease_name`].
 pub(crate) type NodeReports = BTreeMap<String, NodeReport>;
 
-impl NodeReport {
-    pub fn of(api: &Api) -> Self {
-        let mirrors = api.registry.mirrors.states().filter_map(|(it, works)| {
-            let prefix = it.prefix.as_ref().map(ToString::to_string);
-            Some((prefix.unwrap_or_default(), works?))
-        });
-        let rules = api.options.authenticator.access_rules();
-        let is_corrected = rules.is_some_and(|it| it.is_corrected());
-        let suspects = api.registry.config().suspects.all().iter();
-        let suspects = suspects.filter(|it| !(is_corrected && it.section() == "access"));
-        let suspects = suspects.map(|suspect| {
-            let section = suspect.section();
-            format!("The section {section} of the configuration has a doubtful setting, which roadstead check names")
-        });
-        let content = &api.registry.content;
-        let refusal = content.backend.problems.push_refusal();
-        let mut problems: BTreeSet<_> = suspects.collect();
-        problems.extend(refusal.as_ref().map(PushRefusal::sentence));
-        problems.extend(content.quotas.refusals());
-        let counted = content.backend.problems.all().into_values();
-        if let Some(notifier) = &content.backend.notifier {
-            let aside = notifier
-                .events
-                .stats()
-                .into_iter()
-                .map(|it| it.metrics.set_aside);
-            let count = aside.sum::<u64>() + notifier.events.orphaned();
-            let sentence = format!(
-                "Notifications ({count}) wait for an endpoint that refuses them or was removed; the log names it"
-            );
-            problems.extend((count > 0).then_some(sentence));
+/// The subject of the htpasswd file in [`NodeDetails::settings`].
+pub(crate) const USERS: &str = "users or passwords";
+
+/// The facts that nodes of 1.1.0 do not announce.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, which other releases read by name"
+)]
+pub(crate) struct NodeDetails {
+    /// Its bucket returns no objects.
+    pub(crate) fails_reads: bool,
+    pub(crate) fails_requests: bool,
+    pub(crate) is_read_only: bool,
+    /// Its certificate has expired, or was not issued yet.
+    pub(crate) lacks_certificate: bool,
+    /// The prefixes of the mirrors whose upstream refuses their login.
+    pub(crate) refused_logins: BTreeSet<String>,
+    /// By prefix: a sentence about each quota that is nearly full.
+    pub(crate) quotas: BTreeMap<String, String>,
+    /// A fingerprint of each thing that all nodes must have alike, by its name in a sentence.
+    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) setup: Option<ServerSetup>,
+}
+
+/// The settings that Status shows. A command may lack the server's variables, so it prefers the server's word.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ServerSetup {
+    pub configuration: Option<String>,
+    pub login: String,
+    pub has_tls: bool,
+}
+
+impl ServerSetup {
+    pub(crate) fn of(config: &Config) -> Self {
+        let file = config
+            .file
+            .as_ref()
+            .and_then(|file| std::path::absolute(file).ok());
+        Self {
+            configuration: file.map(|file| file.display().to_string()),
+            login: config.auth.kind().to_owned(),
+            has_tls: config.http.tls.is_some(),
         }
-        problems.extend(counted.filter(|it| it.0 > 0).map(|it| it.1));
+    }
+}
+
+impl NodeReport {
+    pub(crate) fn of(api: &Api, problems: &[Problem]) -> Self {
+        let mirrors = api.registry.mirrors.states();
+        let mirrors =
+            mirrors.filter_map(|(settings, works)| Some((mirror_prefix(settings), works?)));
+
+        let refusal = api.backend().refusals.push_refusal();
+        let sentences = problems.iter().map(|problem| problem.sentence.clone());
+
         Self {
             mirrors: mirrors.collect(),
             refuses_pushes: refusal.is_some(),
@@ -77,9 +104,162 @@ impl NodeReport {
                 .options
                 .health
                 .obstacles(api.registry.config().probes.ready),
-            problems,
+            problems: sentences
+                .chain(refusal.as_ref().map(PushRefusal::sentence))
+                .collect(),
         }
     }
+}
+
+impl NodeDetails {
+    pub(crate) fn of(api: &Api, problems: &[Problem]) -> Self {
+        let backend = api.backend();
+        let has = |kind: &str| problems.iter().any(|problem| problem.kind == kind);
+        let quotas = api.registry.content.quotas.last_counted();
+        let quotas =
+            quotas.filter_map(|quota| quota.warning().map(|sentence| (quota.prefix, sentence)));
+
+        Self {
+            fails_reads: backend.store.health().is_failing(),
+            fails_requests: has(FailedRequests::KIND),
+            is_read_only: backend.is_read_only(),
+            lacks_certificate: has("certificate"),
+            refused_logins: api
+                .registry
+                .mirrors
+                .with_refused_login()
+                .map(mirror_prefix)
+                .collect(),
+            quotas: quotas.collect(),
+            settings: shared_settings(api),
+            setup: Some(ServerSetup::of(&backend.config)),
+        }
+    }
+}
+
+pub(crate) fn mirror_prefix(settings: &MirrorSettings) -> String {
+    settings
+        .prefix
+        .as_ref()
+        .map(ToString::to_string)
+        .unwrap_or_default()
+}
+
+/// The settings that decide a client's answer, but which the cluster does not enforce when a node joins.
+fn shared_settings(api: &Api) -> BTreeMap<String, String> {
+    let config = api.registry.config();
+    let mirrors = config.mirrors.iter().chain(&config.proxy);
+    let mirrors: BTreeSet<_> = mirrors.map(mirror_prefix).collect();
+
+    let mut settings = vec![
+        ("blocked digests", api.backend().blocked.fingerprint()),
+        ("immutable tags", fingerprint(&config.immutable)),
+        ("quotas", fingerprint(&config.quotas)),
+        ("mirrors", fingerprint(&mirrors)),
+        ("`history.undo`", fingerprint(&config.history.undo)),
+        ("`http.prefix`", fingerprint(&config.http.prefix)),
+    ];
+    if !config.storage.read_only {
+        settings.push((
+            "`storage.delete`",
+            fingerprint(&config.storage.delete_enabled),
+        ));
+    }
+    if let Some(rules) = api.options.authenticator.access_rules() {
+        settings.push(("access rules", rules.fingerprint()));
+    }
+    if let Some(users) = api.observed.lock().users.clone() {
+        settings.push((USERS, users));
+    }
+
+    settings
+        .into_iter()
+        .map(|(subject, value)| (subject.to_owned(), value))
+        .collect()
+}
+
+/// Reads the sources of logins, so that their problems and the users' fingerprint are current.
+pub(crate) async fn check_logins(api: &Api) {
+    check_users(api).await;
+    Box::pin(api.options.authenticator.check_sources()).await;
+}
+
+pub(crate) async fn check_users(api: &Api) {
+    if let Some(file) = api.options.authenticator.accounts() {
+        let accounts = file.current().await;
+        api.observed.lock().users = Some(accounts.fingerprint_of_all().to_owned());
+    }
+}
+
+/// The problems of this server's own parts. While it lacks its storage or its lease, most parts fail, and are left out.
+pub(crate) fn own_problems(api: &Api) -> Vec<Problem> {
+    let backend = api.backend();
+    let mut problems = backend.problems.all();
+    problems.extend(doubtful_settings(api));
+    problems.extend(waiting_notifications(api));
+    problems.extend(
+        api.registry
+            .content
+            .quotas
+            .refusals()
+            .map(|sentence| Problem::warning("quota", sentence)),
+    );
+    if api.registry.logins.access_tokens.need_review() {
+        let sentence = "The storage is a restored copy, so revoked access tokens may work again: see `roadstead token list`";
+        problems.push(Problem::warning("access tokens", sentence));
+    }
+
+    let has_outage = api.options.health.is_degraded()
+        || !backend.lease.is_held()
+        || backend.refusals.push_refusal().is_some()
+        || api.observed.lock().lacks_storage;
+    if has_outage {
+        problems.retain(|problem| problem.severity != Severity::Symptom);
+    }
+
+    let mirrors = &api.registry.mirrors;
+    let has_failing_mirror = mirrors.states().any(|(_, works)| works == Some(false))
+        || mirrors.with_refused_login().next().is_some();
+    if has_outage || has_failing_mirror {
+        api.failed_requests.forget();
+    }
+    problems.extend(api.failed_requests.problem());
+    problems
+}
+
+fn doubtful_settings(api: &Api) -> impl Iterator<Item = Problem> {
+    let suspects = api.registry.config().suspects.all().iter();
+    let mut sections: BTreeSet<_> = suspects
+        .map(|suspect| suspect.section().to_owned())
+        .collect();
+    if api
+        .options
+        .authenticator
+        .access_rules()
+        .is_some_and(|rules| rules.is_corrected())
+    {
+        sections.remove("access");
+    }
+
+    sections.into_iter().map(|section| {
+        let sentence = format!("The section {section} of the configuration has a doubtful setting, which roadstead check names");
+        Problem::warning("configuration", sentence)
+    })
+}
+
+fn waiting_notifications(api: &Api) -> Option<Problem> {
+    let events = &api.backend().notifier.as_ref()?.events;
+    let set_aside: u64 = events
+        .stats()
+        .iter()
+        .map(|endpoint| endpoint.metrics.set_aside)
+        .sum();
+    let count = set_aside + events.orphaned();
+
+    let sentence = format!(
+        "Notifications ({count}) wait for an endpoint that refuses them or was removed; the log names it"
+    );
+    (count > 0).then(|| Problem::warning("notifications", sentence))
 }
 
 /// The latest reports, also those of nodes that have left.

@@ -74,7 +74,7 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
         let failing = json!({ "status": "not ready", "failing": failures });
         (failing, StatusCode::SERVICE_UNAVAILABLE)
     };
-    if let Some(refusal) = api.backend().problems.push_refusal() {
+    if let Some(refusal) = api.backend().refusals.push_refusal() {
         failures.push(crate::health::PUSHES.to_owned());
         state["failing"] = json!(failures);
         state["cause"] = json!(refusal.cause);

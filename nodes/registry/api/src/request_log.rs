@@ -169,6 +169,9 @@ impl Drop for RequestLog {
             return;
         }
         let answer = &self.answer;
+        if answer.status >= 500 && self.handler.is_some() {
+            self.api.failed_requests.record();
+        }
         if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
         {
             let finished = CompletedRequest {

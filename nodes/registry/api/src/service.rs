@@ -7,12 +7,14 @@ use futures::future::BoxFuture;
 use http::Request;
 use roadstead_http_server::{Answer, RequestHandle};
 use roadstead_jobs::StatusSource;
+use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::pin_in_place;
 
 use crate::dispatch::answer;
 use crate::registry::Registry;
 use crate::request::RequestContext;
 use crate::state::{Api, HttpOptions, PageHandler};
+use crate::status::{Monitor, Status};
 
 /// The HTTP API of a registry. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -28,6 +30,11 @@ impl ApiService {
         let status = Box::new(StatusPage(Arc::downgrade(&api)));
         let _by_an_earlier_service = api.options.commands.status.set(status);
         Self(api)
+    }
+
+    /// Keeps the metric and the log of problems current. Never ends.
+    pub async fn monitor(self, metrics: Metrics) {
+        Monitor::new(self.0, metrics).run().await;
     }
 
     pub fn respond(&self, request: Request<Body>, handle: RequestHandle) -> Answer {
@@ -46,7 +53,7 @@ impl StatusSource for StatusPage {
     fn status(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async {
             let api = self.0.upgrade()?;
-            Some(api.pages.as_ref()?.status(&api).await)
+            Some(Status::of_server(&api).await.document().to_string())
         })
     }
 }

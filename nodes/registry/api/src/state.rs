@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Response};
+use parking_lot::Mutex;
 use roadstead_admission::Admission;
 use roadstead_auth::Authenticator;
 use roadstead_content::Backend;
@@ -16,6 +17,7 @@ use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Refreshed;
 use tokio::sync::Semaphore;
 
+use crate::failed_requests::FailedRequests;
 use crate::gateways::Gateways;
 use crate::health::Health;
 use crate::list_response::ListResponses;
@@ -38,9 +40,6 @@ pub trait PageHandler: std::fmt::Debug + Send + Sync {
         path: &'a str,
         body: Incoming,
     ) -> BoxFuture<'a, Response<Body>>;
-
-    /// The page "Status" as JSON, for an operator who has the server's configuration.
-    fn status<'a>(&'a self, api: &'a Api) -> BoxFuture<'a, String>;
 }
 
 /// How the HTTP API of a registry behaves.
@@ -61,6 +60,22 @@ pub struct HttpOptions {
     pub commands: Dispatcher,
 }
 
+/// The facts about this server that take I/O to learn. Workers keep them current, so that a report never waits.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    /// The node's address for gateways; empty for a single registry.
+    pub(crate) address: String,
+    /// No member answers.
+    pub(crate) is_cut_off: bool,
+    /// The id of the cluster in the storage, while this node has no lease.
+    pub(crate) cluster: String,
+    /// The directory hangs, or is gone.
+    pub(crate) lacks_storage: bool,
+    pub(crate) low_space: Option<String>,
+    /// The fingerprint of the htpasswd file.
+    pub(crate) users: Option<String>,
+}
+
 /// Shared by all handlers.
 #[derive(Debug)]
 pub struct Api {
@@ -70,6 +85,8 @@ pub struct Api {
     pub(crate) manifest_bodies: ManifestBodies,
     pub lists: Arc<ListResponses>,
     pub gateways: Gateways,
+    pub(crate) observed: Mutex<Observed>,
+    pub(crate) failed_requests: FailedRequests,
     pub(crate) pages: Option<Arc<dyn PageHandler>>,
     /// For refusals by a quota: the oldest tags of repositories, and the searches for untagged images at a time.
     pub(crate) oldest_tags: Refreshed<Name, Vec<String>>,
@@ -93,6 +110,8 @@ impl Api {
             registry,
             options,
             gateways: Gateways::default(),
+            observed: Mutex::default(),
+            failed_requests: FailedRequests::default(),
             pages,
             oldest_tags: Refreshed::new(QUOTA_REPOSITORIES, QUOTA_READINGS),
             untagged_searches: Semaphore::new(QUOTA_READINGS),

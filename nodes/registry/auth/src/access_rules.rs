@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use roadstead_config::AccessSettings;
+use roadstead_util::fingerprint;
 
 use crate::rules::{RuleBook, RuleMistake};
 use crate::token::IdentityRules;
@@ -19,6 +20,7 @@ struct CurrentRules {
     /// Whether the users of the OIDC provider are named by addresses. A reload does not change it.
     has_addresses: bool,
     is_corrected: bool,
+    fingerprint: String,
 }
 
 impl AccessRules {
@@ -41,8 +43,14 @@ impl AccessRules {
         let identities = IdentityRules::build(&settings.identities, &self.identities())?;
         let mut current = self.0.write();
         current.rules = Some(Arc::new(rules.with_addresses(current.has_addresses)));
+        current.fingerprint = fingerprint(settings);
         current.identities = Arc::new(identities);
         Ok(())
+    }
+
+    /// Equal for equal rules, within one release.
+    pub fn fingerprint(&self) -> String {
+        self.0.read().fingerprint.clone()
     }
 
     /// Notes that a reload has found no doubtful setting in the rules.

@@ -1,7 +1,7 @@
 //! Authorizes requests: from their credentials to a user, and from the user to permissions.
 
 use roadstead_config::AuthSettings;
-use roadstead_util::{Clock, system_clock};
+use roadstead_util::{Clock, Problems, system_clock};
 
 use crate::access_rules::AccessRules;
 use crate::challenge;
@@ -36,10 +36,27 @@ impl Authenticator {
 
     /// The same, with another clock for the validity of tokens and certificates.
     pub async fn build_at(options: AuthOptions, clock: Clock) -> Result<Self, AuthBuildError> {
-        let built = tokio::task::spawn_blocking(|| AuthScheme::build(options, clock));
+        let problems = Problems::current();
+        let build = || AuthScheme::build(options, clock);
+        let built = tokio::task::spawn_blocking(|| problems.in_scope(build));
         match built.await {
             Ok(kind) => kind.map(Self),
             Err(_cancelled) => Err(AuthBuildError::Stopping),
+        }
+    }
+
+    /// Reads the files and key sets that logins need, so that a failure is a problem before a client meets it.
+    pub async fn check_sources(&self) {
+        match &self.0 {
+            AuthScheme::None | AuthScheme::Silly { .. } => {}
+            AuthScheme::Token(token) => token.check_keys().await,
+            AuthScheme::Htpasswd(htpasswd) => {
+                htpasswd.verifier.users.file.current().await;
+                htpasswd.rules.identities().check_keys().await;
+                if let Some(oidc) = htpasswd.oidc_login() {
+                    oidc.client.id_tokens.check_keys().await;
+                }
+            }
         }
     }
 

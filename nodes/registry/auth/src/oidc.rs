@@ -39,7 +39,7 @@ const SESSION_BYTES: usize = 3000;
 #[derive(Debug)]
 pub(crate) struct OidcClient {
     provider: Provider,
-    id_tokens: IdTokenVerifier,
+    pub(crate) id_tokens: IdTokenVerifier,
     pending: TokenIssuer,
     sessions: TokenIssuer,
 }

@@ -62,6 +62,13 @@ impl KeySetSource {
     fn file(path: PathBuf) -> Result<Self, WatchedFileError> {
         WatchedFile::open(path, |content| Ok(jwks::parse(content)?)).map(Self::File)
     }
+
+    async fn check(&self) {
+        match self {
+            Self::File(file) => drop(file.current().await),
+            Self::Url(remote) => remote.check().await,
+        }
+    }
 }
 
 /// Why a token is refused. Only the log has it, except for an ID token.
@@ -122,6 +129,15 @@ impl TokenVerifier {
             jwks,
             clock,
         })
+    }
+
+    pub(crate) async fn check_keys(&self) {
+        if let Some(bundle) = &self.bundle {
+            bundle.current().await;
+        }
+        if let Some(jwks) = &self.jwks {
+            jwks.check().await;
+        }
     }
 
     pub(crate) async fn authorize(&self, request: AuthRequest<'_>) -> Result<Granted, Denied> {

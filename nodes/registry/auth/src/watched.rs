@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_pem::{Contents, FileFault};
-use roadstead_util::{Clock, from_unix_seconds, system_clock};
+use roadstead_util::{Alarm, Clock, Problem, from_unix_seconds, system_clock};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
@@ -49,8 +49,9 @@ struct WatchedContent<T> {
     digest_of_last: [u8; 32],
     /// The stamp of that version, unless a later change could have the same.
     stamp_of_last: Option<FileStamp>,
-    /// The last logged error, so that each is logged once.
-    logged_error: Option<String>,
+    /// Why the last parsed version is invalid.
+    mistake: Option<String>,
+    alarm: Alarm,
 }
 
 /// Distinguishes the versions of a file.
@@ -74,7 +75,8 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
             valid: Arc::new(parsed(&path, parse, content.bytes())?),
             digest_of_last: Sha256::digest(content.bytes()).into(),
             stamp_of_last: stamp.settled(clock()),
-            logged_error: None,
+            mistake: None,
+            alarm: Alarm::default(),
         };
         Ok(Self {
             path,
@@ -102,18 +104,21 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
 
 impl<T> WatchedContent<T> {
     fn refresh(&mut self, path: &Path, parse: Parse<T>, now: SystemTime) {
-        match self.renew(path, parse, now) {
-            Ok(()) => self.logged_error = None,
-            Err(error) => {
-                let logged_error = error.to_string();
-                if self.logged_error.as_ref() != Some(&logged_error) {
-                    tracing::error!(error = %logged_error, "changed file is invalid; using its last valid version");
-                    self.logged_error = Some(logged_error);
-                }
-            }
+        let unreadable = self.renew(path, parse, now).err();
+        let error = unreadable.map(|error| error.to_string());
+        let Some(error) = error.or_else(|| self.mistake.clone()) else {
+            return self.alarm.clear();
+        };
+
+        let sentence = format!(
+            "A file for logins has become invalid, so its previous users or keys stay in effect: {error}"
+        );
+        if self.alarm.raise(Problem::warning("logins", sentence)) {
+            tracing::error!(%error, "changed file is invalid; using its last valid version");
         }
     }
 
+    /// Fails only if the file cannot be read.
     fn renew(
         &mut self,
         path: &Path,
@@ -129,8 +134,14 @@ impl<T> WatchedContent<T> {
         self.stamp_of_last = stamp.settled(now);
         if self.digest_of_last != digest {
             self.digest_of_last = digest;
-            self.valid = Arc::new(parsed(path, parse, content.bytes())?);
-            tracing::info!(path = %path.display(), "changed file loaded");
+            match parsed(path, parse, content.bytes()) {
+                Ok(valid) => {
+                    self.valid = Arc::new(valid);
+                    self.mistake = None;
+                    tracing::info!(path = %path.display(), "changed file loaded");
+                }
+                Err(mistake) => self.mistake = Some(mistake.to_string()),
+            }
         }
         Ok(())
     }

@@ -34,7 +34,7 @@ pub(crate) struct RedisTier {
     timeouts: RedisTimeLimits,
     locks: Box<[Mutex<()>]>,
     insertions: Arc<Semaphore>,
-    _reconnecting: AbortOnDropHandle<()>,
+    _reconnecting: AbortOnDropHandle<Option<()>>,
 }
 
 impl RedisTier {

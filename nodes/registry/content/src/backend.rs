@@ -21,7 +21,7 @@ use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, Optional as _, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
-use roadstead_util::BUFFERS;
+use roadstead_util::{BUFFERS, Problems};
 use roadstead_verify::DamageRecords;
 use roadstead_webhooks::Notifier;
 use tokio_util::task::TaskTracker;
@@ -34,7 +34,7 @@ use crate::journal::Journal;
 use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
-use crate::problems::{Problems, PushRefusal};
+use crate::write_refusals::{PushRefusal, WriteRefusals};
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
@@ -74,7 +74,8 @@ pub struct Backend {
     pub slots: Arc<Slots>,
     /// Makes the URLs to which clients are sent for blobs.
     pub redirects: Redirects,
-    pub problems: Arc<Problems>,
+    pub problems: Problems,
+    pub refusals: Arc<WriteRefusals>,
     /// The read-only mode that operators switch on and off at the debug address.
     refuses_writes: Arc<AtomicBool>,
 }
@@ -126,11 +127,11 @@ impl Backend {
         cache: Cache,
         keys: SigningKeys,
     ) -> Self {
-        let problems = Arc::<Problems>::default();
+        let refusals = Arc::<WriteRefusals>::default();
         let store = if config.storage.read_only {
             store
         } else {
-            problems.watch(store)
+            refusals.watch(store)
         };
         let reads = match config.storage.driver {
             DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
@@ -165,7 +166,8 @@ impl Backend {
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
             redirects: Redirects::default(),
-            problems,
+            problems: Problems::current(),
+            refusals,
             refuses_writes,
         }
     }
@@ -196,7 +198,7 @@ impl Backend {
             _ => None,
         };
         if let Some(refusal) = refusal {
-            self.problems.write_refused(refusal);
+            self.refusals.write_refused(refusal);
         }
     }
 

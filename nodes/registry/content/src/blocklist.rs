@@ -15,6 +15,7 @@ use roadstead_oci::{
     Algorithm, Child, Digest, Hasher, Manifest, MediaType, Name, References, Shape,
 };
 use roadstead_storage_driver::{Driver, StoreError, layout};
+use roadstead_util::fingerprint;
 use tokio::sync::Notify;
 
 use crate::error::{BlockedContent, RegistryError};
@@ -74,6 +75,11 @@ impl BlocklistState {
 }
 
 impl Blocklist {
+    /// Equal for equal lists of digests, within one release.
+    pub fn fingerprint(&self) -> String {
+        fingerprint(&self.state.read().listed.keys())
+    }
+
     pub(crate) fn new(listed: &BlockedDigests) -> Self {
         let blocklist = Self::default();
         blocklist.replace(listed);

@@ -208,7 +208,7 @@ impl Maintenance {
             }
             let (is_low, full_for) = (
                 space.is_some_and(|it| it.is_low()),
-                self.backend.problems.full_for(),
+                self.backend.refusals.full_for(),
             );
             if !is_low && full_for.is_some_and(|it| was_low || it >= TRY_FULL_AFTER) {
                 self.try_upload().await;
@@ -225,7 +225,7 @@ impl Maintenance {
     async fn try_upload(&self) {
         let (store, bytes) = (&self.backend.store, vec![1; TRIAL_BYTES].into());
         if let Ok(staged) = store.stage_whole("trial", vec![bytes]).await {
-            self.backend.problems.write_succeeded();
+            self.backend.refusals.write_succeeded();
             let _or_purged = store.discard(&[staged.staging_key]).await;
         }
     }

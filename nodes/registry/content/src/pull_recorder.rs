@@ -20,7 +20,7 @@ use roadstead_repository::{
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
-use roadstead_util::{Clock, FailureStreak, system_clock};
+use roadstead_util::{Clock, Worker, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -311,18 +311,24 @@ impl PullRecorder {
 
         let saving = async {
             let mut last = (self.rules.is_none() && !self.is_read_only).then(Instant::now);
-            let failures = FailureStreak::default();
+            let worker = Worker::new("pull times", "could not save when images were last pulled");
             loop {
                 if last.is_none_or(|last| self.is_due(last.elapsed())) {
-                    let saved = self.save(&[]).await;
+                    let saved = worker.timed(Box::pin(self.save(&[]))).await;
                     if saved.is_err() {
                         self.update_local(false).await;
                     }
-                    match failures.first(&saved) {
-                        Some(error) => self.report(error),
-                        None if saved.is_ok() => last = Some(Instant::now()),
-                        None => sleep(RELOAD_AFTER).await,
+                    match saved {
+                        Ok(()) => {
+                            worker.succeeded();
+                            last = Some(Instant::now());
+                        }
+                        Err(error) if worker.failed(&error) => self.report(&error),
+                        Err(_logged_before) => sleep(RELOAD_AFTER).await,
                     }
+                } else {
+                    // Another caller has saved the pulls.
+                    worker.succeeded();
                 }
                 sleep(self.pause()).await;
             }

@@ -19,6 +19,8 @@ impl Job for ReplicationJob {
         Schedule {
             first_delay: Duration::ZERO,
             standby_delay: Duration::ZERO,
+            // A run lasts for as long as this node leads.
+            overdue_after: Duration::MAX,
             ..Schedule::every(Some(INTERVAL))
         }
     }

@@ -8,6 +8,7 @@ use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
 use roadstead_content::{Backend, mirror_scope};
 use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_telemetry::metrics::VerifyMetrics;
+use roadstead_util::Worker;
 use roadstead_verify::{
     ContentCheck, HashProgress, REFRESH_INTERVAL, ScheduledRun, StoreVerifier, VerifyError,
     VerifyReport,
@@ -46,6 +47,10 @@ impl Verification {
     pub(crate) async fn follow_damage(self) {
         let (records, metrics) = (&self.backend.damage, &self.metrics);
         let is_bucket = self.backend.is_on_bucket();
+        let worker = Worker::new(
+            "damage records",
+            "could not read which content is damaged; trying again",
+        );
         let (mut used, mut read) = (Instant::now(), Instant::now());
         loop {
             metrics.set_damage(records.count(), records.broken_references());
@@ -58,9 +63,7 @@ impl Verification {
                 continue;
             }
             read = Instant::now();
-            if let Err(error) = records.refresh().await {
-                tracing::debug!(%error, "could not read which content is damaged");
-            }
+            worker.retry(|| records.refresh()).await;
         }
     }
 
@@ -101,6 +104,8 @@ impl Job for Verification {
     fn schedule(&self) -> Schedule {
         Schedule {
             retry_delay: RETRY_DELAY,
+            // It reads all content at a limited rate.
+            overdue_after: Duration::MAX,
             stops_itself: true,
             ..Schedule::every(self.backend.config.verify.interval)
         }

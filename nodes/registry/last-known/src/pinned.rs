@@ -14,7 +14,7 @@ use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::walk::side_by_side;
 use roadstead_storage_driver::StoreError;
-use roadstead_util::FailureStreak;
+use roadstead_util::Worker;
 use tokio::time::{Instant, sleep};
 
 use crate::state::LastKnownState;
@@ -86,7 +86,11 @@ impl LastKnownState {
             self.disk.set_pinned(HashMap::new());
             return;
         }
-        let (mut surveys, failures) = (Surveys::default(), FailureStreak::default());
+        let worker = Worker::new(
+            "pinned images",
+            "could not copy pinned repositories to the disk cache; trying again",
+        );
+        let mut surveys = Surveys::default();
         let mut pause = Duration::ZERO;
         loop {
             tokio::select! {
@@ -97,10 +101,8 @@ impl LastKnownState {
             }
             self.health.until_working().await;
             let turn = Box::pin(self.turn(&mut surveys)).await;
-            if !self.health.is_failing()
-                && let Some(error) = failures.first(&turn)
-            {
-                tracing::warn!(%error, "could not copy pinned repositories to the disk cache; trying again");
+            if !self.health.is_failing() {
+                worker.record(&turn);
             }
             pause = match turn {
                 Ok(true) => Duration::ZERO,

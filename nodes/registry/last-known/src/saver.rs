@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use roadstead_util::FailureStreak;
+use roadstead_util::Alarm;
 use tokio::sync::Mutex;
 
 /// Names that a server reads from the store at its start, and needs for pulls.
@@ -34,7 +34,7 @@ pub(crate) struct TableSaver {
     /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
     pub(crate) saved: Arc<Mutex<Option<u64>>>,
     pub(crate) is_serving: AtomicBool,
-    pub(crate) failures: FailureStreak,
+    pub(crate) unsaved: Alarm,
     pub(crate) is_cut: AtomicBool,
     /// The store has not answered the last request of a stopping node.
     pub(crate) stops_in_outage: AtomicBool,

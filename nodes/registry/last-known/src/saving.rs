@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use roadstead_config::{Config, DriverKind};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_util::Problem;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -177,7 +178,16 @@ impl LastKnownState {
         };
         let saved = timeout(DISK_WITHIN, saving).await;
         let saved = saved.unwrap_or_else(|_late| Err(io::ErrorKind::TimedOut.into()));
-        if let Some(error) = self.saver.failures.first(&saved) {
+        let Err(error) = saved else {
+            return self.saver.unsaved.clear();
+        };
+
+        let sentence = "The last-known content cannot be saved in storage.cache.disk.dir, so a restart during a storage outage may lose it: check that disk";
+        if self
+            .saver
+            .unsaved
+            .raise(Problem::warning("disk cache", sentence))
+        {
             tracing::warn!(%error, "could not save the last-known content in storage.cache.disk.dir: a restart during a storage outage may lose it");
         }
     }

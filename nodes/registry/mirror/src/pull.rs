@@ -128,6 +128,15 @@ impl Mirrors {
         all.map(|mirror| (&mirror.settings, mirror.health.works()))
     }
 
+    /// The mirrors whose last login at their upstream was refused.
+    pub fn with_refused_login(&self) -> impl Iterator<Item = &MirrorSettings> {
+        let refused = self
+            .all
+            .iter()
+            .filter(|mirror| mirror.upstream.is_login_refused());
+        refused.map(|mirror| &mirror.settings)
+    }
+
     /// Ends downloads. Bytes that are not stored yet are fetched again when a client asks for them.
     pub fn stop(&self) {
         self.shared.downloads.stop();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roadstead_content::{ActivityWatch, RegistryError};
 use roadstead_metadata_client::Unavailable;
-use roadstead_util::{Backoff, FailureStreak};
+use roadstead_util::{Backoff, Worker};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,6 +31,9 @@ const COMPARISON_INTERVAL: Duration = Duration::from_hours(24);
 const SINGLE_REVIEW_PAUSE: Duration = Duration::from_millis(200);
 const CLUSTER_REVIEW_PAUSE: Duration = Duration::from_secs(1);
 const REVIEW_SHARE: u32 = 5;
+
+/// A comparison reads each tag of the site, and other steps may wait for it.
+const STEP_WITHIN: Duration = Duration::from_hours(12);
 
 const COMPARISON_RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(10));
 
@@ -79,21 +82,22 @@ impl ReplicationWriter {
     }
 }
 
-fn log_first<T>(failures: &FailureStreak, work: &str, result: &Result<T, RegistryError>) {
-    if let Some(error) = failures.first(result) {
-        tracing::warn!(%error, "replication: could not {work}, and keeps trying");
-    }
+/// The leader's tasks end together, so they run in a `JoinSet`, which passes no list of problems on.
+fn worker(site: &Replication, work: &str) -> Worker {
+    let problems = site.content.backend.problems.clone();
+    let failure = format!("replication: could not {work}, and keeps trying");
+    problems.in_scope(|| Worker::new("replication", failure).overdue_after(STEP_WITHIN))
 }
 
 async fn follow_pending(writer: Arc<ReplicationWriter>) {
     let is_single = writer.backend().lease.is_unlimited();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
-    let (mut saved, failures) = (writer.site.journal.watch(), FailureStreak::default());
+    let worker = worker(&writer.site, "record pushes and deletions");
+    let mut saved = writer.site.journal.watch();
     let (mut watch, mut has_work) = (ActivityWatch::default(), true);
     loop {
         if has_work || writer.is_due(&mut watch, UNANNOUNCED_POLL).await {
-            let result = Box::pin(writer.record_pending()).await;
-            log_first(&failures, "record pushes and deletions", &result);
+            let result = worker.attempt(Box::pin(writer.record_pending())).await;
             has_work = !matches!(result, Ok(true));
         }
         has_work |= timeout(interval, saved.changed()).await.is_ok();
@@ -105,14 +109,10 @@ async fn keep_comparing(writer: Arc<ReplicationWriter>) {
     let interval = peers
         .map(roadstead_config::PeerSettings::comparison_interval)
         .min();
-    let (mut retries, failures) = (COMPARISON_RETRIES, FailureStreak::default());
+    let worker = worker(&writer.site, "compare this site's tags with its records");
+    let mut retries = COMPARISON_RETRIES;
     loop {
-        let result = Box::pin(writer.compare()).await;
-        log_first(
-            &failures,
-            "compare this site's tags with its records",
-            &result,
-        );
+        let result = worker.attempt(Box::pin(writer.compare())).await;
         let pause = retries.after(&result, interval.unwrap_or(COMPARISON_INTERVAL));
         let _due = timeout(pause, writer.compare_again.notified()).await;
     }
@@ -125,32 +125,30 @@ async fn keep_reviewing(writer: Arc<ReplicationWriter>) {
     } else {
         CLUSTER_REVIEW_PAUSE
     };
-    let (mut reviewed, failures) = (Reviewed::default(), FailureStreak::default());
+    let worker = worker(&writer.site, "record which images are in use");
+    let mut reviewed = Reviewed::default();
     loop {
         let began = Instant::now();
-        let result = Box::pin(writer.review(&mut reviewed)).await;
-        log_first(&failures, "record which images are in use", &result);
+        let _or_next_time = worker.attempt(Box::pin(writer.review(&mut reviewed))).await;
         sleep(pause.max(began.elapsed() * REVIEW_SHARE)).await;
     }
 }
 
 async fn maintain(writer: Arc<ReplicationWriter>) {
     let mut watch = ActivityWatch::default();
-    let (failures, mut result) = (FailureStreak::default(), Ok(()));
+    let worker = worker(&writer.site, "check or shorten its records");
     loop {
         sleep(LOG_CHECK).await;
-        if result.is_err() || writer.is_due(&mut watch, ActivityWatch::ROUTINE).await {
-            result = Box::pin(writer.maintain()).await;
-            log_first(&failures, "check or shorten its records", &result);
+        if writer.is_due(&mut watch, ActivityWatch::ROUTINE).await {
+            worker.retry(|| Box::pin(writer.maintain())).await;
         }
     }
 }
 
 async fn save_status(site: Arc<Replication>) {
-    let failures = FailureStreak::default();
+    let worker = worker(&site, "save its status");
     loop {
-        let result = site.status.save(now()).await.map_err(RegistryError::from);
-        log_first(&failures, "save its status", &result);
+        worker.retry(|| site.status.save(now())).await;
         sleep(LEAD_CHECK).await;
     }
 }

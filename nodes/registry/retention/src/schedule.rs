@@ -6,7 +6,7 @@ use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_repository::store_time;
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{Driver, StoreError};
 use tokio::time::timeout;
 
 use crate::Retention;
@@ -117,11 +117,8 @@ impl Retention {
     }
 
     /// Sentences about the last run, from the storage: they are the same at all nodes, and outlast restarts.
-    pub async fn problems(&self) -> Result<Vec<String>, StoreError> {
-        if self.settings().is_none() {
-            return Ok(Vec::new());
-        }
-        let state = RetentionState::load(self.store()).await?;
+    pub async fn problems(store: &dyn Driver) -> Result<Vec<String>, StoreError> {
+        let state = RetentionState::load(store).await?;
         let waiting = state.waiting.map(|count| format!(
             "Retention waits for a confirmation of removals ({count}): `roadstead retention preview` lists them, and `roadstead retention run` confirms them"
         ));

@@ -34,7 +34,7 @@ use roadstead_metadata_client::{
 };
 use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_util::{Clock, FailureStreak};
+use roadstead_util::{Clock, Worker};
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -203,12 +203,12 @@ impl AccessTokenCache {
     }
 
     async fn read_changes(&self, users: &AccountSource) {
-        let failures = FailureStreak::default();
+        let worker = Worker::new(
+            "access tokens",
+            "changes of access tokens are unknown; known tokens stay valid for up to 12 h",
+        );
         loop {
-            let read = self.read(POLL_TIMEOUT).await.map(drop);
-            if let Some(error) = failures.first(&read) {
-                tracing::warn!(%error, "changes of access tokens are unknown; known tokens stay valid for up to 12 h");
-            }
+            let read = worker.attempt(self.read(POLL_TIMEOUT)).await.map(drop);
             if read.is_err() {
                 sleep(RETRY_PAUSE).await;
             }
@@ -239,10 +239,15 @@ impl AccessTokenCache {
     }
 
     /// Whether tokens of a restored storage wait for their review. Reads the storage only to confirm that.
-    pub async fn need_review(&self) -> bool {
-        let wait = |list: &TokenList| !list.to_review(self.0.files.now()).is_empty();
-        let waited = wait(&self.known().list);
-        waited && self.admin().list().await.ok().is_none_or(|it| wait(&it))
+    pub fn need_review(&self) -> bool {
+        !self.known().list.to_review(self.0.files.now()).is_empty()
+    }
+
+    /// Learns at once of a review, which another process records only in the storage.
+    pub async fn look_for_review(&self) {
+        if self.need_review() {
+            let _or_at_the_next_check = self.load().await;
+        }
     }
 
     async fn load(&self) -> Result<(), StoreError> {

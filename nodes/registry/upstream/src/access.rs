@@ -105,6 +105,10 @@ impl Authorizer {
         }
     }
 
+    pub(crate) fn is_login_refused(&self) -> bool {
+        self.source.login_state.is_refused()
+    }
+
     /// Whether there is a login. Without one, both identities are the same.
     pub(crate) fn has_login(&self) -> bool {
         !self.source.login.is_anonymous()

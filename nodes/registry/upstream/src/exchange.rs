@@ -53,7 +53,7 @@ pub(crate) struct Exchange {
     /// The beginning of all names at the registry, with its slash. Usually empty.
     pub(crate) prefix: String,
     origin: Origin,
-    authorizer: Authorizer,
+    pub(crate) authorizer: Authorizer,
     /// The pulls that the registry last allowed to the configured identity.
     pub(crate) allowance: Mutex<Option<u64>>,
     /// `None`: the client's own.

@@ -59,6 +59,11 @@ impl UpstreamRegistry {
         Ok(Self { exchange })
     }
 
+    /// Whether the last attempt to log in was refused.
+    pub fn is_login_refused(&self) -> bool {
+        self.exchange.authorizer.is_login_refused()
+    }
+
     /// As [`Self::new`], with another `User-Agent`. It must be printable ASCII.
     pub fn with_agent(
         settings: &MirrorSettings,

@@ -34,23 +34,6 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// For `roadstead status`, which gets the content of a view as JSON.
-    pub(crate) fn without_visitor(now: SystemTime) -> Self {
-        Self {
-            base: String::new(),
-            host: String::new(),
-            is_plain_http: false,
-            user: None,
-            has_login: false,
-            shows_tokens: false,
-            shows_status: true,
-            is_deletion_off: false,
-            form_token: String::new(),
-            has_history: false,
-            now,
-        }
-    }
-
     pub(crate) fn asset(&self, name: &str) -> String {
         let version = Asset::find(name).map(Asset::version).unwrap_or_default();
         format!("{}/-/{name}?v={version}", self.base)

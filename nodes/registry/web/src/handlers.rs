@@ -14,7 +14,6 @@ mod replication;
 mod restore;
 mod retention;
 mod session;
-mod status;
 mod tokens;
 mod usage;
 mod visit;
@@ -39,6 +38,7 @@ use crate::frame::Frame;
 use crate::path::PagePath;
 use crate::views::message::MessageView;
 use crate::views::retention::RetentionOutlook;
+use crate::views::status::StatusView;
 use crate::views::usage::SpaceSummary;
 use crate::{CONTENT_SECURITY_POLICY, render};
 use command::{CommandRunner, Commands};
@@ -114,14 +114,6 @@ impl PageHandler for Web {
         body: Incoming,
     ) -> BoxFuture<'a, Response<Body>> {
         Box::pin(answer(api, self, request, path, body))
-    }
-
-    fn status<'a>(&'a self, api: &'a Api) -> BoxFuture<'a, String> {
-        Box::pin(async {
-            let frame = Frame::without_visitor(api.options.telemetry.now());
-            let view = Box::pin(status::status(api, None, &frame)).await;
-            view.document().to_string()
-        })
     }
 }
 
@@ -231,7 +223,7 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         }
         PagePath::Replication if frame.shows_status => replication::replication(visit).await,
         PagePath::Status if frame.shows_status => {
-            render(&Box::pin(status::status(&visit.api, Some(&visit.viewer()), frame)).await)
+            render(&StatusView::observe(&visit.api, frame).await)
         }
         PagePath::Usage if frame.shows_status => usage::usage(visit, web).await,
         PagePath::Retention if frame.shows_status => retention::preview(visit, web).await?,

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::StatusCode;
 use roadstead_http_client::RequestError;
-use roadstead_util::{Backoff, Clock};
+use roadstead_util::{Backoff, Clock, Worker};
 use serde_json::Value;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -52,6 +52,12 @@ impl Deliverer {
     /// Runs until the drain, or until the outbox is closed.
     pub(crate) async fn run(mut self, drain: CancellationToken) {
         let (mut position, mut ahead) = (Position::default(), Lookahead::default());
+        let failure = format!(
+            "notifications for the endpoint {} wait, since their delivery fails",
+            self.tally.name
+        );
+        let worker = Worker::new("notifications", failure);
+
         loop {
             let next = self.outbox.next(self.queue, position);
             let Some(Some(waiting)) = drain.run_until_cancelled(next).await else {
@@ -59,9 +65,14 @@ impl Deliverer {
             };
             for event in waiting {
                 let after = event.position.after();
-                if self.deliver(&event, &mut ahead, &drain).await.is_none() {
+                if self
+                    .deliver(&event, &mut ahead, &worker, &drain)
+                    .await
+                    .is_none()
+                {
                     return;
                 }
+                worker.succeeded();
                 position = after;
             }
         }
@@ -72,6 +83,7 @@ impl Deliverer {
         &mut self,
         event: &QueuedEvent,
         ahead: &mut Lookahead,
+        worker: &Worker,
         drain: &CancellationToken,
     ) -> Option<()> {
         if ahead.is_delivered(event.position) {
@@ -91,6 +103,7 @@ impl Deliverer {
                 return Some(());
             };
             self.failed(&reason);
+            worker.failed(&reason);
             if self.is_ordered {
                 continue;
             }

@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_util::{Backoff, Clock, FailureStreak};
+use roadstead_util::{Backoff, Clock, Worker};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -145,7 +145,8 @@ impl Handover {
     }
 
     async fn keep_copying(&self, backup: &Mutex<Backup>) {
-        let failures = FailureStreak::default();
+        const FAILURE: &str = "notifications: cannot copy waiting events to the storage; they stay on this node's disk";
+        let worker = Worker::new("notifications", FAILURE);
         let (mut retries, mut pause) = (Backoff::new(TICK * 2, LONGEST_PAUSE), TICK);
         loop {
             tokio::time::sleep(pause).await;
@@ -155,14 +156,13 @@ impl Handover {
             let endpoint = &backup.endpoint;
             pause = retries.after(&updated, TICK);
             match updated {
-                Ok(()) if failures.end() => tracing::info!(
+                Ok(()) if worker.succeeded() => tracing::info!(
                     endpoint,
                     "notifications: waiting events are copied to the storage again"
                 ),
-                Err(error) if failures.begin() => tracing::warn!(
-                    endpoint, %error,
-                    "notifications: cannot copy waiting events to the storage; they stay on this node's disk"
-                ),
+                Err(error) if worker.failed(&error) => {
+                    tracing::warn!(endpoint, %error, "{FAILURE}");
+                }
                 _unchanged => {}
             }
         }

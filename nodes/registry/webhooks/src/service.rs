@@ -10,10 +10,10 @@ use bytes::Bytes;
 use http::HeaderMap;
 use roadstead_config::Endpoint;
 use roadstead_http_client::{NoSystemCertificates, ServerUrl, TlsTrust};
-use roadstead_util::system_clock;
-use tokio::task::JoinSet;
+use roadstead_util::{Supervisor, system_clock};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
@@ -279,21 +279,23 @@ async fn deliver(deliverers: Vec<Deliverer>, outbox: Option<&Outbox>, drain: &Ca
     let Some(outbox) = outbox else {
         return drain.cancelled().await;
     };
-    let mut running = JoinSet::new();
+    let workers = Supervisor::default();
+    let mut running = Vec::new();
     for deliverer in deliverers {
-        running.spawn(deliverer.clone().retry_set_aside(drain.clone()));
-        running.spawn(deliverer.run(drain.clone()));
+        let retrying = workers.spawn_graceful(
+            "notifications",
+            deliverer.clone().retry_set_aside(drain.clone()),
+        );
+        let delivering = workers.spawn_graceful("notifications", deliverer.run(drain.clone()));
+        running.extend([retrying, delivering].map(AbortOnDropHandle::new));
     }
+
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while drain.run_until_cancelled(ticks.tick()).await.is_some() {
         outbox.tick().await;
     }
-    while let Some(ended) = running.join_next().await {
-        if let Err(error) = ended {
-            tracing::error!(%error, "notifications: a delivery task panicked");
-        }
-    }
+    futures::future::join_all(running).await;
 }
 
 /// The reason why notifications cannot start.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use roadstead_metadata_client::{AdminError, Certificate, StatusResponse, wrong_clocks};
-use roadstead_server::cluster_state::{LOST_GROUP, NodeStatus, member_remarks};
+use roadstead_server::cluster_state::{LOST_GROUP, NodeFault, NodeStatus, member_remarks};
+use roadstead_server::status::{ClusterReport, GroupState};
 use serde_json::{Value, json};
 
 use super::tables::{self, number};
-use super::view::{ClusterReport, GroupState};
 use super::{changes, secret_change};
 use crate::mirror::output::mirror_tables;
 use crate::table::{columns, period};
@@ -37,9 +37,15 @@ fn head(view: &ClusterReport) -> String {
             "NO LEADER: the members answer, but their disks are too slow for a quorum.".to_owned()
         }
         GroupState::Led(leader) => format!("member {leader} leads"),
+        GroupState::OutOfReach => {
+            "LEADER OUT OF REACH: a member hears the leader, but this machine cannot call it.\n\
+             Pushes may work. Check its firewall and DNS, or ask on another machine."
+                .to_owned()
+        }
         GroupState::NoQuorum(answering, all) => format!(
             "NO QUORUM: {answering} of {all} voting members answer, {} are needed.\n\
-             Pulls go on; pushes are answered with 503 until they are back.",
+             Pulls go on; pushes are answered with 503 until they are back.\n\
+             If their disks are lost for good, run `roadstead cluster recover`.",
             all / 2 + 1
         ),
         GroupState::NoLeader(answering, all) => format!(
@@ -104,9 +110,10 @@ fn degraded_nodes(view: &ClusterReport) -> Option<String> {
 fn node_problems(view: &ClusterReport) -> Vec<String> {
     let nodes = &view.state.nodes;
     let is_led = view.has_quorum && !view.state.is_group_lost;
-    let unexplained = nodes.iter().filter(|it| match it.state() {
-        "no lease" => is_led,
-        state => state != "degraded",
+    let unexplained = nodes.iter().filter(|node| match node.fault() {
+        Some(NodeFault::NoLease) => is_led,
+        Some(NodeFault::Degraded | NodeFault::NoAnswer) => false,
+        _ => true,
     });
     let mut problems = Vec::from_iter(degraded_nodes(view));
     problems.extend(unexplained.filter_map(NodeStatus::problem));
@@ -121,7 +128,17 @@ fn node_problems(view: &ClusterReport) -> Vec<String> {
 
 /// Problems that an operator should look into.
 fn problems(view: &ClusterReport) -> Vec<String> {
-    let mut problems = node_problems(view);
+    // This command has older lines of its own for the other kinds, which scripts may search for.
+    let mut shared = view.problems();
+    shared.retain(|problem| {
+        matches!(
+            problem.kind,
+            "machine" | "membership" | "settings" | "start"
+        )
+    });
+
+    let mut problems: Vec<_> = shared.into_iter().map(|problem| problem.sentence).collect();
+    problems.extend(node_problems(view));
     let versions = view.versions();
     if versions.len() > 1 {
         problems.push("versions differ:".to_owned());
@@ -166,8 +183,13 @@ fn member_problems(view: &ClusterReport) -> Vec<String> {
             ));
         }
     }
+
+    // A silent machine has one line, unless nothing is known of it.
+    let is_blind = view.is_blind();
+    let needs_line = |addr: &str| is_blind || !view.is_machine(addr);
     for (addr, answer) in &view.answers {
         match answer {
+            Err(_) if !needs_line(addr) => {}
             Err(error) => problems.push(format!("{addr}: {error}")),
             Ok(status) if status.blank && status.waiting.is_empty() => {
                 let id = status.id;
@@ -182,7 +204,12 @@ fn member_problems(view: &ClusterReport) -> Vec<String> {
             Ok(_healthy) => {}
         }
     }
-    if view.best().is_some() && view.answers.iter().any(|(_, answer)| answer.is_err()) {
+    if !is_blind
+        && view
+            .answers
+            .iter()
+            .any(|(addr, answer)| answer.is_err() && needs_line(addr))
+    {
         let hint = "A member with a full disk or a damaged log ends at its start, as does a machine without its mount; its last line names the remedy.";
         problems.push(hint.to_owned());
     }

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use roadstead_metadata_client::transport::CALLS_REMEMBERED_FOR;
-
-use super::view::ClusterReport;
+use roadstead_server::status::ClusterReport;
 
 /// The reasons to keep `cluster.previoussecret`. `None` if no member has one.
 pub(super) fn obstacles(view: &ClusterReport) -> Option<Vec<String>> {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use roadstead_metadata_client::Member;
 use roadstead_server::GatewayStatus;
 use roadstead_server::cluster_state::NodeStatus;
+use roadstead_server::status::ClusterReport;
 
-use super::view::ClusterReport;
 use crate::table::{Table, columns, or, period};
 
 const NO_ANSWER: &str = "no answer";
@@ -20,19 +20,19 @@ fn machines(view: &ClusterReport) -> Option<String> {
     let names = [
         "MACHINE", "MEMBER", "ROLE", "BEHIND", "NODE", "GATEWAY", "UP", "VERSION",
     ];
-    let (nodes, gateways) = (&view.state.nodes, &view.state.gateways);
     let addresses: BTreeSet<_> = view.machines().collect();
     let rows = addresses.into_iter().map(|address| {
-        let member = view.members().iter().find(|it| it.addr == *address);
+        let member = view.member_at(address);
         // A machine with a new disk answers under another id.
-        let asked = view.answers.iter().find(|it| it.0 == *address);
-        let status = member.and_then(|it| view.status_of(it.id));
-        let status = status.or_else(|| asked?.1.as_ref().ok());
-        let node = nodes
+        let status = member.and_then(|member| view.status_of(member.id));
+        let status = status.or_else(|| view.answer_at(address));
+        let node = view.node_of(address);
+        let gateway = view
+            .state
+            .gateways
             .iter()
-            .find(|it| it.announced.machine.as_ref() == Some(address));
-        let gateway = gateways.iter().find(|it| it.name == *address);
-        let gateway = gateway.filter(|_| !view.is_silent(address));
+            .find(|gateway| gateway.name == *address);
+
         let up = status.map(|it| it.up_seconds);
         let version = match member {
             Some(_) => status.map(|it| it.version.as_str()),

@@ -1,7 +1,6 @@
 //! Finds the log with the access tokens: the metadata service of a cluster, a running registry, or the file of a stopped
 //! one.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +113,7 @@ async fn of_registry(
     let directory = storage::log_directory(config)
         .context("storage: a registry in memory stores no access tokens")?;
     // If no registry listens, none has the log open, or the lock will report it.
-    let socket = match fixed_socket(config).await {
+    let socket = match crate::admin::fixed_socket(config).await {
         Some(socket) => Ok(socket),
         None => AdminClient::connect(&directory, true).await,
     };
@@ -154,13 +153,6 @@ async fn of_registry(
         warn(&format!("{UNREAD} ({error})"));
     }
     Ok(TokenLog::new(copy, files, false).detached(detached))
-}
-
-async fn fixed_socket(config: &Config) -> Option<AdminClient> {
-    // Any user may have created a socket of this name.
-    let path = storage::local_directory::fixed_socket(config)?;
-    let is_own = path.symlink_metadata().ok()?.uid() == rustix::process::geteuid().as_raw();
-    AdminClient::at(is_own.then_some(path)?).await
 }
 
 async fn of_file(file: PathBuf) -> Result<Arc<dyn Metadata>> {

@@ -8,7 +8,7 @@ use roadstead_config::AuthSettings;
 use roadstead_content::Backend;
 use roadstead_metadata_client::{AccessTokens, ClusterView, Node};
 use roadstead_storage_driver::Put;
-use roadstead_util::{FailureStreak, spawn_worker};
+use roadstead_util::{Worker, spawn_worker};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -36,6 +36,8 @@ const VERSIONS_PER_EPOCH: u64 = 1000;
 /// With `cluster.tls`, each node may have a key of its own, and each key has two records: enough for 1,000 nodes.
 const MOST_RECORDS: usize = 2500;
 
+const FAILURE: &str = "could not update roadstead/cold-start in the storage, which nodes need to start without a quorum; trying again";
+
 pub(super) struct RecordWriter {
     backend: Backend,
     cluster: String,
@@ -45,7 +47,7 @@ pub(super) struct RecordWriter {
     tokens_read: Option<u64>,
     /// Whether the records of other keys are yet to be removed: those of a replaced `cluster.secret`.
     removes_other_keys: bool,
-    failures: FailureStreak,
+    worker: Worker,
     next_check: Instant,
 }
 
@@ -58,7 +60,7 @@ impl RecordWriter {
             secrets: secrets.0.subscribe(),
             tokens: RecordContent::default(),
             tokens_read: None,
-            failures: FailureStreak::default(),
+            worker: Worker::new("cold-start records", FAILURE),
             next_check: Instant::now(),
         }
     }
@@ -130,17 +132,11 @@ impl RecordWriter {
 
     async fn save(&mut self) {
         let secrets = self.secrets.borrow_and_update().clone();
-        let saved = Box::pin(self.try_save(secrets)).await;
+        let saved = self.worker.attempt(Box::pin(self.try_save(secrets))).await;
         let pause = saved
             .as_ref()
             .map_or(SHORT_CHECK_INTERVAL, |()| CHECK_INTERVAL);
         self.next_check = Instant::now() + pause;
-        if let Some(error) = self.failures.first(&saved) {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "could not update roadstead/cold-start in the storage, which nodes need to start without a quorum; trying again"
-            );
-        }
         self.removes_other_keys &= saved.is_err();
     }
 

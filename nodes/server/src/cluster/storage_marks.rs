@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
-use roadstead_util::Supervisor;
+use roadstead_util::{Worker, spawn_worker};
 
 use super::{MARK_BYTES, storage_id};
 
@@ -15,14 +15,16 @@ const EVERY: Duration = Duration::from_secs(5);
 /// Rewrites missing files until the process ends.
 pub(super) fn keep(store: Arc<dyn Driver>, store_id: String, cluster_id: String) {
     let marks = [(own::STORE_ID, store_id), (own::CLUSTER_ID, cluster_id)];
-    let (workers, state) = (Supervisor::default(), (store, marks));
-    workers.every("storage marks", EVERY, state, async |(store, marks)| {
+    let worker = Worker::new("storage marks", "could not rewrite the id of the storage");
+
+    spawn_worker("storage marks", async move {
+        loop {
+            tokio::time::sleep(EVERY).await;
             for (path, mark) in &marks {
-                if let Err(error) = rewrite(&*store, path, mark).await {
-                    tracing::debug!(%error, path = path.as_str(), "could not rewrite the id of the storage");
-                }
+                worker.retry(|| rewrite(&*store, path, mark)).await;
             }
-        });
+        }
+    });
 }
 
 /// All nodes with a lease have the same marks.

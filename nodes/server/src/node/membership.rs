@@ -89,7 +89,11 @@ impl ClusterMembership {
             has_joined.await;
             following.await;
         });
-        membership.tasks.push(tokio::spawn(task.run(node.claiming)));
+        let joining = backend
+            .problems
+            .clone()
+            .around(Box::pin(task.run(node.claiming)));
+        membership.tasks.push(tokio::spawn(joining));
         Supervisor::until(&membership.ended).spawn("clock comparison", clocks.await);
         tokio::select! {
             biased;

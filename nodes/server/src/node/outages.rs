@@ -55,3 +55,23 @@ pub(crate) fn announce(
     }
     Ok(())
 }
+
+/// Without this, Status would know only that the node is missing.
+pub(crate) async fn announce_failed_start(
+    config: &Config,
+    platform: &dyn Platform,
+    error: &anyhow::Error,
+) {
+    let advertised = config
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.advertise.as_deref());
+    let name = config
+        .machine()
+        .or(advertised)
+        .map_or_else(crate::host_name, str::to_owned);
+
+    if let Ok(remote) = metadata::client_on(platform, config, BUDGET) {
+        Announcer::announce_failed_start(&remote, name, format!("{error:#}")).await;
+    }
+}

@@ -5,13 +5,19 @@ use std::time::Duration;
 use roadstead_admin::{Job, NextRun, Schedule, Turn};
 use roadstead_config::UploadPurging;
 use roadstead_content::Maintenance;
+use roadstead_util::Worker;
+use tokio::time::Instant;
 
 /// The first purge comes at a random time within this hour, as in the CNCF registry, so that many registries do not
 /// purge at once.
 const FIRST_PURGE_WITHIN: Duration = Duration::from_hours(1);
 
-/// The pause after a failed purge. A node that lives for less than the interval would otherwise never try again.
-const RETRY_AFTER: Duration = Duration::from_hours(1);
+/// The pause after a failed purge is so many times its duration, within these limits: a purge may walk all repositories.
+const RETRY_SHARE: u32 = 10;
+const SHORTEST_RETRY: Duration = Duration::from_secs(30);
+const LONGEST_RETRY: Duration = Duration::from_hours(1);
+
+const FAILURE: &str = "could not purge abandoned uploads";
 
 pub(super) struct UploadPurge {
     maintenance: Maintenance,
@@ -19,6 +25,7 @@ pub(super) struct UploadPurge {
     pub(super) first_delay: Duration,
     /// A purge without a first delay does not wait for the scheduler's next check.
     starts_at_once: bool,
+    worker: Worker,
 }
 
 impl UploadPurge {
@@ -29,6 +36,7 @@ impl UploadPurge {
             settings,
             first_delay,
             starts_at_once: first_delay.is_zero(),
+            worker: Worker::new(Self::NAME, FAILURE),
         }
     }
 }
@@ -50,11 +58,22 @@ impl Job for UploadPurge {
     }
 
     async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
-        if let Err(error) = self.maintenance.purge(self.settings).await {
-            tracing::error!(%error, "could not purge abandoned uploads");
-            return Ok(Some(RETRY_AFTER));
+        let began = Instant::now();
+        let Err(error) = self.maintenance.purge(self.settings).await else {
+            self.worker.succeeded();
+            return Ok(Some(Schedule::INTERVAL));
+        };
+
+        if self.worker.failed(&error) {
+            tracing::error!(%error, "{FAILURE}");
         }
-        Ok(Some(Schedule::INTERVAL))
+        let pause = began.elapsed() * RETRY_SHARE;
+        Ok(Some(pause.clamp(SHORTEST_RETRY, LONGEST_RETRY)))
+    }
+
+    /// The leader reports the purge.
+    fn stand_by(&mut self) {
+        self.worker.succeeded();
     }
 
     fn failed(&mut self) {}

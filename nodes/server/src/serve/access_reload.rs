@@ -12,6 +12,7 @@ use roadstead_auth::AccessRules;
 use roadstead_config::{AccessSettings, Config};
 use roadstead_content::{Blocklist, Content};
 use roadstead_telemetry::metrics::Metrics;
+use roadstead_util::{Alarm, Problem};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::ServerRole;
@@ -35,6 +36,7 @@ struct AccessReload {
     role: ServerRole,
     accepts: fn(ServerRole, &Config) -> Result<()>,
     metrics: Metrics,
+    refusal: Alarm,
     /// The last read that was applied or refused.
     tried: Option<FileRead>,
     /// The last read, if it returned something else.
@@ -65,6 +67,7 @@ pub(super) fn start(
         role,
         accepts,
         metrics: metrics.clone(),
+        refusal: Alarm::default(),
         tried: None,
         unsettled: None,
     };
@@ -108,6 +111,16 @@ impl AccessReload {
                 file = %self.file.display(), error = format!("{error:#}"),
                 "could not reload the access rules; the previous ones stay in effect"
             );
+
+            // The error may quote the file, so only the log has it.
+            let sentence = format!(
+                "The changed configuration {} was refused, so the previous access rules and blocked digests stay in effect: the log names the mistake",
+                self.file.display()
+            );
+            self.refusal
+                .raise(Problem::warning("access rules", sentence));
+        } else {
+            self.refusal.clear();
         }
         (self.tried, self.unsettled) = (Some(read), None);
     }

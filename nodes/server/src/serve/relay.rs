@@ -110,7 +110,7 @@ fn ability(backend: &Backend, health: &Health) -> PushAbility {
         PushAbility::SwitchedOff
     } else if !backend.lease.is_held() || is_postponed || health.is_degraded() {
         PushAbility::Unable
-    } else if backend.problems.push_refusal().is_some() {
+    } else if backend.refusals.push_refusal().is_some() {
         PushAbility::Doubtful
     } else {
         PushAbility::Able

@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, anyhow};
 use roadstead_config::{AzureCredentials, Config, DriverKind, Secret};
 use roadstead_content::SigningKeys;
 use roadstead_objects::ObjectDriver;
-use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
+use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::claim::ClaimError;
 use roadstead_storage_driver::{Driver, FileStore as _, StoreError, StoreHealth, StorePath};
 use roadstead_util::FailureStreak;
@@ -274,17 +274,12 @@ fn save(file: &std::path::Path, record: &str) -> std::io::Result<()> {
     options.open(file)?.write_all(record.as_bytes())
 }
 
-/// With one retry, as for a client: further ones would hide the store's error behind the timeout.
 async fn checked_in_time(
     platform: &dyn Platform,
     kind: &DriverKind,
     writers: Writers,
 ) -> Result<Option<ObjectDriver>> {
-    let budget = RequestBudget::new(BudgetOptions {
-        limit: ANSWER_WITHIN * 2,
-        has_retry: true,
-        ..BudgetOptions::default()
-    });
+    let budget = RequestBudget::for_diagnosis(ANSWER_WITHIN);
     let checking = RequestBudget::scope(Some(budget), platform.bucket(kind, writers));
     let checked = timeout(ANSWER_WITHIN, checking).await;
     checked.map_err(|_elapsed| anyhow!("no answer within {ANSWER_WITHIN:?}"))?

@@ -10,7 +10,7 @@ use roadstead_gateway::{Gateway, StateFile};
 use roadstead_metadata_client::{RemoteMetadata, SealedRecords};
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
-use roadstead_util::FailureStreak;
+use roadstead_util::Worker;
 use tokio::time::sleep;
 
 /// The longest time for which a member holds a request for a change.
@@ -38,19 +38,17 @@ impl KeptCopy {
     /// Keeps the copy up to date.
     /// Writes are not fenced. A process that was paused may write an old state, and then gets the newer one at once.
     pub(crate) async fn follow(self, metadata: Arc<RemoteMetadata>) {
-        let (mut known, failures) = (None, FailureStreak::default());
+        let worker = Worker::new(
+            "ACME copy",
+            "could not save the ACME state for a start without the metadata service",
+        );
+        let mut known = None;
         loop {
             match metadata.certificates(known, WAIT).await {
-                Ok(Some(records)) => {
-                    let saved = self.save(&records).await;
-                    if let Some(error) = failures.first(&saved) {
-                        tracing::warn!(%error, "could not save the ACME state for a start without the metadata service");
-                    }
-                    match saved {
-                        Ok(()) => known = Some(records.version),
-                        Err(_) => sleep(RETRY_AFTER).await,
-                    }
-                }
+                Ok(Some(records)) => match worker.attempt(self.save(&records)).await {
+                    Ok(()) => known = Some(records.version),
+                    Err(_) => sleep(RETRY_AFTER).await,
+                },
                 Ok(None) => {}
                 Err(error) => {
                     tracing::debug!(%error, "the copy of the ACME state is not updated");

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_telemetry::metrics::DiskCacheMetrics;
+use roadstead_util::{Alarm, Problem};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -30,6 +31,7 @@ pub(crate) struct Disk {
     hanging: Arc<AtomicUsize>,
     /// The last failure, until the disk works again.
     failed_at: Mutex<Option<Instant>>,
+    alarm: Alarm,
 }
 
 impl Disk {
@@ -41,6 +43,7 @@ impl Disk {
             writes: Arc::new(Semaphore::new(THREADS)),
             hanging: Arc::default(),
             failed_at: Mutex::default(),
+            alarm: Alarm::default(),
         }
     }
 
@@ -120,12 +123,18 @@ impl Disk {
         if self.failed_at.lock().replace(Instant::now()).is_none() {
             let dir = self.dir.display();
             tracing::warn!(%dir, %error, "the disk cache has failed: blobs come from the bucket until it works again");
+
+            let sentence = format!(
+                "The disk cache in {dir} has failed, so blobs come from the bucket: {error}"
+            );
+            self.alarm.raise(Problem::warning("disk cache", sentence));
         }
     }
 
     pub(crate) fn works(&self) {
         self.metrics.set_up(true);
         if self.failed_at.lock().take().is_some() {
+            self.alarm.clear();
             tracing::info!(dir = %self.dir.display(), "the disk cache works again");
         }
     }

@@ -132,6 +132,15 @@ pub fn begin_write() -> Result<(), StoreError> {
 }
 
 impl RequestBudget {
+    /// For a caller that waits for this time, and wants the store's error. Further retries would hide it behind the timeout.
+    pub fn for_diagnosis(wait: Duration) -> Self {
+        Self::new(BudgetOptions {
+            limit: wait * 2,
+            has_retry: true,
+            ..BudgetOptions::default()
+        })
+    }
+
     /// The budget of a request that arrives now.
     pub fn new(options: BudgetOptions) -> Self {
         Self(Arc::new(SharedBudget {

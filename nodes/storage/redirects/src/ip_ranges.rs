@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Limited};
 use ipnet::IpNet;
 use roadstead_config::IpRangeSettings;
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
-use roadstead_util::{Backoff, error_chain, spawn_worker};
+use roadstead_util::{Backoff, Worker, error_chain, spawn_worker};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -67,6 +67,10 @@ async fn keep_current(settings: IpRangeSettings, current: watch::Sender<Vec<IpNe
         ..ClientOptions::new(TlsTrust::system())
     });
     let (url, mut retry) = (&settings.url, RETRY);
+    let worker = Worker::new(
+        "AWS IP ranges",
+        "could not load the AWS IP ranges; the last list stays in use",
+    );
     while !current.is_closed() {
         let fetched = timeout(FETCH_TIMEOUT, Box::pin(fetch(&client, url.as_str()))).await;
         let fetched = fetched.unwrap_or_else(|_| Err(format!("no list within {FETCH_TIMEOUT:?}")));
@@ -77,11 +81,13 @@ async fn keep_current(settings: IpRangeSettings, current: watch::Sender<Vec<IpNe
                 }
                 tracing::info!(%url, ranges = ranges.len(), "loaded the AWS IP ranges whose clients skip CloudFront");
                 current.send_replace(ranges);
+                worker.succeeded();
                 retry.reset();
                 settings.interval
             }
             Err(error) => {
                 tracing::warn!(%url, error, "could not load the AWS IP ranges; retrying. The last list stays in use; without one, all clients are sent to CloudFront");
+                worker.failed(&error);
                 // Ends the wait of the start.
                 current.send_modify(|_unchanged| {});
                 retry.next_delay().min(settings.interval)

@@ -6,9 +6,9 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use roadstead_util::{error_chain, system_clock};
+use roadstead_util::{Alarm, Problem, error_chain, system_clock};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -24,6 +24,9 @@ pub(super) struct ReloadState {
     unsettled: Option<ReadResult>,
     /// The last expiry warning.
     expiry: Expiry,
+    /// Clients reject the certificate, or there is none.
+    unusable: Alarm,
+    refused_reload: Alarm,
 }
 
 /// The files, or the error of reading them, for comparison.
@@ -44,7 +47,10 @@ impl ReloadState {
             tried: Ok(Arc::new(files)),
             unsettled: None,
             expiry,
+            unusable: Alarm::default(),
+            refused_reload: Alarm::default(),
         };
+        state.report_validity(options, serving_config.not_after);
         Ok((state, serving_config))
     }
 
@@ -66,6 +72,20 @@ impl ReloadState {
             expiry.log(&tls.0.options, not_after);
             self.expiry = expiry;
         }
+        self.report_validity(&tls.0.options, not_after);
+    }
+
+    fn report_validity(&self, options: &TlsOptions, not_after: Option<SystemTime>) {
+        let sentence = if self.expiry == Expiry::Expired {
+            let certificate = options.certificate().display();
+            format!("The certificate ({certificate}) has expired, and clients reject it: renew it")
+        } else if not_after.is_none() && options.supplied.is_some() {
+            "TLS handshakes fail until ACME has issued a certificate: the CA must reach this registry under each name in `letsencrypt.hosts`".to_owned()
+        } else {
+            return self.unusable.clear();
+        };
+        self.unusable
+            .raise(Problem::outage("certificate", sentence));
     }
 }
 
@@ -121,6 +141,7 @@ impl ServerTls {
             Ok(serving_config) => {
                 *self.0.served.write() = Arc::new(serving_config);
                 tracing::info!(%certificate, "certificate reloaded for new connections");
+                state.refused_reload.clear();
                 state.log_expiry(self);
                 Ok(())
             }
@@ -129,6 +150,14 @@ impl ServerTls {
                     %certificate, error = error_chain(&error),
                     "could not reload the certificate; still serving the previous one"
                 );
+
+                let sentence = format!(
+                    "The certificate could not be reloaded, and the previous one stays until a restart, which would fail: {}",
+                    error_chain(&error)
+                );
+                state
+                    .refused_reload
+                    .raise(Problem::warning("certificate renewal", sentence));
                 Err(error)
             }
         }

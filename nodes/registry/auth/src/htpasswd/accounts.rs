@@ -42,6 +42,18 @@ impl UserAccounts {
         self.0.get(user).map(|hash| short_digest(hash.as_str()))
     }
 
+    /// Equal for files with the same users and hashes, whatever their order and comments.
+    pub fn fingerprint_of_all(&self) -> &str {
+        self.0.fingerprint.get_or_init(|| {
+            let users = self.0.users.iter();
+            let mut lines: Vec<_> = users
+                .map(|(user, hash)| format!("{user}:{}", hash.as_str()))
+                .collect();
+            lines.sort_unstable();
+            short_digest(&lines.join("\n"))
+        })
+    }
+
     /// Whether the file has a line for the user, also one with an unsupported hash.
     pub fn lists(&self, user: &str) -> bool {
         self.0.get(user).is_some() || self.0.without_hash.contains(user)
@@ -92,6 +104,26 @@ pub(super) fn short_digest(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_users_and_hashes_change_the_fingerprint() {
+        const HASH: &str = "$2y$05$P82Zkl3AzqP8Rx.AhAh4uuGqZvnXZNtoxI69SKqXqZm91hiUFbeIa";
+        let of = |text: &str| {
+            let text = text.replace("OTHER", &HASH.replace("P82", "Q82"));
+            let file = UserFile::parse(text.replace("HASH", HASH).as_bytes()).unwrap();
+            UserAccounts(Arc::new(file)).fingerprint_of_all().to_owned()
+        };
+
+        let both = of("ann:HASH\nbob:HASH\n");
+        assert_eq!(both, of("# users\r\nbob:HASH\r\n\r\nann:HASH"));
+        for other in [
+            "ann:HASH\n",
+            "ann:HASH\neve:HASH\n",
+            "ann:HASH\nbob:OTHER\n",
+        ] {
+            assert_ne!(both, of(other), "{other}");
+        }
+    }
 
     #[test]
     fn the_note_of_a_removal_is_frozen() {

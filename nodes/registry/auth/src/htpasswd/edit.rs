@@ -1,6 +1,5 @@
 //! Changes an htpasswd file as Apache's `htpasswd` does. Other lines stay as they are, with Unix line ends.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -8,8 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use roadstead_pem::{Contents, FileError};
-use roadstead_util::hex;
-use sha2::{Digest as _, Sha256};
 
 use super::accounts::{parse_removal_note, removal_note, short_digest};
 use super::create::{directory_of, sync_directory};
@@ -19,9 +16,6 @@ use crate::watched::MAX_FILE;
 
 /// Bytes of a user name at most, as in Apache's tool.
 const USER_BYTES: usize = 255;
-
-/// Enough to distinguish files.
-const FINGERPRINT_BYTES: usize = 16;
 
 /// Why a file cannot be changed.
 #[derive(Debug, thiserror::Error)]
@@ -125,23 +119,6 @@ impl HtpasswdFile {
         let line = self.lines.iter().rfind(|line| is_of(line, user))?;
         let (_, hash) = fields(line)?;
         Some(Hash::parse(hash).is_ok_and(|hash| hash.fits(password)))
-    }
-
-    /// A digest of the users and their hashes in any order, which reveals neither. It depends on the salt.
-    pub fn fingerprint(&self, salt: &[u8]) -> String {
-        let lines = self.lines.iter().map(|line| line.trim());
-        let users: BTreeMap<&str, &str> = lines
-            .filter(|line| !line.starts_with('#'))
-            .filter_map(fields)
-            .collect();
-        let mut digest = Sha256::new();
-        let texts = users.iter().flat_map(|(user, hash)| [*user, *hash]);
-        for text in std::iter::once(salt).chain(texts.map(str::as_bytes)) {
-            digest.update(text.len().to_le_bytes());
-            digest.update(text);
-        }
-        let digest = digest.finalize();
-        hex(&digest[..FINGERPRINT_BYTES])
     }
 
     /// Writes the file atomically and durably, and keeps its mode and owner. A symbolic link stays one. A new file is readable by

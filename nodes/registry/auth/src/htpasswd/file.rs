@@ -1,6 +1,7 @@
 //! Parses an htpasswd file.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::OnceLock;
 use std::time::SystemTime;
 
 use super::accounts::parse_removal_note;
@@ -20,6 +21,8 @@ pub(crate) struct UserFile {
     pub(super) without_hash: HashSet<String>,
     /// When `roadstead htpasswd -D` removed a user, by the digest of the name. It records that in a comment.
     pub(super) removed: HashMap<String, SystemTime>,
+    /// Computed once, since a node announces it every second.
+    pub(super) fingerprint: OnceLock<String>,
 }
 
 /// The first ten invalid lines of a file, each with cause and remedy. Never contains passwords or hashes.

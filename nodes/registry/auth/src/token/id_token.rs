@@ -22,6 +22,10 @@ pub(crate) struct IdTokenVerifier {
 }
 
 impl IdTokenVerifier {
+    pub(crate) async fn check_keys(&self) {
+        self.keys.check().await;
+    }
+
     pub(crate) fn new(
         issuer: &str,
         client_id: &str,

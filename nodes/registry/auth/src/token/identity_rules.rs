@@ -94,6 +94,19 @@ struct TimeAndSubject {
 }
 
 impl IdentityRules {
+    /// Checks the keys of each issuer once, however many rules share them.
+    pub(crate) async fn check_keys(&self) {
+        let mut issuers: Vec<&Arc<IssuerKeys>> = self.rules.iter().map(|rule| &rule.keys).collect();
+        issuers.sort_by_key(|keys| Arc::as_ptr(keys));
+        issuers.dedup_by_key(|keys| Arc::as_ptr(keys));
+
+        let checks: Vec<_> = issuers
+            .into_iter()
+            .map(|keys| keys.source.check())
+            .collect();
+        join_all(checks).await;
+    }
+
     /// Takes over the keys of earlier rules, since their issuers may be unreachable now.
     pub(crate) fn build(
         settings: &[IdentityRule],

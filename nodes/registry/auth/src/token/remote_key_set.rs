@@ -10,7 +10,7 @@ use http::Method;
 use parking_lot::Mutex;
 use roadstead_config::{HttpUrl, IssuerConnection};
 use roadstead_http_client::{RequestError, ServerUrl};
-use roadstead_util::Flight;
+use roadstead_util::{Alarm, Flight, Problem};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -72,6 +72,8 @@ struct KeySetState {
     fetched: Option<Instant>,
     attempted: Option<Instant>,
     fetching: Option<Flight<()>>,
+    /// The last fetch has failed.
+    alarm: Alarm,
 }
 
 impl RemoteKeySet {
@@ -140,6 +142,22 @@ impl RemoteKeySet {
         self.state.lock().keys.as_ref().map(|keys| keys.get(id))
     }
 
+    /// Fetches a set that no client has needed yet, or whose last fetch has failed. Clients do not wait for this attempt, and
+    /// it delays none of theirs.
+    pub(crate) async fn check(&self) {
+        let began = Instant::now();
+        if self.state.lock().is_proven() {
+            return;
+        }
+
+        let fetched = fetch_and_parse((self.fetch)()).await;
+        let mut state = self.state.lock();
+        // A client's fetch has brought a newer set meanwhile, which may lack a withdrawn key.
+        if state.fetched < Some(began) {
+            state.settle(&self.name, fetched);
+        }
+    }
+
     async fn refresh_if_old(&self) {
         let age = self.state.lock().fetched.map(|fetched| fetched.elapsed());
         if age.is_none_or(|age| age < REFRESH_AFTER) {
@@ -169,7 +187,9 @@ impl RemoteKeySet {
         let name = Arc::clone(&self.name);
         let fetching = Flight::spawn(async move {
             let fetched = fetch_and_parse(fetch).await;
-            shared.lock().settle(&name, fetched);
+            let mut state = shared.lock();
+            state.fetching = None;
+            state.settle(&name, fetched);
         });
         state.fetching = Some(fetching.clone());
         Some(fetching)
@@ -177,19 +197,34 @@ impl RemoteKeySet {
 }
 
 impl KeySetState {
+    fn is_proven(&self) -> bool {
+        self.keys.is_some() && !self.alarm.is_raised()
+    }
+
     fn settle(&mut self, name: &str, fetched: Result<KeySet, FetchError>) {
-        self.fetching = None;
-        match fetched {
+        let error = match fetched {
             Ok(keys) => {
                 self.keys = Some(Arc::new(keys));
                 self.fetched = Some(Instant::now());
+                return self.alarm.clear();
             }
-            Err(error) if self.keys.is_some() => {
-                tracing::warn!(%error, "{name} cannot be fetched; using the last key set");
-            }
-            Err(error) => {
-                tracing::error!(%error, "{name} cannot be fetched; tokens signed with its keys are refused");
-            }
+            Err(error) => error,
+        };
+
+        let effect = if self.keys.is_some() {
+            "Logins may fail"
+        } else {
+            "Logins fail"
+        };
+        let sentence = format!("{effect}, since {name} cannot be fetched: {error}");
+        if !self.alarm.raise(Problem::warning("logins", sentence)) {
+            return;
+        }
+
+        if self.keys.is_some() {
+            tracing::warn!(%error, "{name} cannot be fetched; using the last key set");
+        } else {
+            tracing::error!(%error, "{name} cannot be fetched; tokens signed with its keys are refused");
         }
     }
 }

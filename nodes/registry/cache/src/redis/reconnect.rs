@@ -6,7 +6,7 @@ use std::time::Duration;
 use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, RedisError, RedisResult, ServerErrorKind, Value, cmd};
 use roadstead_config::{HostPort, RedisServers};
-use roadstead_util::{Backoff, FailureStreak, jitter};
+use roadstead_util::{Backoff, Supervisor, Worker, jitter};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -28,9 +28,14 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 const STABLE: Duration = Duration::from_secs(30);
 
 /// Returns after the first attempt, or after a moment.
-pub(super) async fn start(options: RedisOptions, link: Arc<RedisLink>) -> AbortOnDropHandle<()> {
+pub(super) async fn start(
+    options: RedisOptions,
+    link: Arc<RedisLink>,
+) -> AbortOnDropHandle<Option<()>> {
     let (done, first_attempt) = oneshot::channel();
-    let reconnecting = AbortOnDropHandle::new(tokio::spawn(stay_connected(options, link, done)));
+    let reconnecting =
+        Supervisor::default().spawn_graceful("redis", stay_connected(options, link, done));
+    let reconnecting = AbortOnDropHandle::new(reconnecting);
     if timeout(START_TIMEOUT, first_attempt).await.is_err() {
         tracing::warn!("redis has not responded yet; starting without it");
     }
@@ -44,29 +49,33 @@ async fn stay_connected(
 ) {
     let mut first_attempt = Some(first_attempt);
     let mut backoff = BACKOFF;
-    let failures = FailureStreak::default();
+    let servers = connect::description(&options.settings.servers);
+    let worker = Worker::new(
+        "redis",
+        format!("redis cannot be used: {servers}; continuing without it, and trying again"),
+    );
+
     for number in 0.. {
-        match connect_checked(&mut options).await {
+        match worker
+            .attempt(Box::pin(connect_checked(&mut options)))
+            .await
+        {
             Ok(connection) => {
                 link.connected(connection, number);
                 tracing::info!(
                     "redis is used: {}",
                     connect::description(&options.settings.servers)
                 );
-                // The link logs the loss of this connection.
-                failures.begin();
                 let since = Instant::now();
                 let _timed_out = first_attempt.take().map(|done| done.send(()));
                 link.lost.notified().await;
+                // The link has logged that.
+                worker.failed(&"the connection was lost");
                 if since.elapsed() >= STABLE {
                     backoff.reset();
                 }
             }
-            Err(error) => {
-                if failures.begin() {
-                    let servers = connect::description(&options.settings.servers);
-                    tracing::warn!(%error, "redis cannot be used: {servers}; continuing without it, and trying again");
-                }
+            Err(_logged) => {
                 let _timed_out = first_attempt.take().map(|done| done.send(()));
             }
         }

@@ -70,7 +70,7 @@ impl Backend {
         self.damage.catch_up().await;
         let path = layout::blob_data(digest);
         let outcome = self.store.publish(staged, &path, attempt).await?;
-        self.problems.write_succeeded();
+        self.refusals.write_succeeded();
         match outcome {
             PublishOutcome::New => self.damage.remove_record(digest).await,
             PublishOutcome::Replaced => {

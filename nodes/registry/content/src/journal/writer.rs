@@ -9,7 +9,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_repository::StoreCopy;
 use roadstead_storage_driver::StoreError;
-use roadstead_util::{FailureStreak, millis};
+use roadstead_util::{FailureStreak, LogContext, Supervisor, Worker, millis};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -46,6 +46,8 @@ pub(super) struct Queue {
     batches: AtomicU64,
     is_compacting: AtomicBool,
     compact_now: Notify,
+    workers: Supervisor,
+    /// Of compactions. They are no problem, since the history stays complete.
     failures: FailureStreak,
     /// The day of the last compaction. The first one of a later day sweeps.
     compacted_on: AtomicU64,
@@ -158,7 +160,8 @@ impl Journal {
     fn flush(self: &Arc<Self>) -> impl Future<Output = bool> + use<> {
         let mut unsaved = self.queue.unsaved.lock();
         if !std::mem::replace(&mut unsaved.is_saving, true) {
-            tokio::spawn(Arc::clone(self).keep_saving());
+            let saving = Arc::clone(self).keep_saving();
+            LogContext::none().in_scope(|| self.queue.workers.spawn("history", saving));
         }
         self.queue.added.notify_one();
         let (number, mut tried) = (unsaved.added, self.watch());
@@ -171,7 +174,14 @@ impl Journal {
     }
 
     async fn keep_saving(self: Arc<Self>) {
-        let (queue, failures) = (&self.queue, FailureStreak::default());
+        let queue = &self.queue;
+        let failure = if self.replicates {
+            "replication: could not note pushes and deletions, and keeps trying; peers get them late"
+        } else {
+            "could not save the history of tags, and keeps trying"
+        };
+        let worker = Worker::new("history", failure);
+
         loop {
             let (batch, added): (Vec<_>, _) = {
                 let mut unsaved = queue.unsaved.lock();
@@ -182,16 +192,7 @@ impl Journal {
             if batch.is_empty() {
                 return;
             }
-            let saved = Self::save(&*self.store, &batch).await;
-            match failures.first(&saved) {
-                Some(error) if self.replicates => {
-                    tracing::warn!(%error, "replication: could not note pushes and deletions, and keeps trying; peers get them late");
-                }
-                Some(error) => {
-                    tracing::warn!(%error, "could not save the history of tags, and keeps trying");
-                }
-                None => {}
-            }
+            let saved = worker.attempt(Self::save(&*self.store, &batch)).await;
             if saved.is_err() {
                 queue.tried.send_replace(added);
                 let _or_elapsed = timeout(RETRY_PAUSE, queue.added.notified()).await;
@@ -204,7 +205,9 @@ impl Journal {
                 queue.compact_now.notify_one();
             }
             if !queue.is_compacting.swap(true, Ordering::SeqCst) {
-                tokio::spawn(Arc::clone(&self).keep_compacting());
+                queue
+                    .workers
+                    .spawn("history compaction", Arc::clone(&self).keep_compacting());
             }
             let mut unsaved = queue.unsaved.lock();
             let links: usize = unsaved

@@ -343,7 +343,7 @@ impl Manifests {
         }
 
         if !pushed.origin.cause.is_restoration() {
-            self.backend.problems.write_succeeded();
+            self.backend.refusals.write_succeeded();
         }
         let indexed = self.referrers.stored(name, digest, pushed.manifest, bytes);
         indexed.await?;

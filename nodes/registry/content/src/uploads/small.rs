@@ -168,7 +168,7 @@ impl Uploads {
         let created = store.put_new(put).await.map_err(RegistryError::from);
         let is_new = created.inspect_err(|it| self.backend.write_failed(it))?;
         if is_new {
-            self.backend.problems.write_succeeded();
+            self.backend.refusals.write_succeeded();
         }
         let is_stored = is_new
             || store

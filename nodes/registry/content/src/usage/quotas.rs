@@ -92,6 +92,24 @@ pub struct QuotaStatus {
     pub limit: u64,
 }
 
+impl QuotaStatus {
+    /// From this share on, a quota is a problem.
+    pub const NEARLY_FULL_PERCENT: u64 = 90;
+
+    pub fn warning(&self) -> Option<String> {
+        let prefix = &self.prefix;
+        match self.used?.saturating_mul(100) / self.limit.max(1) {
+            ..Self::NEARLY_FULL_PERCENT => None,
+            used @ Self::NEARLY_FULL_PERCENT..100 => {
+                Some(format!("{prefix} has used {used}% of its quota"))
+            }
+            _ => Some(format!(
+                "{prefix} has reached its quota: pushes are refused"
+            )),
+        }
+    }
+}
+
 impl Quotas {
     pub(crate) fn new(backend: &Backend) -> Self {
         let (store, config) = (&backend.store, &backend.config);
@@ -121,6 +139,11 @@ impl Quotas {
     pub async fn status(&self, wait: Duration) -> Vec<QuotaStatus> {
         let rows = self.0.iter().map(|quota| quota.status(wait));
         join_all(rows).await
+    }
+
+    /// As [`status`](Self::status), without a new count.
+    pub fn last_counted(&self) -> impl Iterator<Item = QuotaStatus> {
+        self.0.iter().map(Quota::last_counted)
     }
 
     /// A sentence for each quota that has refused an image at this node, and still has no room for it.
@@ -367,6 +390,10 @@ impl Quota {
 
     async fn status(&self, wait: Duration) -> QuotaStatus {
         self.renew(Duration::ZERO, wait).await;
+        self.last_counted()
+    }
+
+    fn last_counted(&self) -> QuotaStatus {
         QuotaStatus {
             prefix: self.settings.label(),
             used: self.used(),

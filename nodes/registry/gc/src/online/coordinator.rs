@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_admin::StopReason;
+use roadstead_admin::{JobProgress, StopReason};
 use roadstead_config::GcSettings;
 use roadstead_content::exists;
 use roadstead_metadata_client::{
@@ -63,6 +63,8 @@ pub struct Coordinator {
     pub(super) report: CollectReport,
     /// Cancels the present run.
     pub(super) cancelled: CancellationToken,
+    /// Set by the first turn.
+    pub(super) progress: Option<JobProgress>,
     pub(super) inventory: Inventory,
     pub(super) schedule: EvictionSchedule,
 }
@@ -85,6 +87,7 @@ impl Coordinator {
             store,
             settings,
             cancelled: CancellationToken::new(),
+            progress: None,
             inventory: Inventory::default(),
             schedule: EvictionSchedule::default(),
         }
@@ -204,6 +207,10 @@ impl Coordinator {
             if left.is_zero() || self.is_eviction_due() || self.is_immediate_due(stamp.term).await?
             {
                 return Ok(());
+            }
+
+            if let Some(progress) = &self.progress {
+                progress.report();
             }
             let pause = sleep(left.min(LEAD_CHECK_INTERVAL));
             let pause = self.cancelled.clone().run_until_cancelled_owned(pause);

@@ -1,15 +1,15 @@
 //! Reports the progress of a collection: log lines, metrics, events, and the output of `garbage-collect`.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::AdminReply::{self, Collect};
-use roadstead_content::{Backend, Problems};
+use roadstead_content::Backend;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
 use roadstead_repository::{CollectEvent, DamagedEntry};
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
+use roadstead_util::Problems;
 use roadstead_webhooks::{Actor, EventKind, EventTarget, Notifier};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
@@ -25,7 +25,7 @@ const REMEMBERED: usize = 10_000;
 pub(super) struct CollectReport {
     metrics: CollectionMetrics,
     notifier: Option<Notifier>,
-    problems: Arc<Problems>,
+    problems: Problems,
     /// Objects of the present run, and the bytes that it freed.
     condemned: usize,
     pub(super) removed: usize,
@@ -47,7 +47,7 @@ impl CollectReport {
         Self {
             metrics,
             notifier: backend.notifier.clone(),
-            problems: Arc::clone(&backend.problems),
+            problems: backend.problems.clone(),
             condemned: 0,
             removed: 0,
             freed: 0,

@@ -47,6 +47,7 @@ impl Job for Coordinator {
             self.forget_cancellation();
         }
         self.cancelled = self.collector.cancellation.lock().clone();
+        self.progress = Some(turn.progress.clone());
         let collected = self.lead(turn.is_due).await;
         self.forget_cancellation();
         match &collected {

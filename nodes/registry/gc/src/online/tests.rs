@@ -26,7 +26,7 @@ async fn collector(content: &Arc<Content>) -> Collector {
 /// Collects and evicts by these settings, until the drain.
 async fn collect(collector: Collector, settings: GcSettings, drain: CancellationToken) {
     let scheduler = Scheduler {
-        problems: Arc::default(),
+        problems: roadstead_util::Problems::default(),
         lease: collector.lease.clone(),
         collection: collector.state.clone(),
         drain,

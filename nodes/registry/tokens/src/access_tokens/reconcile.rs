@@ -10,7 +10,7 @@ use roadstead_metadata_client::{
 };
 use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::claim::Wakeup;
-use roadstead_util::FailureStreak;
+use roadstead_util::Worker;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -43,21 +43,22 @@ const OWNER_REMOVED: &str = "the registry: the owner was removed from the htpass
 impl AccessTokenCache {
     /// `begun` is dropped after the first attempt.
     pub(super) async fn keep(&self, users: &AccountSource, begun: oneshot::Sender<()>) {
-        let (mut begun, failures) = (Some(begun), FailureStreak::default());
+        let worker = Worker::new(
+            "access tokens",
+            "could not bring the access tokens of the storage and the metadata service in step; trying again",
+        );
+        let mut begun = Some(begun);
         let mut mark = None;
         loop {
             let wakeup = self.0.wakeup.get().cloned().unwrap_or_default();
             let mut wakeups = wakeup.subscribe();
-            let kept = self.keep_once(users).await;
+            let kept = worker.attempt(Box::pin(self.keep_once(users))).await;
             drop(begun.take());
             let pause = match &kept {
                 Ok(true) => ABSENT_AFTER,
                 Ok(false) if self.0.is_writable && !self.known().lacks_log() => CHECK_INTERVAL,
                 Ok(false) | Err(_) => SHORT_CHECK_INTERVAL,
             };
-            if let Some(error) = failures.first(&kept) {
-                tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
-            }
             let checked = Instant::now();
             let is_bucket_reader =
                 matches!(kept, Ok(false)) && !self.0.is_writable && self.0.files.is_in_bucket();

@@ -46,6 +46,11 @@ impl LoginState {
         }
     }
 
+    /// Whether the last attempt was refused, however long ago.
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(*self.verdict.lock(), Verdict::Refused(..))
+    }
+
     /// Waits until no other request tries an unproven login. The result keeps further requests waiting.
     pub(super) async fn trial(&self) -> Option<MutexGuard<'_, ()>> {
         if self.accepted_scope().is_some() {

@@ -11,6 +11,7 @@ use http::{Method, Response, StatusCode, header};
 use roadstead_admin::{AdminClient, AdminError, AdminReply, Envelope};
 use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
+use roadstead_api::status::Status;
 use roadstead_api::{Api, ApiRequest, authorize, enter_admission, read_form};
 use roadstead_auth::RequiredAccess;
 use roadstead_content::{Backend, RegistryError};
@@ -25,7 +26,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::tokens::TokenPage;
-use super::{Visit, retention, session, status};
+use super::{Visit, retention, session};
 use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
 
 /// Commands at a time; each takes a thread. Those of administrators may wait for hours, as `replication wait` in each
@@ -240,9 +241,9 @@ impl Caller {
 
     /// The content of the page "Status".
     pub async fn status(&self) -> Value {
-        let (Visit { api, frame, .. }, viewer) = (&self.visit, self.visit.viewer());
-        let view = Box::pin(status::status(api, Some(&viewer), frame));
-        view.await.document()
+        Box::pin(Status::of_server(&self.visit.api))
+            .await
+            .document()
     }
 
     /// Carries typed commands to the leading node, in the caller's name. They outlive the caller's connection, unless interrupted.

@@ -12,18 +12,13 @@ use crate::views::replication::ReplicationView;
 /// A storage that hangs must not hold the page.
 const WITHIN: Duration = Duration::from_secs(3);
 
-/// `None` without the section `replication`. Without a viewer, it names all images.
-pub(super) async fn report(
-    api: &Api,
-    viewer: Option<&Viewer>,
-) -> Option<Result<SiteReport, String>> {
+/// `None` without the section `replication`.
+async fn report(api: &Api, viewer: &Viewer) -> Option<Result<SiteReport, String>> {
     let settings = api.registry.config().replication.as_ref()?;
     let loading = SiteStatus::load(settings, &*api.registry.content.backend.store);
     Some(match tokio::time::timeout(WITHIN, loading).await {
         Ok(Ok(mut status)) => {
-            if let Some(viewer) = viewer {
-                hide_images(&mut status, viewer);
-            }
+            hide_images(&mut status, viewer);
             let now = api.options.telemetry.now().into();
             Ok(SiteReport::new(settings, &status, now))
         }
@@ -51,7 +46,7 @@ fn hide_images(status: &mut SiteStatus, viewer: &Viewer) {
 }
 
 pub(super) async fn replication(visit: &Visit) -> String {
-    let report = report(&visit.api, Some(&visit.viewer())).await.transpose();
+    let report = report(&visit.api, &visit.viewer()).await.transpose();
     render(&ReplicationView {
         frame: &visit.frame,
         failure: report.as_ref().err().cloned(),

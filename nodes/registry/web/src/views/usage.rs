@@ -16,7 +16,7 @@ use crate::views::Count;
 const BAR: u64 = 1000;
 
 /// A quota is nearly full from this share on.
-const NEARLY_FULL_PERCENT: u64 = 90;
+const NEARLY_FULL_PERCENT: u64 = QuotaStatus::NEARLY_FULL_PERCENT;
 
 /// The style and the explanation of each of [`HeldBytes::parts`].
 const LEGEND: [(&str, &str); 6] = [
@@ -140,17 +140,7 @@ fn percent(quota: &QuotaStatus) -> u64 {
 }
 
 pub(crate) fn quota_warnings(quotas: &[QuotaStatus]) -> Vec<String> {
-    let warnings = quotas.iter().filter_map(|quota| match percent(quota) {
-        ..NEARLY_FULL_PERCENT => None,
-        used @ NEARLY_FULL_PERCENT..100 => {
-            Some(format!("{} has used {used}% of its quota", quota.prefix))
-        }
-        _ => Some(format!(
-            "{} has reached its quota: pushes are refused",
-            quota.prefix
-        )),
-    });
-    warnings.collect()
+    quotas.iter().filter_map(QuotaStatus::warning).collect()
 }
 
 impl UsageView<'_> {

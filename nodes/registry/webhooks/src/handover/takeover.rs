@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError};
-use roadstead_util::{Backoff, FailureStreak};
+use roadstead_util::{Backoff, Worker};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -51,7 +51,6 @@ pub(super) struct Takeover<'a> {
     taken: HashMap<(String, Series), Vec<Range<u64>>>,
     /// The logged number of events of each unknown queue.
     orphans: BTreeMap<String, u64>,
-    failures: FailureStreak,
 }
 
 /// The result of a search.
@@ -70,7 +69,6 @@ impl<'a> Takeover<'a> {
             store: &*handover.options.store,
             taken: HashMap::new(),
             orphans: BTreeMap::new(),
-            failures: FailureStreak::default(),
         }
     }
 
@@ -80,6 +78,11 @@ impl<'a> Takeover<'a> {
         let me = self.handover.options.node;
         let (mut pauses, mut due) = (Backoff::new(POLL, IDLE_PAUSE), Instant::now());
         let mut known = None;
+        let worker = Worker::new(
+            "notifications",
+            "notifications: cannot take over the events of stopped nodes; retrying",
+        );
+
         loop {
             let nodes = self.handover.live_nodes().await;
             let nodes = nodes.filter(|nodes| nodes.serving.contains(&me));
@@ -90,8 +93,8 @@ impl<'a> Takeover<'a> {
                 known = nodes;
             }
             if let Some(nodes) = known.as_ref().filter(|_| Instant::now() >= due) {
-                let found = self.search().await;
-                let found = self.report(found);
+                let found = worker.attempt(Box::pin(self.search())).await;
+                let found = found.unwrap_or(Found::Unfinished);
                 if found == Found::Nothing && self.handover.backups.is_empty() {
                     return;
                 }
@@ -101,13 +104,6 @@ impl<'a> Takeover<'a> {
             }
             tokio::time::sleep(POLL).await;
         }
-    }
-
-    fn report(&self, found: Result<Found, HandoverError>) -> Found {
-        if let Some(error) = self.failures.first(&found) {
-            tracing::warn!(%error, "notifications: cannot take over the events of stopped nodes; retrying");
-        }
-        found.unwrap_or(Found::Unfinished)
     }
 
     async fn search(&mut self) -> Result<Found, HandoverError> {

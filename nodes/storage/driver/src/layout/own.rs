@@ -30,8 +30,6 @@ pub const RECOVERY: StorePath = StorePath::literal("/roadstead/recovery");
 pub const JOINS: StorePath = StorePath::literal("/roadstead/joins");
 /// The state that a node needs to serve pulls before it has joined.
 pub const COLD_START: StorePath = StorePath::literal("/roadstead/cold-start");
-/// Lets the nodes compare their password files.
-pub const USERS: StorePath = StorePath::literal("/roadstead/users");
 /// A copy of the cluster's encrypted ACME state, for processes that start without the metadata service.
 pub const CERTIFICATES: StorePath = StorePath::literal("/roadstead/certificates");
 /// Objects that test a bucket's fences.

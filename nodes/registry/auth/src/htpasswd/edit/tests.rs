@@ -106,14 +106,3 @@ fn a_concurrent_change_is_not_overwritten() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "ann:y\n");
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 }
-
-#[test]
-fn a_fingerprint_depends_only_on_users_and_hashes() {
-    let of = |text| with(text).fingerprint(b"salt");
-    let one = of("ann:x\nbob:y\n");
-    assert_eq!(one, of("# people\nbob:y:Bob\n\nann:z\n ann: x \n"));
-    for other in ["ann:x\n", "ann:y\nbob:y\n", "an:nx\nbob:y\n", ""] {
-        assert_ne!(one, of(other), "{other}");
-    }
-    assert_ne!(one, with("ann:x\nbob:y\n").fingerprint(b"other"));
-}

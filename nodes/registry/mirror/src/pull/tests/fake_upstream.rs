@@ -38,6 +38,11 @@ struct State {
 }
 
 impl FakeUpstream {
+    #[expect(clippy::unused_self, reason = "stands in for the real client")]
+    pub(crate) fn is_login_refused(&self) -> bool {
+        false
+    }
+
     pub(super) fn empty() -> Self {
         Self {
             state: Mutex::default(),

@@ -1,4 +1,4 @@
-//! The problems of this process that need an operator. The status page, `/readyz` and the metrics read them here.
+//! The writes that the storage refuses. Status, `/readyz` and the metrics read them here.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -28,6 +28,9 @@ pub struct PushRefusal {
 }
 
 impl PushRefusal {
+    /// The beginning of its [sentence](Self::sentence), in all releases.
+    pub const SENTENCE: &str = "The storage refuses writes";
+
     /// Classifies an error. `None` for a failure that may end by itself, such as a timeout.
     pub fn of(error: &StoreError) -> Option<Self> {
         let cause = match error {
@@ -46,26 +49,25 @@ impl PushRefusal {
     }
 
     pub fn sentence(&self) -> String {
-        format!("The storage refuses writes: {}", self.detail)
+        format!("{}: {}", Self::SENTENCE, self.detail)
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Problems {
+pub struct WriteRefusals {
     /// Set until the test of the storage at the start passes. A push does not clear it: a small one skips some operations.
-    pub of_trial: Mutex<Option<PushRefusal>>,
+    pub trial: Mutex<Option<PushRefusal>>,
     /// The last refused write. Only a new blob or manifest clears it: records, links and removals succeed on a full disk.
-    of_write: Mutex<Option<(PushRefusal, Instant)>>,
+    last_write: Mutex<Option<(PushRefusal, Instant)>>,
     /// The last refusal of each [kind](record_kind) of Roadstead's own records, until one of that kind is written.
-    of_records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,
-    others: Mutex<BTreeMap<&'static str, (usize, String)>>,
+    records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,
 }
 
-impl Problems {
+impl WriteRefusals {
     pub fn push_refusal(&self) -> Option<PushRefusal> {
-        let of_write = self.of_write.lock().clone().map(|it| it.0);
-        let of_push = of_write.or_else(|| self.of_trial.lock().clone());
-        of_push.or_else(|| Some(self.of_records.lock().values().next()?.0.clone()))
+        let last_write = self.last_write.lock().clone().map(|it| it.0);
+        let of_push = last_write.or_else(|| self.trial.lock().clone());
+        of_push.or_else(|| Some(self.records.lock().values().next()?.0.clone()))
     }
 
     /// Wraps the store, so that each write that it refuses is recorded here.
@@ -74,39 +76,29 @@ impl Problems {
     }
 
     pub(crate) fn write_refused(&self, refusal: PushRefusal) {
-        *self.of_write.lock() = Some((refusal, Instant::now()));
+        *self.last_write.lock() = Some((refusal, Instant::now()));
     }
 
     /// The time since the storage last refused a write for lack of space, unless one has succeeded since.
     pub(crate) fn full_for(&self) -> Option<Duration> {
-        let (of_write, of_records) = (self.of_write.lock().clone(), self.of_records.lock());
-        let all = of_write.iter().chain(of_records.values());
+        let (last_write, records) = (self.last_write.lock().clone(), self.records.lock());
+        let all = last_write.iter().chain(records.values());
         let full = all.filter(|it| it.0.cause == FULL);
         full.map(|it| it.1.elapsed()).min()
     }
 
     /// Clears refused writes after a new blob or a manifest was stored. A denied permission for other paths may remain.
     pub(crate) fn write_succeeded(&self) {
-        let had_refused_all = self.of_write.lock().take().is_some();
-        self.of_records.lock().retain(|_, (refusal, at)| {
+        let had_refused_all = self.last_write.lock().take().is_some();
+        self.records.lock().retain(|_, (refusal, at)| {
             !had_refused_all && refusal.cause == DENIED && at.elapsed() < RETRIED_WITHIN
         });
-    }
-
-    /// `kind` is the label in the metrics, and `sentence` the line in Status. A count of 0 ends the problem.
-    pub fn set(&self, kind: &'static str, count: usize, sentence: impl Into<String>) {
-        self.others.lock().insert(kind, (count, sentence.into()));
-    }
-
-    /// All problems by kind, including those that have ended.
-    pub fn all(&self) -> BTreeMap<&'static str, (usize, String)> {
-        self.others.lock().clone()
     }
 }
 
 #[derive(derive_more::Debug)]
 #[debug("RefusalWatch")]
-struct RefusalWatch(Arc<Problems>);
+struct RefusalWatch(Arc<WriteRefusals>);
 
 impl Interceptor for RefusalWatch {
     fn link_at_hand(&self, driver: &dyn Driver, link: &StorePath) -> Option<Digest> {
@@ -124,10 +116,10 @@ impl Interceptor for RefusalWatch {
         }
         let kind = call.paths.first().and_then(record_kind);
         match (kind, result.map_err(PushRefusal::of)) {
-            (Some(kind), Ok(())) => drop(self.0.of_records.lock().remove(&kind)),
+            (Some(kind), Ok(())) => drop(self.0.records.lock().remove(&kind)),
             (Some(kind), Err(Some(refusal))) => {
                 let refused = (refusal, Instant::now());
-                self.0.of_records.lock().insert(kind, refused);
+                self.0.records.lock().insert(kind, refused);
             }
             (None, Err(Some(refusal))) => self.0.write_refused(refusal),
             (None, Ok(())) | (_, Err(None)) => {}

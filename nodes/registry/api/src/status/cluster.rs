@@ -1,38 +1,47 @@
-//! The state of a cluster, from the answers of its members: the basis of both forms of `status`.
+//! The state of a cluster, from the answers of its members: the basis of `status` and of `cluster status`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use roadstead_config::Config;
 use roadstead_metadata_client::{
-    AdminError, CLOCKS_APART, Certificate, Member, Nodes, SettingChanges, StatusResponse,
+    AdminError, CLOCKS_APART, Certificate, Member, NodeId, Nodes, SettingChanges, StatusResponse,
     Timestamp, decode_nodes,
 };
 use roadstead_mirror::MirrorSpaceStatus;
-use roadstead_server::cluster_state::{ClusterState, NodeStatus, StoredReports};
+
+use crate::cluster_state::{ClusterState, NodeStatus, StoredReports};
 
 /// The answers of the members, by address.
-pub(super) type MemberAnswers = Vec<(String, Result<StatusResponse, AdminError>)>;
+pub type MemberAnswers = Vec<(String, Result<StatusResponse, AdminError>)>;
 
 /// The state of a cluster.
-pub(super) struct ClusterReport {
-    pub(super) answers: MemberAnswers,
-    pub(super) nodes: Nodes,
+#[derive(Debug)]
+pub struct ClusterReport {
+    pub answers: MemberAnswers,
+    pub nodes: Nodes,
     /// Whether the nodes come from a leader that a quorum confirms.
-    pub(super) has_quorum: bool,
+    pub has_quorum: bool,
     /// From the storage of the nodes, or why that could not be read.
-    pub(super) mirrors: Result<Vec<MirrorSpaceStatus>, String>,
+    pub mirrors: Result<Vec<MirrorSpaceStatus>, String>,
     /// Sentences about nodes with different settings for retention.
-    pub(super) retention: Vec<String>,
+    pub retention: Vec<String>,
     /// The nodes, also those without a lease, and the gateways.
-    pub(super) state: ClusterState,
+    pub state: ClusterState,
     /// Why the reports in the storage are missing from the state.
-    pub(super) unread: Option<String>,
+    pub unread: Option<String>,
     /// `cluster.machines`.
-    pub(super) machines: Vec<String>,
+    pub machines: Vec<String>,
+    /// The time since each node last renewed its lease, if the leader was asked for it.
+    pub last_renewed: BTreeMap<NodeId, Duration>,
 }
 
 /// The state of the metadata service.
-pub(super) enum GroupState {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GroupState {
     Led(u64),
+    /// A member hears a leader that the observer cannot call.
+    OutOfReach,
     /// Too few voters answer: so many, of so many.
     NoQuorum(usize, usize),
     /// Enough voters answer, and there is no leader.
@@ -43,7 +52,7 @@ pub(super) enum GroupState {
 
 impl ClusterReport {
     /// `nodes` is the leader's answer, if there is one.
-    pub(super) fn new(answers: MemberAnswers, nodes: Option<Nodes>) -> Self {
+    pub fn new(answers: MemberAnswers, nodes: Option<Nodes>) -> Self {
         let has_quorum = nodes.is_some();
         let mut view = Self {
             answers,
@@ -54,6 +63,7 @@ impl ClusterReport {
             state: ClusterState::default(),
             unread: None,
             machines: Vec::new(),
+            last_renewed: BTreeMap::new(),
         };
         if !has_quorum && let Some(best) = view.best() {
             view.nodes = decode_nodes(&best.nodes).unwrap_or_default();
@@ -61,50 +71,88 @@ impl ClusterReport {
         view.with_stored(Ok(StoredReports::default()))
     }
 
-    pub(super) fn with_stored(mut self, stored: Result<StoredReports, String>) -> Self {
+    #[must_use]
+    pub fn with_stored(mut self, stored: Result<StoredReports, String>) -> Self {
         self.unread = stored.as_ref().err().cloned();
         let leases = (&self.nodes, self.has_quorum);
         self.state = ClusterState::new(&self.answers, leases, stored.unwrap_or_default());
         self
     }
 
-    /// Whether there is a quorum, each listed node serves or drains, each machine answers, and no member has failed.
-    pub(super) fn is_well(&self) -> bool {
-        let works = |node: &NodeStatus| node.is_draining() || node.problem().is_none();
-        self.has_quorum
-            && self.state.nodes.iter().all(works)
-            && !self.machines().any(|it| self.is_silent(it))
-            && self.statuses().all(|status| status.failure.is_empty())
+    /// Adds the machines that the cluster should have.
+    #[must_use]
+    pub fn expecting(mut self, config: &Config) -> Self {
+        self.machines = config
+            .machines()
+            .map(|machines| machines.all.clone())
+            .unwrap_or_default();
+        self
     }
 
     /// Whether the member at this address was asked, and has not answered.
-    pub(super) fn is_silent(&self, address: &str) -> bool {
-        let mut answers = self.answers.iter();
-        answers.any(|(at, answer)| at == address && answer.is_err())
+    pub fn is_silent(&self, address: &str) -> bool {
+        self.error_at(address).is_some()
+    }
+
+    pub(super) fn error_at(&self, address: &str) -> Option<&AdminError> {
+        let (_, answer) = self.answers.iter().find(|(asked, _)| asked == address)?;
+        answer.as_ref().err()
+    }
+
+    pub fn answer_at(&self, address: &str) -> Option<&StatusResponse> {
+        let (_, answer) = self.answers.iter().find(|(asked, _)| asked == address)?;
+        answer.as_ref().ok()
+    }
+
+    pub fn member_at(&self, address: &str) -> Option<&Member> {
+        self.members().iter().find(|member| member.addr == address)
+    }
+
+    pub fn node_of(&self, machine: &str) -> Option<&NodeStatus> {
+        let mut nodes = self.state.nodes.iter();
+        nodes.find(|node| node.announced.machine.as_deref() == Some(machine))
+    }
+
+    /// A machine's address without the port, unless another machine has the same host.
+    pub fn short_name<'a>(&self, address: &'a str) -> &'a str {
+        fn host(address: &str) -> &str {
+            address
+                .rsplit_once(':')
+                .map_or(address, |(host, _port)| host)
+        }
+
+        let is_shared = self
+            .machines()
+            .any(|other| other != address && host(other) == host(address));
+        if is_shared || !self.is_machine(address) {
+            address
+        } else {
+            host(address)
+        }
     }
 
     /// Whether this is an entry of `cluster.machines`, in the command's configuration or in that of a node.
-    pub(super) fn is_machine(&self, address: &str) -> bool {
+    pub fn is_machine(&self, address: &str) -> bool {
         self.machines().any(|it| it == address)
     }
 
-    pub(super) fn machines(&self) -> impl Iterator<Item = &String> {
+    pub fn machines(&self) -> impl Iterator<Item = &String> {
         let announced = self.state.nodes.iter().flat_map(|it| &it.announced.machine);
         announced.chain(&self.machines)
     }
 
     /// A slow disk delays calls, which then look like a fault of the network.
-    pub(super) fn has_slow_disk(&self) -> bool {
+    pub fn has_slow_disk(&self) -> bool {
         self.statuses().any(|status| !status.slow_disk.is_empty())
     }
 
-    pub(super) fn mirrors(&self) -> &[MirrorSpaceStatus] {
+    pub fn mirrors(&self) -> &[MirrorSpaceStatus] {
         self.mirrors.as_deref().unwrap_or_default()
     }
 
     /// The member with the most recent knowledge: the leader, else the one with the most applied entries in the
     /// latest term.
-    pub(super) fn best(&self) -> Option<&StatusResponse> {
+    pub fn best(&self) -> Option<&StatusResponse> {
         let knowledge = |status: &&StatusResponse| {
             let leads = status.leader == Some(status.id);
             let knows = status.leader.is_some();
@@ -119,11 +167,11 @@ impl ClusterReport {
             .filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
-    pub(super) fn status_of(&self, id: u64) -> Option<&StatusResponse> {
+    pub fn status_of(&self, id: u64) -> Option<&StatusResponse> {
         self.statuses().find(|status| status.id == id)
     }
 
-    pub(super) fn group_state(&self) -> GroupState {
+    pub fn group_state(&self) -> GroupState {
         let Some(best) = self.best() else {
             return GroupState::Silent;
         };
@@ -132,6 +180,13 @@ impl ClusterReport {
         {
             return GroupState::Led(leader);
         }
+        if best
+            .leader
+            .is_some_and(|leader| self.status_of(leader).is_none())
+        {
+            return GroupState::OutOfReach;
+        }
+
         let voters = best.members.iter().filter(|member| member.voter);
         let takes_part = |member: &&Member| {
             let status = self.status_of(member.id);
@@ -145,11 +200,19 @@ impl ClusterReport {
         }
     }
 
-    pub(super) fn members(&self) -> &[Member] {
+    /// Whether the observer may be the one that is cut off. The silence of a process then says nothing about it.
+    pub fn is_blind(&self) -> bool {
+        matches!(
+            self.group_state(),
+            GroupState::Silent | GroupState::OutOfReach
+        )
+    }
+
+    pub fn members(&self) -> &[Member] {
         self.best().map_or(&[], |best| &best.members)
     }
 
-    pub(super) fn role(&self, member: &Member) -> &'static str {
+    pub fn role(&self, member: &Member) -> &'static str {
         let leader = self.best().and_then(|best| best.leader);
         match (member.voter, leader == Some(member.id)) {
             (_, true) if self.has_quorum => "leader",
@@ -159,13 +222,13 @@ impl ClusterReport {
     }
 
     /// The number of log entries that a member lacks. Only the leader knows it.
-    pub(super) fn behind(&self, member: &Member) -> Option<u64> {
+    pub fn behind(&self, member: &Member) -> Option<u64> {
         let last = self.best()?.last_log?;
         Some(last.saturating_sub(member.matched?))
     }
 
     /// Why the leader cannot call a member that runs: it answers this command, or calls the leader.
-    pub(super) fn one_way<'a>(&self, member: &'a Member) -> Option<&'a str> {
+    pub fn one_way<'a>(&self, member: &'a Member) -> Option<&'a str> {
         let status = self.status_of(member.id);
         let answers = status.is_some_and(|status| !status.blank && status.failure.is_empty());
         let is_explained = self.has_slow_disk() || status.is_some_and(|it| !it.waiting.is_empty());
@@ -175,29 +238,29 @@ impl ClusterReport {
     }
 
     /// Absent from members of builds before 1.0.0.
-    pub(super) fn changes(&self) -> Option<&SettingChanges> {
+    pub fn changes(&self) -> Option<&SettingChanges> {
         self.best()?.changes.as_ref()
     }
 
     /// The certificates that are ordered for the cluster.
-    pub(super) fn certificates(&self) -> &[Certificate] {
+    pub fn certificates(&self) -> &[Certificate] {
         self.best().map_or(&[], |best| &best.certificates)
     }
 
     /// Seconds until a certificate expires, by the group's clock. `None` if it has expired or is not yet issued.
-    pub(super) fn seconds_until_expiry(&self, certificate: &Certificate) -> Option<u64> {
+    pub fn seconds_until_expiry(&self, certificate: &Certificate) -> Option<u64> {
         let present = self.best().map_or(0, |best| best.present);
         Some(certificate.not_after?.checked_sub(present)? / 1000)
     }
 
     /// Seconds since the node joined, by the group's clock.
-    pub(super) fn joined_for(&self, node: &NodeStatus) -> Option<u64> {
+    pub fn joined_for(&self, node: &NodeStatus) -> Option<u64> {
         let present = self.best().map_or(0, |best| best.present);
         Some(node.joined_for(Timestamp(present))?.as_secs())
     }
 
     /// Members, nodes and gateways by version. A machine counts as its member, or else as its node.
-    pub(super) fn versions(&self) -> BTreeMap<&str, Vec<String>> {
+    pub fn versions(&self) -> BTreeMap<&str, Vec<String>> {
         let mut versions = BTreeMap::<&str, Vec<String>>::new();
         for status in self.statuses() {
             let name = format!("member {}", status.id);
@@ -223,7 +286,7 @@ impl ClusterReport {
 
     /// The two members whose clocks differ most (the faster clock first), and the difference in seconds, if it is
     /// large.
-    pub(super) fn clocks_apart(&self) -> Option<(u64, u64, u64)> {
+    pub fn clocks_apart(&self) -> Option<(u64, u64, u64)> {
         let clocks = || {
             self.statuses()
                 .filter_map(|status| Some((status.clock?, status.id)))
@@ -234,12 +297,12 @@ impl ClusterReport {
     }
 
     /// Seconds by which the node's clock is ahead of the cluster's time, if it has told a member.
-    pub(super) fn clock_offset(&self, node: &NodeStatus) -> Option<i64> {
+    pub fn clock_offset(&self, node: &NodeStatus) -> Option<i64> {
         let mut clocks = self.statuses().flat_map(|status| &status.node_clocks);
         Some(clocks.find(|it| it.address == node.address)?.offset)
     }
 
-    pub(super) fn cluster(&self) -> Option<&str> {
+    pub fn cluster(&self) -> Option<&str> {
         let named = self.best().map(|best| best.cluster.as_str());
         named.filter(|name| !name.is_empty())
     }

@@ -1,0 +1,290 @@
+//! Asks the metadata service and the storage side by side, and judges all that has answered in time.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use roadstead_config::Config;
+use roadstead_content::DamageRecords;
+use roadstead_metadata_client::{CollectionState, Metadata, Timestamp, Unavailable};
+use roadstead_replication::{SiteReport, SiteStatus};
+use roadstead_retention::{Retention, retention_differences};
+use roadstead_storage_driver::budget::RequestBudget;
+use roadstead_storage_driver::{DiskSpace, Driver, StoreError};
+use roadstead_util::{Age, Problem, counted};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{ClusterReport, MirrorStatus, Status, Summary, node_problems};
+use crate::cluster_state::{NodeStatus, StoredReports};
+use crate::node_reports::{self, ServerSetup};
+use crate::state::Api;
+
+/// An operator gets the status within five seconds, which include the start of the command.
+const WITHIN: Duration = Duration::from_millis(4200);
+
+/// The time for each call. Without a quorum, the metadata service would take much longer.
+const CALL_WITHIN: Duration = Duration::from_millis(3500);
+
+/// Followers notice within this time that their leader is gone.
+const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
+
+/// Facts that are the same at all nodes, and outlast restarts.
+#[derive(Default)]
+struct StoredFacts {
+    store: Option<Arc<dyn Driver>>,
+    reports: StoredReports,
+    problems: Vec<Problem>,
+    replication: Option<SiteReport>,
+    disk: Option<DiskSpace>,
+}
+
+impl Status {
+    /// The status as this server sees it.
+    pub async fn of_server(api: &Api) -> Self {
+        let backend = api.backend();
+        let own = async {
+            let refreshing = async {
+                tokio::join!(
+                    node_reports::check_logins(api),
+                    api.registry.content.quotas.status(CALL_WITHIN),
+                    api.registry.logins.access_tokens.look_for_review(),
+                )
+            };
+            let _or_as_last_known = timeout(CALL_WITHIN, Box::pin(refreshing)).await;
+            Some(NodeStatus::of_server(api))
+        };
+        let store = async { Ok(Some(Arc::clone(&backend.store))) };
+
+        let is_cluster = !backend.lease.is_unlimited();
+        Box::pin(observe(
+            &backend.config,
+            &*backend.metadata,
+            is_cluster,
+            store,
+            own,
+        ))
+        .await
+    }
+
+    /// The status of a cluster, from outside its nodes. `store` is `None` if the configuration names no storage.
+    pub async fn of_cluster(
+        config: &Config,
+        metadata: &dyn Metadata,
+        store: impl Future<Output = Result<Option<Arc<dyn Driver>>, String>>,
+    ) -> Self {
+        Box::pin(observe(config, metadata, true, store, async { None })).await
+    }
+}
+
+async fn observe(
+    config: &Config,
+    metadata: &dyn Metadata,
+    is_cluster: bool,
+    store: impl Future<Output = Result<Option<Arc<dyn Driver>>, String>>,
+    own: impl Future<Output = Option<NodeStatus>>,
+) -> Status {
+    let deadline = Instant::now() + WITHIN;
+    let (cluster, stored, own, uploads, collection) = tokio::join!(
+        Box::pin(ClusterReport::observe(config, metadata)),
+        Box::pin(read_storage(config, store, metadata.clock()().into())),
+        own,
+        answer(metadata.open_sessions()),
+        answer(collection(metadata)),
+    );
+    let unread = stored.as_ref().err().cloned();
+    let stored = stored.unwrap_or_default();
+
+    let mut cluster = cluster.with_stored(Ok(stored.reports));
+    let setup = match &own {
+        Some(_) => None,
+        None => cluster.state.nodes.iter().find_map(NodeStatus::setup),
+    };
+    if let Some(own) = own {
+        cluster.state.insert_own(own);
+    }
+    if let Some(store) = stored.store.filter(|_| is_cluster && cluster.has_quorum) {
+        let comparing = Box::pin(retention_differences(&*store, &cluster.nodes));
+        let compared = timeout_at(deadline, comparing).await;
+        cluster.retention = compared.ok().and_then(Result::ok).unwrap_or_default();
+    }
+
+    let nodes = &cluster.state.nodes;
+    let mirrors = MirrorStatus::all(config, nodes);
+    let mut problems = if is_cluster {
+        cluster.problems()
+    } else {
+        node_problems::of_service(&cluster.state, true)
+    };
+    problems.extend(unreadable_storage(unread.as_deref(), nodes));
+    problems.extend(low_space(stored.disk, nodes));
+    problems.extend(node_problems::reported(nodes));
+    problems.extend(mirrors.iter().filter_map(MirrorStatus::problem));
+    for problem in stored.problems {
+        // The leader also reports the failure of retention that it has stored.
+        if !problems
+            .iter()
+            .any(|known| known.sentence.contains(&problem.sentence))
+        {
+            problems.push(problem);
+        }
+    }
+    problems.sort_by_key(|problem| problem.severity);
+
+    Status {
+        summary: Summary::of(nodes, is_cluster.then_some(&cluster), unread.is_some()),
+        problems,
+        gateways: cluster.state.gateways.clone(),
+        cluster: is_cluster.then_some(cluster),
+        mirrors,
+        setup: setup.unwrap_or_else(|| ServerSetup::of(config)),
+        disk: stored.disk,
+        uploads,
+        collection,
+        replication: stored.replication,
+    }
+}
+
+impl ClusterReport {
+    /// Asks only the members.
+    pub(super) async fn observe(config: &Config, metadata: &dyn Metadata) -> Self {
+        let began = Instant::now();
+        let confirmed = answer(metadata.cluster_view()).boxed().shared();
+
+        let asking = async {
+            let answers = metadata.members().await;
+            let waited = timeout_at(began + LOSS_NOTICED_WITHIN, confirmed.clone()).await;
+            if matches!(waited, Ok(Some(_))) {
+                return answers;
+            }
+            // Those answers may name a leader that had just failed.
+            let again = timeout_at(began + WITHIN, metadata.members()).await;
+            again.unwrap_or(answers)
+        };
+        let (answers, view) = tokio::join!(asking, confirmed.clone());
+
+        let last_renewed = view.as_ref().map(|view| view.last_renewed.clone());
+        let mut report = Self::new(answers, view.map(|view| view.nodes)).expecting(config);
+        report.last_renewed = last_renewed.unwrap_or_default();
+        report
+    }
+}
+
+async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
+    timeout(CALL_WITHIN, call).await.ok()?.ok()
+}
+
+async fn read_storage(
+    config: &Config,
+    store: impl Future<Output = Result<Option<Arc<dyn Driver>>, String>>,
+    now: Timestamp,
+) -> Result<StoredFacts, String> {
+    let reading = pin!(async {
+        let Some(store) = store.await? else {
+            return Ok(StoredFacts::default());
+        };
+        let read = Box::pin(stored_facts(config, store, now)).await;
+        read.map_err(|error| error.to_string())
+    });
+
+    let budget = RequestBudget::for_diagnosis(CALL_WITHIN);
+    let read = timeout(CALL_WITHIN, RequestBudget::scope(Some(budget), reading)).await;
+    read.unwrap_or_else(|_elapsed| Err(format!("no answer within {CALL_WITHIN:?}")))
+}
+
+async fn stored_facts(
+    config: &Config,
+    store: Arc<dyn Driver>,
+    now: Timestamp,
+) -> Result<StoredFacts, StoreError> {
+    let damage = DamageRecords::new(Arc::clone(&store), false, || {});
+    let retention = async {
+        match config.retention {
+            Some(_) => Retention::problems(&*store).await,
+            None => Ok(Vec::new()),
+        }
+    };
+    let replication = async {
+        let Some(settings) = &config.replication else {
+            return Ok(None);
+        };
+        let status = SiteStatus::load(settings, &*store).await?;
+        Ok(Some(SiteReport::new(settings, &status, now)))
+    };
+    let (reports, retention, replication, (), ()) = tokio::try_join!(
+        StoredReports::read(&*store),
+        retention,
+        replication,
+        damage.refresh(),
+        store.check_image_reads(),
+    )?;
+
+    let mut problems = Vec::new();
+    if damage.count() + damage.broken_references() > 0 {
+        let sentence = "The storage has damaged or missing content, which `roadstead verify` names";
+        problems.push(Problem::warning("damage", sentence));
+    }
+    for sentence in retention {
+        problems.push(Problem::warning("retention", sentence));
+    }
+    for peer in replication.iter().flat_map(|site| &site.peers) {
+        for problem in &peer.problems {
+            let sentence = format!("Replication from {}: {problem}", peer.status.name);
+            problems.push(Problem::warning("replication", sentence));
+        }
+    }
+
+    Ok(StoredFacts {
+        disk: store.disk_space().await,
+        store: Some(store),
+        reports,
+        problems,
+        replication,
+    })
+}
+
+/// Idle nodes may not have noticed the failure yet. If one has, it names the problem.
+fn unreadable_storage(error: Option<&str>, nodes: &[NodeStatus]) -> Option<Problem> {
+    let sentence = format!(
+        "The storage does not answer, or does not return images: {}",
+        error?
+    );
+    let is_named = nodes.iter().any(NodeStatus::lacks_storage);
+    (!is_named).then(|| Problem::outage("storage", sentence))
+}
+
+fn low_space(disk: Option<DiskSpace>, nodes: &[NodeStatus]) -> Option<Problem> {
+    let space = match disk {
+        Some(disk) => disk.is_low().then(|| disk.to_string())?,
+        None => nodes
+            .iter()
+            .find_map(|node| node.announced.low_space.clone())?,
+    };
+    let sentence = format!(
+        "The storage has little free space: {space}. `roadstead usage` shows what holds it"
+    );
+    Some(Problem::warning("storage", sentence))
+}
+
+async fn collection(metadata: &dyn Metadata) -> Result<String, Unavailable> {
+    let state = metadata.collection(None, Duration::ZERO).await?;
+    let Some(run) = state.as_ref().and_then(CollectionState::run) else {
+        return Ok("not running".to_owned());
+    };
+    let objects = |count: usize| counted(count, "object", "objects");
+    if !run.reaping().is_empty() {
+        return Ok(format!("removing {}", objects(run.reaping().len())));
+    }
+
+    let condemned = objects(run.condemned().len());
+    let Some(end) = run.reap_after() else {
+        return Ok(format!(
+            "found {condemned} without references, and waits for open requests"
+        ));
+    };
+
+    let now = metadata.now().await?;
+    let (amount, unit) = Age(Duration::from_millis(end.0.saturating_sub(now.0))).in_units();
+    let left = counted(amount, unit, &format!("{unit}s"));
+    Ok(format!("removes {condemned} in {left}"))
+}
