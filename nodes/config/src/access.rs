@@ -67,10 +67,22 @@ pub enum AccessAction {
     Delete,
     /// List the repositories.
     Catalog,
+    /// Administer the registry, also with a token.
+    Admin,
 }
 
 impl AccessAction {
+    /// `*` lacks `admin`: tokens from before that action must not gain it.
     const ALL: [Self; 4] = [Self::Pull, Self::Push, Self::Delete, Self::Catalog];
+
+    /// An administrator can create a robot with any rights, so `admin` includes them all.
+    const OF_ADMIN: [Self; 5] = [
+        Self::Pull,
+        Self::Push,
+        Self::Delete,
+        Self::Catalog,
+        Self::Admin,
+    ];
 
     /// The actions that a rule names by this text. `None` if it is unknown.
     pub fn named(text: &str) -> Option<&'static [Self]> {
@@ -85,6 +97,7 @@ impl AccessAction {
             Self::Push => "push",
             Self::Delete => "delete",
             Self::Catalog => "*",
+            Self::Admin => "admin",
         }
     }
 }
@@ -95,6 +108,7 @@ const ACTIONS: &[(&str, &[AccessAction])] = &[
     ("delete", &[AccessAction::Delete]),
     ("catalog", &[AccessAction::Catalog]),
     ("*", &AccessAction::ALL),
+    ("admin", &AccessAction::OF_ADMIN),
 ];
 
 const WRITE_ACTIONS: &str = "write some of pull, push, delete, catalog, or *";
@@ -180,6 +194,12 @@ impl AccessRule {
                 "is empty, so the catalog would list all repositories; write globs, or remove it";
             rule.mistake("repositories", reason);
         }
+
+        check_admin(rule, &read.actions, &read.repositories);
+        if read.anonymous && read.actions.contains(&AccessAction::Admin) {
+            rule.mistake("actions", "admin needs a login; remove it, or anonymous");
+        }
+
         let writes =
             |action: &AccessAction| matches!(action, AccessAction::Push | AccessAction::Delete);
         if read.anonymous && read.actions.iter().any(writes) {
@@ -231,6 +251,8 @@ impl IdentityRule {
         if actions.is_empty() {
             rule.missing("actions", WRITE_ACTIONS);
         }
+        check_admin(rule, &actions, &repositories);
+
         Some(Self {
             issuer: issuer?,
             connection,
@@ -240,6 +262,15 @@ impl IdentityRule {
             repositories,
             actions,
         })
+    }
+}
+
+/// A rule that seems to name a team's administrator must not hand over the whole registry.
+fn check_admin(rule: &mut SettingReader<'_>, actions: &[AccessAction], repositories: &[String]) {
+    if actions.contains(&AccessAction::Admin) && repositories.iter().any(|pattern| pattern != "**")
+    {
+        let reason = "admin applies to the whole registry; write repositories: [\"**\"], or the action * for only these repositories";
+        rule.mistake("actions", reason);
     }
 }
 

@@ -379,7 +379,7 @@ fn route(
         named => Ok(named),
     };
     if let Some(caller) = caller::get() {
-        caller::permit(caller.check(right()?))?;
+        caller::permit(rights::check(&caller, &command, right()?))?;
     } else if let Some(server) = server()? {
         right()?;
         let ca = options.ca.clone().or_else(|| remote_variables().ca);

@@ -68,7 +68,7 @@ pub(crate) enum MirrorSubcommand {
 pub(crate) struct Images {
     /// The images, as in docker.io/library/nginx:1.27.
     #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<ImageName>,
+    pub(crate) images: Vec<ImageName>,
 }
 
 impl From<MirrorSubcommand> for MirrorCommand {

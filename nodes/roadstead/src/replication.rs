@@ -15,7 +15,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_mirror::ImageName;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage};
-use roadstead_server::storage;
+use roadstead_server::{Right, storage};
 use roadstead_storage_driver::Driver;
 use roadstead_util::system_clock;
 use serde_json::{Value, json};
@@ -126,6 +126,21 @@ fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 impl ReplicationArguments {
+    /// The right that is enough for a command about one repository. `accept` overrides an immutable tag, so it has none.
+    pub(crate) fn right_in_repository(&self) -> Option<Right<'_>> {
+        match &self.action {
+            Action::Wait { image, .. } => Some(Right::Pull(&image.name)),
+            Action::Fetch { image, .. } => Some(Right::Push(&image.repository)),
+            Action::Restore { image } => Some(Right::Restore(&image.repository)),
+            Action::Status
+            | Action::Preview(_)
+            | Action::Verify(_)
+            | Action::Compare(_)
+            | Action::Confirm { .. }
+            | Action::Accept { .. } => None,
+        }
+    }
+
     pub(crate) fn removes(&self) -> bool {
         matches!(self.action, Action::Confirm { .. })
     }

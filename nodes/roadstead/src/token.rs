@@ -44,7 +44,8 @@ pub(crate) enum TokenCommand {
         /// A robot needs this option; for a user, the default is all that the user may use.
         #[arg(long, value_delimiter = ',', value_name = "PATTERNS")]
         repositories: Vec<String>,
-        /// `pull`, `push`, `delete`, `catalog` or `*`, separated by commas. A push needs `pull` and `push`.
+        /// `pull`, `push`, `delete`, `catalog` or `*`, separated by commas; or `admin` for an administrator.
+        /// A push needs `pull` and `push`.
         /// A robot needs this option; for a user, the default is all that the user may use.
         #[arg(long, value_delimiter = ',')]
         actions: Vec<String>,
@@ -336,6 +337,9 @@ async fn create(
     }
     if let Some(caller) = caller::get() {
         caller::permit(caller.check_new_token(new.owner.as_deref()).await)?;
+        if new.administers() {
+            caller::permit(caller.check(Right::Administer))?;
+        }
     }
     if let Some(owner) = &new.owner {
         log::check_owner(config, owner)?;

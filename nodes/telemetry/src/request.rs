@@ -131,6 +131,11 @@ pub fn authenticated(user: &str, token: Option<&str>) {
     add(&LogContext::current(), &fields);
 }
 
+/// All later lines of the request name the id of its access token.
+pub fn token_used(id: &str) {
+    add(&LogContext::current(), &[("auth.token.id", Some(id))]);
+}
+
 /// The access check passed.
 pub fn authorized() {
     tracing::info!("authorized request");

@@ -1,6 +1,7 @@
 //! `roadstead --server`: the local commands, with the rights of the web UI.
 
 mod refusals;
+mod rights;
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{Method, StatusCode, header};
-use roadstead_auth::{AuthRequest, ChallengeReason, Denied, Granted, MAX_HEADER, RequiredAccess};
+use roadstead_auth::{
+    AuthRequest, ChallengeReason, Denied, Granted, MAX_HEADER, RequiredAccess, UsedToken,
+};
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_telemetry::request as telemetry;
 use serde_json::{Value, json};
@@ -61,14 +63,17 @@ fn may_hold_back_login(api: &Api, request: &ApiRequest) -> bool {
 /// Stores the access in the request, and names its user and access token in the log.
 pub fn record(request: &mut ApiRequest, granted: Granted) {
     if let Some(user) = granted.user() {
-        name_in_logs(request, user, granted.token());
+        name_in_logs(request, user, granted.used_token());
         telemetry::authorized();
     }
     request.granted = Some(granted);
 }
 
-fn name_in_logs(request: &ApiRequest, user: &str, token: Option<&str>) {
-    telemetry::authenticated(user, token);
+fn name_in_logs(request: &ApiRequest, user: &str, token: Option<&UsedToken>) {
+    telemetry::authenticated(user, token.map(|token| token.name.as_str()));
+    if let Some(token) = token {
+        telemetry::token_used(&roadstead_util::hex(&token.id));
+    }
     let _once = request.logged_user.set(user.to_owned());
 }
 

@@ -21,9 +21,16 @@ pub struct Granted {
     user: Option<String>,
     groups: Vec<String>,
     label: Option<String>,
-    /// The name of the access token.
-    token: Option<String>,
+    token: Option<UsedToken>,
     permissions: Permissions,
+}
+
+/// The access token of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedToken {
+    /// A renewed token has the name of its predecessor, so only the id tells them apart.
+    pub name: String,
+    pub id: [u8; 16],
 }
 
 #[derive(Debug, Clone)]
@@ -45,9 +52,8 @@ impl Granted {
         }
     }
 
-    /// Records that the client has used the access token with this name.
-    pub(crate) fn by_token(mut self, name: String) -> Self {
-        self.token = Some(name);
+    pub(crate) fn by_token(mut self, token: UsedToken) -> Self {
+        self.token = Some(token);
         self
     }
 
@@ -66,12 +72,17 @@ impl Granted {
         &self.groups
     }
 
-    /// The user, if they logged in themselves. A client with a token manages no tokens: it could create a wider one.
+    /// The user, if they logged in themselves. A client with a token creates none for its user: that one could be wider.
     pub fn token_owner(&self) -> Option<&str> {
         match self.permissions {
             Permissions::Everything | Permissions::Rules(_) => self.user(),
             Permissions::Token(_) | Permissions::Limited(_) => None,
         }
+    }
+
+    /// Users manage their own tokens, and administrators all.
+    pub fn manages_tokens(&self) -> bool {
+        self.token_owner().is_some() || (self.user.is_some() && self.administers())
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -88,7 +99,11 @@ impl Granted {
 
     /// The name of the access token, if the client used one.
     pub fn token(&self) -> Option<&str> {
-        self.token.as_deref()
+        self.token.as_ref().map(|token| token.name.as_str())
+    }
+
+    pub fn used_token(&self) -> Option<&UsedToken> {
+        self.token.as_ref()
     }
 
     /// Whether the client may push to this repository.
@@ -153,13 +168,14 @@ impl Granted {
         matches!(self.permissions, Permissions::Everything)
     }
 
-    /// Whether this is a visitor who may see the state of the registry: the rules allow everything in every repository, or
-    /// there are none.
+    /// Whether the client may see and manage the whole registry. A user does if the rules allow everything in every repository, or
+    /// if there are none. A token needs the action `admin`.
     pub fn administers(&self) -> bool {
         match &self.permissions {
             Permissions::Everything => true,
             Permissions::Rules(book) => book.allows_everything(self.subject()),
-            Permissions::Token(_) | Permissions::Limited(_) => false,
+            Permissions::Limited(limited) => limited.administers(),
+            Permissions::Token(_) => false,
         }
     }
 

@@ -32,7 +32,7 @@ pub use access_token::{
 };
 pub use authenticator::Authenticator;
 pub use error::{AuthBuildError, TokenMistake};
-pub use granted::{Granted, ListedRepositories, Restriction};
+pub use granted::{Granted, ListedRepositories, Restriction, UsedToken};
 pub use htpasswd::{
     AccountSource, EditError, GuessLimits, HtpasswdFile, PASSWORD_BYTES, PasswordError,
     UserAccounts, VerifyLimits,

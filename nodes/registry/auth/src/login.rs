@@ -19,7 +19,7 @@ use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
 use crate::challenge;
 use crate::credentials::{CredentialVerifier, Principal};
 use crate::error::AuthBuildError;
-use crate::granted::{Granted, LimitedPermissions, Permissions};
+use crate::granted::{Granted, LimitedPermissions, Permissions, UsedToken};
 use crate::htpasswd::{HtpasswdUsers, LoginRefusal, StoredHash, User};
 use crate::identity::{self, TokenIssuer, TokenSubject};
 use crate::oidc::{OidcClient, OidcLogin};
@@ -104,7 +104,7 @@ impl HtpasswdLogin {
             Some(_) if may => Ok(granted),
             Some(user) => Err(Denied::Forbidden {
                 user: user.to_owned(),
-                token: granted.token().map(str::to_owned),
+                token: granted.used_token().cloned().map(Box::new),
                 wanted: request.wanted.clone(),
             }),
             None if has_token && may => Ok(granted),
@@ -162,7 +162,10 @@ impl HtpasswdLogin {
             owner: token.owner.clone(),
             groups: token.groups.clone(),
         });
-        Granted::new(Some(token.user()), permissions).by_token(token.name.clone())
+        Granted::new(Some(token.user()), permissions).by_token(UsedToken {
+            name: token.name.clone(),
+            id: token.id,
+        })
     }
 
     /// The principal of Basic credentials, `None` for a request without them.

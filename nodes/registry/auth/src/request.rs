@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use crate::access::RequiredAccess;
+use crate::granted::UsedToken;
 
 /// The part of a request that authorization needs.
 #[derive(Clone, Copy, derive_more::Debug)]
@@ -59,8 +60,7 @@ pub enum Denied {
     Forbidden {
         /// The authenticated user.
         user: String,
-        /// The name of the access token, if the client used one.
-        token: Option<String>,
+        token: Option<Box<UsedToken>>,
         /// For the error's detail.
         wanted: RequiredAccess,
     },

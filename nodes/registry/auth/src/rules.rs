@@ -243,6 +243,12 @@ impl RuleBook {
         })
     }
 
+    /// Whether a rule for every repository gives a user the action `admin`.
+    pub(crate) fn names_admin(&self, user: Subject<'_>) -> bool {
+        self.patterns_for(user, AccessAction::Admin)
+            .any(|pattern| pattern == EVERY_REPOSITORY)
+    }
+
     /// The patterns of the rules that allow a user this action.
     fn patterns_for(&self, user: Subject<'_>, action: AccessAction) -> impl Iterator<Item = &str> {
         let patterns = self.patterns.iter().zip(&self.rules_of);

@@ -1,9 +1,11 @@
 //! The right that each command needs at `roadstead --server`.
 
-use roadstead_server::Right;
+use roadstead_mirror::ImageName;
+use roadstead_oci::Name;
+use roadstead_server::{Caller, Right};
 
 use super::RoadsteadCommand as C;
-use crate::mirror::MirrorSubcommand;
+use crate::mirror::{Images, MirrorSubcommand};
 use crate::retention::Action;
 use crate::token::TokenCommand;
 
@@ -47,6 +49,56 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
         | C::Probe { .. }
         | C::Completions { .. }
         | C::Manual { .. } => return None,
+    })
+}
+
+/// Checks the right that the command [needs](needed). For one that names its repositories, a right in each of them is enough.
+pub(super) fn check(caller: &Caller, command: &C, needed: Right<'_>) -> Result<(), String> {
+    let general = caller.check(needed);
+    if general.is_ok() {
+        return general;
+    }
+
+    match command {
+        C::Retention {
+            action: Action::Mark { images },
+        } => images
+            .iter()
+            .try_for_each(|image| caller.check(Right::Pull(&image.repository))),
+        // Without images, it lists the removed tags of all repositories.
+        C::Retention {
+            action: Action::Restore { images },
+        } if !images.is_empty() => images
+            .iter()
+            .try_for_each(|image| caller.check(Right::Restore(&image.repository))),
+        C::Mirror { command } => check_mirrored(caller, command).unwrap_or(general),
+        C::Replication(arguments) => arguments
+            .right_in_repository()
+            .map_or(general, |right| caller.check(right)),
+        _ => general,
+    }
+}
+
+/// `None` if only administrators may run the command.
+fn check_mirrored(caller: &Caller, command: &MirrorSubcommand) -> Option<Result<(), String>> {
+    use MirrorSubcommand as M;
+    let check_each = |images: &[ImageName], right: fn(&Name) -> Right<'_>| {
+        images
+            .iter()
+            .try_for_each(|image| caller.check(right(&caller.mirrored_name(&image.repository))))
+    };
+
+    Some(match command {
+        M::List { image: Some(image) } => {
+            check_each(std::slice::from_ref(image), |name| Right::Pull(name))
+        }
+        M::Prefetch { images, .. } => check_each(images, |name| Right::Pull(name)),
+        M::Pin(Images { images }) | M::Unpin(Images { images }) => {
+            check_each(images, |name| Right::Push(name))
+        }
+        M::Evict(Images { images }) => check_each(images, |name| Right::Delete(name)),
+        // `refresh` skips the delay that protects all clients, and `adopt` gives pushed images up for eviction.
+        M::Status | M::List { image: None } | M::Refresh(_) | M::Adopt { .. } => return None,
     })
 }
 

@@ -49,6 +49,16 @@ impl LimitedPermissions {
         is_public || self.scope.as_ref().is_some_and(is_in_scope) && may_owner()
     }
 
+    /// The scope has to say so explicitly. A user's token administers only while that user does.
+    pub(crate) fn administers(&self) -> bool {
+        let is_in_scope = self.scope.as_ref().is_some_and(|scope| {
+            let mut bearers = self.bearers.iter();
+            bearers.any(|bearer| scope.names_admin(Some(bearer.as_str()).into()))
+        });
+        let of_owner = self.rules.as_ref().zip(self.owner());
+        is_in_scope && of_owner.is_none_or(|(rules, owner)| rules.allows_everything(owner))
+    }
+
     /// Whether the scope and a rule that names the owner allow to pull from this repository.
     pub(crate) fn allows_pull_by_name(&self, name: &Name) -> bool {
         let is_in_scope = self.scope.as_ref().is_some_and(|scope| {

@@ -33,6 +33,16 @@ impl RuleBook {
         actions: &[String],
     ) -> Vec<String> {
         let name = owner.name.unwrap_or_default();
+        if actions
+            .iter()
+            .any(|action| action == AccessAction::Admin.as_str())
+            && !self.allows_everything(owner)
+        {
+            return vec![format!(
+                "{name} is no administrator, so the token is none either"
+            )];
+        }
+
         // These ask for all that the owner may do, however little that is.
         let wants_any = actions.is_empty() || actions.iter().any(|it| it == "*");
         let wanted = ACTIONS.into_iter();

@@ -61,7 +61,7 @@ impl Mirrors {
     }
 
     /// The repository that an operator names, who may begin with the name of the registry also under `proxy`.
-    pub(crate) fn route_full_name(&self, name: &Name) -> RepositoryRoute {
+    pub fn route_full_name(&self, name: &Name) -> RepositoryRoute {
         let proxy = self.all.first().filter(|only| only.prefix().is_none());
         let below = proxy.and_then(|proxy| {
             let rest = name

@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// An image by its name at this site: `name`, `name:tag`, `name@digest` or `name:tag@digest`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedImage {
-    name: Name,
+    pub name: Name,
     /// The digest if there is one, since a tag may move on at the peer.
     reference: Reference,
     tag: Option<Tag>,

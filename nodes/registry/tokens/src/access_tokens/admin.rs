@@ -73,7 +73,7 @@ impl NewAccessToken {
     /// Clients read a repository while they push to it.
     pub fn pushes_without_pull(&self) -> bool {
         let has = |action: &str| self.actions.iter().any(|chosen| chosen == action);
-        has("push") && !has("pull") && !has("*")
+        has("push") && !has("pull") && !has("*") && !self.administers()
     }
 }
 
@@ -110,8 +110,12 @@ pub enum AccessTokenError {
         "no repository name matches {0:?}: names have lower-case letters, digits and . _ - /, with * and ** for any"
     )]
     Repositories(String),
-    #[error("the action {0:?} is unknown: write pull, push, delete, catalog or *")]
+    #[error("the action {0:?} is unknown: write pull, push, delete, catalog, * or admin")]
     Action(String),
+    #[error(
+        "the action admin applies to the whole registry: name no repositories, or choose other actions"
+    )]
+    PartialAdmin,
     #[error(
         "there is a valid token with this name: renew it, revoke it first, or choose another name"
     )]
@@ -381,7 +385,11 @@ fn complete(mut new: NewAccessToken) -> Result<NewAccessToken, AccessTokenError>
     if !(1..=LONGEST_NAME).contains(&new.name.len()) || !new.name.chars().all(is_plain) {
         return Err(AccessTokenError::Name(new.name));
     }
-    if new.owner.is_none() && (new.repositories.is_empty() || new.actions.is_empty()) {
+    if new.administers() {
+        if new.repositories.iter().any(|pattern| pattern != "**") {
+            return Err(AccessTokenError::PartialAdmin);
+        }
+    } else if new.owner.is_none() && (new.repositories.is_empty() || new.actions.is_empty()) {
         return Err(AccessTokenError::NoScope);
     }
     if new.repositories.is_empty() {

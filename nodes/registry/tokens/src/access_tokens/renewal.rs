@@ -25,6 +25,10 @@ fn number(name: &str) -> u32 {
 }
 
 impl NewAccessToken {
+    pub fn administers(&self) -> bool {
+        self.actions.iter().any(|action| action == "admin")
+    }
+
     /// The successor of a token, for [`renew`](super::AccessTokenAdmin::renew). It has no groups yet.
     pub fn like(old: &StoredAccessToken, expires: Option<SystemTime>, creator: String) -> Self {
         Self {

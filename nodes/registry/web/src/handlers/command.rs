@@ -16,6 +16,7 @@ use roadstead_api::{Api, ApiRequest, authorize, enter_admission, read_form};
 use roadstead_auth::RequiredAccess;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_mirror::RepositoryRoute;
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_tokens::AccessTokenAdmin;
 use roadstead_util::LogContext;
@@ -29,10 +30,10 @@ use super::tokens::TokenPage;
 use super::{Visit, retention, session};
 use crate::remote::{COMMAND_HEADER, CommandEvent, HEARTBEAT, UNBUFFERED, WORD};
 
-/// Commands at a time; each takes a thread. Those of administrators may wait for hours, as `replication wait` in each
-/// job of a pipeline, and a waiting thread takes little memory.
+/// Commands at a time; each takes a thread. They may wait for hours, as `replication wait` in each job of a pipeline, and a
+/// waiting thread takes little memory.
 const OF_ADMINISTRATORS: usize = 512;
-const OF_OTHERS: usize = 8;
+const OF_OTHERS: usize = 64;
 
 /// The stack of a program's main thread, on which commands run otherwise.
 const STACK: usize = 8 << 20;
@@ -164,6 +165,8 @@ pub enum Right<'a> {
     Pull(&'a Name),
     SeeActors(&'a Name),
     Restore(&'a Name),
+    Push(&'a Name),
+    Delete(&'a Name),
     /// To manage one's own tokens.
     Tokens,
     Administer,
@@ -193,6 +196,14 @@ impl Caller {
         self.visit.api.registry.logins.access_tokens.admin()
     }
 
+    /// The repository that a command for mirrors works on. Rules name that one, whereas the command also takes a short name.
+    pub fn mirrored_name(&self, written: &Name) -> Name {
+        match self.visit.api.registry.mirrors.route_full_name(written) {
+            RepositoryRoute::Mirrored(repository) => repository.name,
+            RepositoryRoute::Own | RepositoryRoute::UnknownNamespace => written.clone(),
+        }
+    }
+
     /// The reason of a refusal is the same whether a repository exists or not.
     pub fn check(&self, right: Right<'_>) -> Result<(), String> {
         let visit = &self.visit;
@@ -209,10 +220,18 @@ impl Caller {
                 self.check(Right::Pull(name)).is_ok() && visit.may_restore(name),
                 "this login may not push to the repository, or it is read-only",
             ),
+            Right::Push(name) => (
+                visit.check_pull(name).is_ok() && visit.may_push(name),
+                "this login may not push to the repository, or it is read-only",
+            ),
+            Right::Delete(name) => (
+                visit.check_pull(name).is_ok() && visit.may_delete(name),
+                "this login may not delete in the repository, or storage.delete.enabled is off",
+            ),
             Right::Tokens => return self.token_page().map(drop),
             Right::Administer => (
                 self.visit.frame.shows_status,
-                "this needs a user who may do everything, logged in with the password; a token is not enough",
+                "this needs a user who may do everything, logged in with the password; a token is not enough, unless it has the action admin",
             ),
             Right::Remove => (
                 self.check(Right::Administer)

@@ -134,7 +134,7 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
         is_plain_http: scheme == "http",
         user: request.user().map(labelled),
         has_login,
-        shows_tokens: has_login && granted.and_then(Granted::token_owner).is_some(),
+        shows_tokens: has_login && granted.is_some_and(Granted::manages_tokens),
         shows_status: granted.is_some_and(Granted::administers),
         is_deletion_off: !api.registry.config().storage.delete_enabled,
         form_token: form_token(api, request.user()),

@@ -62,10 +62,13 @@ impl<'a> TokenPage<'a> {
         let granted = granted.filter(|_| visit.frame.has_login);
         let granted = granted.ok_or_else(PageError::not_found)?;
         let refused = |text: &str| PageError::forbidden("No access tokens", text);
-        granted.user().ok_or(PageError::LoginNeeded)?;
-        let user = granted.token_owner().ok_or_else(|| {
-            refused("A login with a token cannot manage tokens. Log in as a user.")
-        })?;
+        let user = granted.user().ok_or(PageError::LoginNeeded)?;
+        if !granted.manages_tokens() {
+            return Err(refused(
+                "A login with a token cannot manage tokens, unless it has the action admin. Log in as a user.",
+            ));
+        }
+
         let config = visit.config();
         let is_alone = config
             .cluster
@@ -85,7 +88,7 @@ impl<'a> TokenPage<'a> {
     }
 
     async fn list(&self) -> PageResult {
-        let days = self.max_days().unwrap_or(MAX_DAYS).min(USUAL_DAYS);
+        let days = self.max_days(false).unwrap_or(MAX_DAYS).min(USUAL_DAYS);
         let form = TokenForm {
             actions: vec!["pull".to_owned()],
             days: days.to_string(),
@@ -179,6 +182,10 @@ impl<'a> TokenPage<'a> {
         match (is_robot, self.granted.administers()) {
             (true, true) => Ok((None, Vec::new())),
             (true, false) => Err("only users who may do everything create robots".to_owned()),
+            // It would outlast this token, and the limit that single sign-on sets.
+            (false, _) if self.granted.token_owner().is_none() => {
+                Err("a login with a token creates only robots".to_owned())
+            }
             (false, _) if own.count() >= PER_OWNER => {
                 Err(format!("you have {PER_OWNER} tokens: revoke one first"))
             }
@@ -202,17 +209,20 @@ impl<'a> TokenPage<'a> {
             groups,
             repositories: repositories.map(str::to_owned).collect(),
             actions: form.actions.clone(),
-            expires: self.expiry(&form.days)?,
+            expires: self.expiry(&form.days, form.is_robot)?,
             creator: self.user.to_owned(),
         };
+        if new.administers() && !self.granted.administers() {
+            return Err("only administrators give a token the action admin".to_owned());
+        }
         if new.pushes_without_pull() {
             return Err("a push needs the action pull, too".to_owned());
         }
         Ok(new)
     }
 
-    fn expiry(&self, days: &str) -> Result<Option<SystemTime>, String> {
-        let most = match self.max_days() {
+    fn expiry(&self, days: &str, is_robot: bool) -> Result<Option<SystemTime>, String> {
+        let most = match self.max_days(is_robot) {
             None if days.is_empty() => return Ok(None),
             limit => limit.unwrap_or(MAX_DAYS),
         };
@@ -224,12 +234,11 @@ impl<'a> TokenPage<'a> {
         Ok(Some(self.now + Duration::from_hours(24) * days))
     }
 
-    /// The longest lifetime of this visitor's tokens. Only users of the OIDC provider have a limit.
-    fn max_days(&self) -> Option<u32> {
+    /// The longest lifetime of a token. Those of the OIDC provider's users have a limit, since the registry does not learn
+    /// that a user has left. A robot does not depend on its creator.
+    fn max_days(&self, is_robot: bool) -> Option<u32> {
         let oidc = self.visit.config().ui.oidc.as_ref()?;
-        self.user
-            .starts_with(OIDC_PREFIX)
-            .then_some(oidc.token_days)
+        (!is_robot && self.user.starts_with(OIDC_PREFIX)).then_some(oidc.token_days)
     }
 
     /// The provider may have written the owner's address with other capitals.
@@ -263,7 +272,8 @@ impl<'a> TokenPage<'a> {
             previous: (from > 0).then(|| from.saturating_sub(ROWS)),
             next: from.checked_add(ROWS).filter(|next| *next < shown.len()),
             administers,
-            max_days: self.max_days(),
+            // An administrator may choose a robot in the same form.
+            max_days: self.max_days(administers),
             form,
             problem,
         });
@@ -358,8 +368,11 @@ impl TokenPage<'_> {
         let days = form.field("days");
         let is_robot = record.token.owner.is_none();
         let new = self.holder(is_robot, &tokens).and_then(|(owner, groups)| {
-            let like =
-                NewAccessToken::like(&record.token, self.expiry(days)?, self.user.to_owned());
+            let like = NewAccessToken::like(
+                &record.token,
+                self.expiry(days, is_robot)?,
+                self.user.to_owned(),
+            );
             Ok(NewAccessToken {
                 owner,
                 groups,
@@ -391,8 +404,9 @@ impl TokenPage<'_> {
             .map(|it| it.0.saturating_sub(record.created.0));
         let days =
             lifetime.map(|it| (it.saturating_add(DAY_MILLISECONDS / 2) / DAY_MILLISECONDS).max(1));
-        let most = u64::from(self.max_days().unwrap_or(MAX_DAYS));
-        let days = days.or_else(|| self.max_days().map(u64::from));
+        let limit = self.max_days(record.token.owner.is_none());
+        let most = u64::from(limit.unwrap_or(MAX_DAYS));
+        let days = days.or_else(|| limit.map(u64::from));
         days.map(|days| days.min(most).to_string())
             .unwrap_or_default()
     }
@@ -408,7 +422,7 @@ impl TokenPage<'_> {
             frame: &self.visit.frame,
             row,
             renewal,
-            max_days: self.max_days(),
+            max_days: self.max_days(row.record.token.owner.is_none()),
             problem,
         };
         html_response(status, render(&view))

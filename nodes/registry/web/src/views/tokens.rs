@@ -138,6 +138,10 @@ impl TokenRow {
 
     fn scope(&self) -> String {
         let token = &self.record.token;
+        if token.actions.iter().any(|action| action == "admin") {
+            return "administer the registry".to_owned();
+        }
+
         let actions = token.actions.iter().map(|action| match action.as_str() {
             "*" if token.owner.is_some() => "act as its owner",
             "*" => "do everything",
