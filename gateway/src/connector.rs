@@ -54,6 +54,8 @@ pub struct UpstreamConnector {
     pub proxy: Option<ProxyProtocolVersion>,
     /// Inside a node: the credentials that replace `tls`, and that node.
     pub as_node: Option<(ClusterIdentity, Arc<NodeIdentity>)>,
+    /// The socket of that node. Behind NAT, its advertised address may not work from its own machine.
+    pub own_socket: Option<SocketAddr>,
     challenger: Challenger,
 }
 
@@ -69,6 +71,7 @@ impl UpstreamConnector {
             http2,
             proxy: settings.proxy_protocol.send,
             as_node: None,
+            own_socket: None,
             challenger: Challenger::new(config, settings),
         })
     }
@@ -125,7 +128,23 @@ impl UpstreamConnector {
         client: Option<SocketAddr>,
     ) -> io::Result<UpstreamConnection> {
         let class = SocketClass::next();
-        let mut stream = class.connect(&to.host, to.port).await?;
+        let is_own = self
+            .as_node
+            .as_ref()
+            .is_some_and(|(_, own)| own.address() == to.name);
+        let mut local = None;
+        if is_own && let Some(socket) = self.own_socket {
+            // Linux takes an unspecified address for the loopback. That of IPv6 may be switched off.
+            local = class
+                .connect(&socket.ip().to_string(), socket.port())
+                .await
+                .ok();
+        }
+        let mut stream = match local {
+            Some(stream) => stream,
+            None => class.connect(&to.host, to.port).await?,
+        };
+
         // Requests are written completely: Nagle's algorithm would only delay them.
         stream.set_nodelay(true)?;
         roadstead_http_server::enable_tcp_keepalive(&stream);

@@ -118,14 +118,19 @@ pub(crate) fn ready(gateway: &Gateway) -> Response<Body> {
 pub fn debug_router(gateway: Arc<Gateway>) -> axum::Router {
     axum::Router::new().fallback(move |uri: Uri| {
         std::future::ready(match uri.path() {
-            "/metrics" => {
-                gateway.count_now();
-                exposition(gateway.telemetry.metrics.render())
-            }
+            "/metrics" => exposition(gateway.metrics()),
             "/debug/nodes" => document(StatusCode::OK, nodes(&gateway)),
             _other => page_not_found(),
         })
     })
+}
+
+impl Gateway {
+    /// The metrics, in Prometheus' text format.
+    pub fn metrics(&self) -> String {
+        self.count_now();
+        self.telemetry.metrics.render()
+    }
 }
 
 fn nodes(gateway: &Gateway) -> serde_json::Value {

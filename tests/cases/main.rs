@@ -49,6 +49,7 @@ mod setups;
 mod shares;
 mod site;
 mod start;
+mod status;
 mod tag_writer;
 mod tls;
 mod tutorials;

@@ -91,12 +91,13 @@ groups:
           description: "Status in the web UI and the log have the reason."
 
       - alert: RoadsteadNeedsOperator
-        expr: max by (namespace, job, kind) (roadstead_problems) > 0
+        # These kinds have alerts of their own.
+        expr: max by (namespace, job, kind) (roadstead_problems{kind!~"storage|quota|configuration"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "A job fails or skips content: {{ $labels.kind }}"
-          description: "Status in the web UI and the log have the reason."
+          summary: "The registry has a problem: {{ $labels.kind }}"
+          description: "`roadstead status`, the web UI and the log have the reason and the remedy."
 
       - alert: RoadsteadDoubtfulSettings
         expr: roadstead_doubtful_settings > 0

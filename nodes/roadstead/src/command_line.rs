@@ -95,7 +95,7 @@ enum RoadsteadCommand {
         #[command(subcommand)]
         command: token::TokenCommand,
     },
-    /// Show the problems of a running registry or cluster, and the state of its parts.
+    /// Show whether pulls and pushes work, each problem with its remedy, and the state of all parts.
     ///
     /// The parts are gateways, nodes, members of the metadata service, mirrors and peers.
     #[command(args = remote_capable())]

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use anyhow::Result;
 use roadstead_api::{Debug, Health, Registry};
 use roadstead_config::{DebugServer, HostPort};
+use roadstead_gateway::Gateway;
 use roadstead_listen::Listener;
 use roadstead_metadata_client::RemoteMetadata;
 use roadstead_metadata_server::MemberMonitor;
 use roadstead_mirror::MirrorAdmin;
-use roadstead_telemetry::metrics::{EndpointFigures, LeaseStatus, Metrics, MirrorSpace};
+use roadstead_telemetry::metrics::{
+    EndpointFigures, LeaseStatus, Metrics, MirrorSpace, join_metrics,
+};
 use roadstead_telemetry::startup;
 use roadstead_webhooks::{EndpointStats, Events};
 use tokio_util::sync::CancellationToken;
@@ -25,6 +28,9 @@ pub(crate) struct DebugSources {
     pub(crate) events: Events,
     /// The metadata service of a node.
     pub(crate) remote: Option<Arc<RemoteMetadata>>,
+    /// The further roles of a machine, unless they have debug addresses of their own: sums would count them twice.
+    pub(crate) member: Option<MemberMonitor>,
+    pub(crate) gateway: Option<Arc<Gateway>>,
 }
 
 /// Serves `http.debug` in the background until the drain.
@@ -123,7 +129,11 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
         }
         let stats = registry.content.backend.cache.stats();
         metrics.set_cache_size(stats.bytes, stats.evictions);
-        metrics.render()
+
+        let mut texts = vec![metrics.render()];
+        texts.extend(sources.member.as_ref().map(MemberMonitor::metrics));
+        texts.extend(sources.gateway.as_deref().map(Gateway::metrics));
+        join_metrics(&texts)
     })
 }
 

@@ -85,7 +85,9 @@ impl Platform for ThisMachine {
     }
 
     fn member_connector(&self, config: &Config) -> Result<Arc<dyn Connect>> {
-        Ok(Arc::new(metadata::identity(config.cluster.as_ref())?))
+        let mut identity = metadata::identity(config.cluster.as_ref())?;
+        identity.own_member = config.machines().and_then(crate::machine::own_member);
+        Ok(Arc::new(identity))
     }
 
     fn boot_clock(&self) -> BootClock {

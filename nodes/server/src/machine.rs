@@ -1,9 +1,10 @@
 //! A machine of `cluster.machines`: its entry in the list, and its directory.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use anyhow::{Result, bail, ensure};
 use roadstead_config::{ClusterMachines, Config, HostPort};
+use roadstead_metadata_client::transport::OwnMember;
 
 use crate::host_name;
 use crate::storage::local_directory;
@@ -80,6 +81,31 @@ pub fn member_addr(machines: &ClusterMachines, entry: &str) -> HostPort {
         listed.host = None;
     }
     machines.addr.clone().unwrap_or(listed)
+}
+
+/// How a server or a command reaches the member on its own machine. It asks no resolver, which may be the part that has failed.
+pub(crate) fn own_member(machines: &ClusterMachines) -> Option<OwnMember> {
+    let name = host_name();
+    let by_name: Vec<_> = machines
+        .all
+        .iter()
+        .filter(|entry| has_name(entry, &name))
+        .collect();
+    let listed = match (
+        machines.own.as_ref().or(machines.named.as_ref()),
+        &by_name[..],
+    ) {
+        (Some(entry), _) | (None, &[entry]) => entry.clone(),
+        (None, _) => return None,
+    };
+
+    let bound = member_addr(machines, &listed);
+    let ip = match &bound.host {
+        Some(_) => bound.connect_host().parse().ok()?,
+        None => IpAddr::from(Ipv4Addr::LOCALHOST),
+    };
+    let local = SocketAddr::new(ip, bound.port);
+    Some(OwnMember { listed, local })
 }
 
 /// Fails if the machines would share their member's log.

@@ -12,7 +12,8 @@ use roadstead_listen::BindError;
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{BUDGET, RemoteMetadata, boot_clock};
 use roadstead_metadata_server::{
-    MemberFailure, MemberList, MemberOptions, MemberStartError, MemberStoreError, Server,
+    MemberFailure, MemberList, MemberMonitor, MemberOptions, MemberStartError, MemberStoreError,
+    Server,
 };
 use roadstead_storage_driver::DiskSpace;
 use roadstead_telemetry::log::LogHandle;
@@ -74,6 +75,7 @@ pub async fn serve(
 
 /// The member of a machine. It has threads of its own, so that a busy node delays no heartbeat.
 pub(crate) struct Embedded {
+    pub(crate) monitor: MemberMonitor,
     runtime: Runtime,
     drain: CancellationToken,
     running: JoinHandle<Result<()>>,
@@ -125,6 +127,7 @@ impl Embedded {
         tracing::info!(
             "this machine is {own} of cluster.machines: member, node and gateway, with its log in {state}"
         );
+        let monitor = server.monitor();
         let running = server.run(listener, drain.clone());
         let running = runtime.spawn(async move {
             let drains_node = node.drop_guard();
@@ -141,6 +144,7 @@ impl Embedded {
             Ok(())
         });
         Ok(Some(Self {
+            monitor,
             runtime,
             drain,
             running,
@@ -149,6 +153,8 @@ impl Embedded {
 
     /// Hands the leadership over, and stops. Returns the member's failure, if it had one. Blocks.
     pub(crate) fn end(self) -> Result<()> {
+        // It would keep the log open.
+        drop(self.monitor);
         self.drain.cancel();
         let ended = self.runtime.block_on(self.running);
         self.runtime.shutdown_background();

@@ -10,6 +10,7 @@ use roadstead_content::Backend;
 use roadstead_gateway::Relay;
 use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
+use roadstead_metadata_server::MemberMonitor;
 use roadstead_objects::ObjectDriver;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_util::{Problems, Supervisor};
@@ -48,7 +49,9 @@ pub fn run(config: Config, process: ServerProcess, log: LogHandle) -> Result<Exi
     let problems = Problems::default();
     let signals = runtime.block_on(problems.clone().around(async { signals::listen(log) }))?;
     let member = member::Embedded::start(&config, &signals.drain)?;
-    let served = runtime.block_on(problems.around(Box::pin(serve(config, process, signals))));
+    let monitor = member.as_ref().map(|member| member.monitor.clone());
+    let served =
+        runtime.block_on(problems.around(Box::pin(serve(config, process, monitor, signals))));
     // The member ends last: the node needs a quorum for its open pushes, and to release its lease.
     member.map_or(Ok(()), member::Embedded::end).and(served)
 }
@@ -69,7 +72,12 @@ pub struct ServerProcess {
     pub run_command: CommandRunner,
 }
 
-async fn serve(config: Config, process: ServerProcess, signals: Signals) -> Result<ExitCode> {
+async fn serve(
+    config: Config,
+    process: ServerProcess,
+    member: Option<MemberMonitor>,
+    signals: Signals,
+) -> Result<ExitCode> {
     memory::return_periodically();
     let tls = listeners::tls(&config.http)?;
     let drain = signals.drain.clone();
@@ -90,7 +98,14 @@ async fn serve(config: Config, process: ServerProcess, signals: Signals) -> Resu
         NodeStart::Stopped(code) => return Ok(code),
     };
 
-    let opening = Front::open(&node, process.role, process.accepts, tls.as_ref(), signals);
+    let opening = Front::open(
+        &node,
+        process.role,
+        process.accepts,
+        tls.as_ref(),
+        member,
+        signals,
+    );
     let front = match Box::pin(opening).await {
         Ok(front) => front,
         Err(error) => return node.abandon().await.and(Err(error)),
@@ -129,6 +144,7 @@ impl Front {
         role: ServerRole,
         accepts: fn(ServerRole, &Config) -> Result<()>,
         tls: Option<&ServerTls>,
+        member: Option<MemberMonitor>,
         mut signals: Signals,
     ) -> Result<Self> {
         let parts = &node.parts;
@@ -149,6 +165,16 @@ impl Front {
         certificates::keep(config, tls, cluster, metrics, signals).await?;
 
         let handles = parts.membership.node.as_ref();
+        let has_member_port = config
+            .machines()
+            .is_some_and(|machines| machines.debug.is_some());
+        let has_gateway_port = config
+            .gateway
+            .as_ref()
+            .is_some_and(|gateway| gateway.debug.is_some());
+        let of_machine = relay
+            .as_ref()
+            .filter(|_| config.machine().is_some() && !has_gateway_port);
         let sources = DebugSources {
             registry: Arc::clone(&parts.registry),
             health: parts.health.clone(),
@@ -156,6 +182,8 @@ impl Front {
             metrics: metrics.clone(),
             events: parts.events.clone(),
             remote: handles.map(|handles| Arc::clone(&handles.remote)),
+            member: member.filter(|_| !has_member_port),
+            gateway: of_machine.map(|relay| Arc::clone(relay.gateway())),
         };
         debug::serve(config.http.debug.as_ref(), sources, drain).await?;
         Ok(Self { relay, sockets })

@@ -40,7 +40,7 @@ pub use certificates::CertificateMetrics;
 pub use cluster::LeaseStatus;
 pub use collection::{CollectionMetrics, Phase};
 pub use disk_cache::DiskCacheMetrics;
-pub use exposition::CONTENT_TYPE;
+pub use exposition::{CONTENT_TYPE, join_metrics};
 pub use gateway::GatewayMetrics;
 pub use labels::{CacheBackend, CacheEvent, Handler, ProxiedContent, UpstreamResult};
 pub use last_known::LastKnownMetrics;

@@ -93,6 +93,9 @@ pub struct StatusResponse {
     /// The newest format of log entries that the member applies; 0 up to format 9.
     #[prost(uint32, tag = "41")]
     pub entry_format: u32,
+    /// Addresses of the nodes whose lease this member has lately ended, and that have neither returned nor been replaced.
+    #[prost(string, repeated, tag = "42")]
+    pub lost_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Changes of `http.secret` and `auth` that are under way, as applied by this member. Nodes are named by their addresses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

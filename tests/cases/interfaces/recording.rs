@@ -9,6 +9,21 @@ use super::facts::{Facts, still_holds};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/commands");
 
+/// A result of an earlier release that was wrong. The changelog names each under "Corrected behaviour".
+struct Correction {
+    /// The beginning of the situation and the command.
+    command: &'static str,
+    was: &'static str,
+    now: &'static str,
+}
+
+const CORRECTIONS: [Correction; 1] = [Correction {
+    // A rolling restart that waited for 0 went on, and lost the quorum.
+    command: "a member is down: roadstead cluster status",
+    was: "exit 0",
+    now: "exit 1",
+}];
+
 /// The facts of each command.
 pub(super) type Recording = BTreeMap<String, Facts>;
 
@@ -58,6 +73,11 @@ fn breaks(recorded: &Recording, current: &Recording) -> Vec<String> {
             continue;
         };
         for fact in recorded_facts {
+            let mut corrections = CORRECTIONS.iter();
+            let correction =
+                corrections.find(|known| command.starts_with(known.command) && fact == known.was);
+            let fact = correction.map_or(fact.as_str(), |correction| correction.now);
+
             if !still_holds(fact, facts) {
                 breaks.push(format!("`{command}` no longer gives: {fact}"));
             }

@@ -18,6 +18,7 @@ use crate::bucket::SharedBucket;
 use crate::settings::{NodeSettings, Settings};
 use crate::world::trace::{self, Detail};
 use crate::world::{Address, host, network};
+pub(crate) use member::Connector;
 use node::NodeMachine;
 
 const RESTART_EVERY: Duration = Duration::from_secs(1);

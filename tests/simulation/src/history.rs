@@ -19,7 +19,7 @@ use crate::settings::{Settings, one_of};
 use crate::site::Site;
 use crate::workload::{Action, Workload};
 use crate::world::{self, Address, clock, host, trace};
-use crate::{inspection, operator};
+use crate::{inspection, operator, status};
 
 /// The requests and faults of a round begin within these milliseconds, while the jobs run that the skip has made due.
 const BEGIN_WITHIN: u64 = 3_000;
@@ -154,6 +154,7 @@ pub(crate) async fn run(mut plan: Plan) {
     history.workload.abandon_push().await;
     history.check_garbage().await;
     history.check_images().await;
+    Box::pin(history.check_status()).await;
 }
 
 impl History {
@@ -338,6 +339,19 @@ impl History {
                 operator::replace_oldest_node(&self.site).await;
             }
             inspection::check(&self.site);
+        }
+    }
+
+    /// A drill takes as long as the rest of a history, since it can skip no time. So only some histories have one.
+    async fn check_status(&self) {
+        status::check_all_is_well(&self.site).await;
+
+        // A wrong clock does not end by itself.
+        let fault = chance::pick(&self.plan.faults).filter(|fault| *fault != Fault::WrongClock);
+        if let Some(fault) = fault
+            && chance::one_in(3)
+        {
+            status::drill(&self.site, fault).await;
         }
     }
 

@@ -19,6 +19,7 @@ mod operator;
 mod search;
 mod settings;
 mod site;
+mod status;
 mod workload;
 mod world;
 

@@ -32,6 +32,8 @@ fn the_promises_hold_for_fixed_seeds() {
         "operator: retention run: ended",
         "operator: restore: ended",
         "fault: PowerCut",
+        "status: all is well",
+        "status: names a lasting fault",
     ] {
         assert!(
             printed.contains(outcome),

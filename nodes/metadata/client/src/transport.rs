@@ -10,6 +10,7 @@ mod secret_keys;
 mod secret_use;
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use refusal_stream::{RefusalStream, TlsRefusal};
 
 pub use accept::incoming;
 pub use connection::{Connect, MemberConnection, Transport};
-pub use identity::{ClusterIdentity, IdentityError, IdentityFiles, SHORTEST_SECRET};
+pub use identity::{ClusterIdentity, IdentityError, IdentityFiles, OwnMember, SHORTEST_SECRET};
 pub use secret_use::{CALLS_REMEMBERED_FOR, SecretUse};
 
 /// Timeouts of the TCP connection and of the whole connection. A running host accepts TCP within a round trip; an
@@ -69,13 +70,18 @@ fn channel(
         .keep_alive_timeout(PONG_WITHIN)
         .keep_alive_while_idle(true);
     let connector = TlsConnector::from(Arc::clone(&identity.client));
+    let own = identity
+        .own_member
+        .as_ref()
+        .filter(|own| own.listed == addr);
+    let local = own.map(|own| own.local);
     let (addr, auth, refusal) = (addr.to_owned(), identity.auth(), TlsRefusal::default());
     let refused = refusal.clone();
     let dial = move |_uri: Uri| {
         let (addr, connector, name) = (addr.clone(), connector.clone(), name.clone());
         let refused = refused.clone();
         async move {
-            let dialled = dial(addr, connector, name).await;
+            let dialled = dial(addr, local, connector, name).await;
             let watched = |stream| TokioIo::new(RefusalStream::new(stream, auth, refused));
             let explained =
                 |error: io::Error| ConnectFailure::of(&error, auth).map_or(error, io::Error::other);
@@ -88,10 +94,18 @@ fn channel(
 
 async fn dial(
     addr: String,
+    local: Option<SocketAddr>,
     connector: TlsConnector,
     name: ServerName<'static>,
 ) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     let reached = async {
+        // A command may run in another container than the member, so the listed address remains.
+        if let Some(local) = local
+            && let Ok(stream) = TcpStream::connect(local).await
+        {
+            return Ok(stream);
+        }
+
         let named = lookup_host(addr).await;
         let addrs =
             named.map_err(|error| io::Error::other(ConnectFailure::unknown_name(&error)))?;

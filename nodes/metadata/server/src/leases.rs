@@ -167,6 +167,8 @@ impl RaftMember {
                     .await;
                 if let Err(refusal) = ended {
                     tracing::debug!(%refusal, %node, "could not end the lease yet");
+                } else if let Some(lost) = nodes.get(&node) {
+                    self.lost_nodes.record(lost.address.clone(), nodes.len());
                 }
             }
         }

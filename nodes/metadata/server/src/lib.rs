@@ -12,6 +12,7 @@ mod hand_over;
 mod import;
 mod lagging_follower;
 mod leases;
+mod lost_nodes;
 mod membership;
 mod monitor;
 mod peer_network;

@@ -25,6 +25,7 @@ use crate::bootstrap::{Admission, MemberList};
 use crate::callers::Callers;
 use crate::hand_over::hand_over;
 use crate::leases::Leases;
+use crate::lost_nodes::LostNodes;
 use crate::membership::MembershipAdmin;
 use crate::peer_network::PeerNetwork;
 use crate::propose::Proposer;
@@ -61,6 +62,7 @@ pub(crate) struct RaftMember {
     pub(crate) proposer: Proposer,
     pub(crate) reads: ReadBarrier,
     pub(crate) leases: Leases,
+    pub(crate) lost_nodes: LostNodes,
     pub(crate) tags: TagRelay,
     pub(crate) group: MembershipAdmin,
     pub(crate) metrics: MemberMetrics,
@@ -98,6 +100,7 @@ impl RaftMember {
             group: MembershipAdmin::new(raft.clone(), network.clone(), reads.clone()),
             reads,
             settings,
+            lost_nodes: LostNodes::default(),
             last_known: LastKnownState::default(),
             store,
             raft,

@@ -70,6 +70,7 @@ pub(crate) fn status(own: &RaftMember) -> wire::StatusResponse {
         present: machine.present(clock).0,
         certificates: certificates(machine),
         clock: Some(clock.0),
+        lost_nodes: own.lost_nodes.missing_from(machine.nodes()),
         entry_format: roadstead_machine::ENTRY_FORMAT,
         changes: Some(changes(machine, machine.present(clock))),
         ..wire::StatusResponse::default()

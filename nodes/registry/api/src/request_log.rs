@@ -103,9 +103,13 @@ impl RequestLog {
         answer.map(|body| count_bytes(body, self, context, |it, sent| it.answer.written += sent))
     }
 
+    /// Such checks would fill the log of an idle node.
+    fn is_passed_check(&self) -> bool {
+        matches!(self.answer.status, 200 | 401) && self.request.is_gateway_check()
+    }
+
     fn log(&self, answer: &LoggedResponse) {
-        // Passed checks would fill the log of an idle node. The access log has them.
-        if self.request.is_gateway_check() && matches!(answer.status, 200 | 401) {
+        if self.is_passed_check() {
             return;
         }
         let content_type = answer.content_type.as_ref();
@@ -145,6 +149,11 @@ impl RequestLog {
         let Some(log) = &self.api.options.telemetry.access_log else {
             return;
         };
+        // Each machine checks each one. A separate node lists the checks, since they come from another process.
+        if self.api.registry.config().machine().is_some() && self.is_passed_check() {
+            return;
+        }
+
         let header = |name: HeaderName| self.request.headers.get(name);
         log.log(&AccessEntry {
             remote: without_port(self.request.remote()),

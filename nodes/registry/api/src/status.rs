@@ -15,8 +15,6 @@ mod monitor;
 mod node_problems;
 mod observe;
 mod summary;
-#[cfg(test)]
-mod tests;
 
 use roadstead_replication::{PeerReport, SiteReport};
 use roadstead_storage_driver::DiskSpace;

@@ -17,6 +17,7 @@ use roadstead_gateway::{
     ClusterNodes, Gateway, GatewayOptions, GatewayTelemetry, LocalNode, NodeInfo, PushAbility,
     Relay, UpstreamConnector, debug_router,
 };
+use roadstead_listen::Listener;
 use roadstead_metadata_client::BUDGET;
 use roadstead_storage_driver::layout::own::NODE_ADDRESSES;
 use roadstead_storage_driver::{Driver, Put};
@@ -45,6 +46,7 @@ pub(super) async fn start(
     let (settings, is_machine) = (settings(config), config.machine().is_some());
     let mut connector = UpstreamConnector::load(config, &settings)?;
     connector.as_node = Some((node.credentials.clone(), Arc::clone(&node.identity)));
+    connector.own_socket = parts.listeners.iter().find_map(Listener::local_addr);
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     let mut nodes = ClusterNodes::new(remote, metadata::members(config)?, &settings, None);
     let store = Arc::clone(&backend.store);

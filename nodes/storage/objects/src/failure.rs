@@ -129,10 +129,13 @@ impl Failure {
         }
     }
 
-    /// A working store has answered, for example that there is no such object.
+    /// A working store has given one of the answers that requests expect, such as that there is no such object. Any other
+    /// refusal may concern all requests, as that of an expired token does, so probes have to decide.
     pub(crate) fn is_answer(&self) -> bool {
-        let is_about_request = matches!(self.status, Some(400 | 404..=499 | 501));
-        is_about_request && !self.is_transient()
+        let is_beyond_the_end = self.status == Some(416);
+        let is_expected =
+            self.is_gone() || self.is_conflict() || is_beyond_the_end || self.is_not_implemented();
+        is_expected && !self.is_transient()
     }
 
     /// The login lacks a permission. Stores also answer 403 for a disabled account, an unpaid bill or a network rule. An

@@ -28,7 +28,7 @@ pub fn probe_key(service: &dyn ObjectService) -> String {
 pub(crate) async fn probe(service: &dyn ObjectService) {
     let key = probe_key(service);
     let answer = without_retries(service.head(&key)).await;
-    let has_answered = answer.err().is_none_or(|it| it.is_answer());
+    let has_answered = answer.err().is_none_or(|failure| failure.is_absent());
     if service.connection().is_displaced() {
         let listing = ObjectListing {
             prefix: key,

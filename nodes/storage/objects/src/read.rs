@@ -192,7 +192,7 @@ pub(crate) async fn small(
     let (read, breaker) = (read.await, &service.connection().breaker);
     match &read {
         Ok(_) => breaker.returned(Some(key)),
-        Err(failure) if failure.is_answer() || failure.kind == io::ErrorKind::Interrupted => {}
+        Err(failure) if failure.is_absent() || failure.kind == io::ErrorKind::Interrupted => {}
         Err(failure) => {
             breaker.demand_object();
             // The attempt itself has counted only up to the headers.

@@ -4,6 +4,7 @@
 //! after each help text, bounds as `1.0` where Go writes `1`, and an end marker. Rules and dashboards for the CNCF
 //! registry match names, types and bounds as text.
 
+use std::collections::HashSet;
 use std::fmt::Write as _;
 
 use prometheus_client::encoding::text::encode;
@@ -17,6 +18,23 @@ pub(crate) fn render(registry: &Registry) -> String {
     // Writing to a `String` cannot fail, and neither do this crate's collectors.
     let _infallible = encode(&mut written, registry);
     translate(&written)
+}
+
+/// Joins the metrics of a process with several roles. A scraper refuses a family that comes twice, so the first one counts.
+pub fn join_metrics(texts: &[String]) -> String {
+    let mut joined = String::new();
+    let mut families = HashSet::new();
+    let mut is_new = true;
+
+    for line in texts.iter().flat_map(|text| text.split_inclusive('\n')) {
+        if let Some(described) = line.strip_prefix("# HELP ") {
+            is_new = families.insert(described.split(' ').next());
+        }
+        if is_new {
+            joined.push_str(line);
+        }
+    }
+    joined
 }
 
 /// Translates the library's `OpenMetrics` to the older format.

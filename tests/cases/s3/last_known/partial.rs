@@ -213,6 +213,32 @@ fn a_store_that_calls_all_objects_missing_is_in_an_outage_at_a_start_and_later()
 }
 
 #[test]
+fn any_refusal_of_all_reads_is_an_outage() {
+    let seaweed = Seaweed::start();
+    let image = Image::new(1).build();
+    let site = Site::start(&seaweed, Some("pinned: [app]"), "");
+    let app = site.app();
+    app.push("v1", &image);
+    site.wait_until_cached(&image);
+
+    for (status, code) in [
+        (400, "ExpiredToken"),
+        (404, "NoSuchBucket"),
+        (409, "NeverSeenBefore"),
+    ] {
+        site.proxy.set(ProxyFault::Unreadable("", status, code));
+        wait_until(code, SOON, || {
+            app.manifest("v1").expect_status(200);
+            is_degraded(app.client())
+        });
+        app.assert_serves("v1", &image);
+
+        site.proxy.set(ProxyFault::None);
+        wait_for_pushes(&app, status.into());
+    }
+}
+
+#[test]
 fn status_names_a_store_that_returns_no_images_or_nothing() {
     let seaweed = Seaweed::start();
     let site = Site::start(&seaweed, None, "");

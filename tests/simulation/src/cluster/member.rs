@@ -85,7 +85,7 @@ async fn answer(routes: Routes, Incoming { request, mut reply }: Incoming) {
 
 /// Connects this host to members.
 #[derive(Debug)]
-pub(super) struct Connector(pub(super) Address);
+pub(crate) struct Connector(pub(crate) Address);
 
 impl Connect for Connector {
     fn connect(&self, addr: &str) -> Result<MemberConnection, InvalidAddress> {

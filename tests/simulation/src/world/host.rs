@@ -192,7 +192,7 @@ pub(crate) fn set_paused(address: Address, is_paused: bool) {
     }
 }
 
-pub(super) fn is_paused(address: Address) -> bool {
+pub(crate) fn is_paused(address: Address) -> bool {
     find(address).is_some_and(|host| host.is_paused.get())
 }
 

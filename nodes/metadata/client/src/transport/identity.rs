@@ -1,6 +1,7 @@
 //! The credentials of a process: a key derived from the cluster's secret, or the operator's certificates.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -57,6 +58,14 @@ pub struct ClusterIdentity {
     pub(super) client: Arc<ClientConfig>,
     /// None with the operator's certificates.
     pub(super) keys: Option<Arc<SecretKeys>>,
+    pub own_member: Option<OwnMember>,
+}
+
+/// The member on this machine. Behind NAT or without DNS, its listed address may not work from here.
+#[derive(Debug, Clone)]
+pub struct OwnMember {
+    pub listed: String,
+    pub local: SocketAddr,
 }
 
 impl ClusterIdentity {
@@ -114,6 +123,7 @@ impl ClusterIdentity {
         server.alpn_protocols = vec![b"h2".to_vec()];
         client.alpn_protocols = vec![b"h2".to_vec()];
         Self {
+            own_member: None,
             server: Arc::new(server),
             client: Arc::new(client),
             keys,

@@ -161,7 +161,7 @@ impl ClusterReport {
         self.statuses().max_by_key(knowledge)
     }
 
-    fn statuses(&self) -> impl Iterator<Item = &StatusResponse> {
+    pub(super) fn statuses(&self) -> impl Iterator<Item = &StatusResponse> {
         self.answers
             .iter()
             .filter_map(|(_, answer)| answer.as_ref().ok())

@@ -207,8 +207,8 @@ impl ClusterReport {
         }
     }
 
-    /// Separate nodes are in no list, so only a failed start or the lack of all is known. Scripts wait for the group before
-    /// they start its first node, so neither counts as an outage.
+    /// Separate nodes are in no list, and scripts wait for the group before they start its first node. So a missing one counts
+    /// as no outage.
     fn missing_nodes(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         for (name, reason) in &self.state.failed_starts {
@@ -218,6 +218,13 @@ impl ClusterReport {
                     format!("Node {name} cannot start: {reason}"),
                 ));
             }
+        }
+
+        for address in self.lost_nodes() {
+            let sentence = format!(
+                "Node {address} has crashed, hangs, or is cut off: start it again, or start another one"
+            );
+            problems.push(Problem::warning("node", sentence));
         }
 
         let nodes = &self.state.nodes;
@@ -230,6 +237,22 @@ impl ClusterReport {
             ));
         }
         problems
+    }
+
+    /// The separate nodes whose lease has expired, and that give no sign of life. Machines are compared with their list instead.
+    fn lost_nodes(&self) -> BTreeSet<&str> {
+        if !self.machines.is_empty() {
+            return BTreeSet::new();
+        }
+
+        let is_known = |address: &String| {
+            self.state.failed_starts.contains_key(address)
+                || self.state.nodes.iter().any(|node| node.address == *address)
+        };
+        let lost = self.statuses().flat_map(|status| &status.lost_nodes);
+        lost.filter(|address| !is_known(address))
+            .map(String::as_str)
+            .collect()
     }
 
     fn clock_problems(&self) -> Vec<Problem> {
@@ -283,11 +306,12 @@ impl ClusterReport {
             && renewed.is_none_or(|ago| *ago > RENEWS_WITHIN)
     }
 
-    /// The machines and members that are down.
+    /// The machines, members and separate nodes that are down.
     pub(super) fn down(&self) -> Vec<&str> {
         self.addresses()
             .into_iter()
             .filter(|address| self.is_down(address))
+            .chain(self.lost_nodes())
             .collect()
     }
 }

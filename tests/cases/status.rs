@@ -1,0 +1,43 @@
+//! `roadstead status` names each problem while it lasts, and none afterwards.
+
+mod machines;
+mod parts;
+
+use std::path::Path;
+
+use roadstead_tests::poll;
+use roadstead_tests::registry::command;
+
+use crate::cluster::nodes::DEADLINE;
+
+/// Waits until the status has these words and this exit code. Spaces count as one.
+#[track_caller]
+fn wait_for_status(config: &Path, code: i32, words: &[&str]) -> String {
+    let mut last = String::new();
+    let found = poll(DEADLINE, || {
+        let output = command().arg("status").arg(config).output();
+        last = output
+            .printed()
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
+
+        let has_words = words.iter().all(|words| last.contains(words));
+        (has_words && output.status.code() == Some(code)).then_some(())
+    });
+    assert!(
+        found.is_some(),
+        "the status lacks {words:?}, or exit code {code}: {last}"
+    );
+    last
+}
+
+#[track_caller]
+fn wait_for_problem(config: &Path, words: &[&str]) -> String {
+    wait_for_status(config, 1, words)
+}
+
+#[track_caller]
+fn wait_until_well(config: &Path) {
+    wait_for_status(config, 0, &["All is well. Pulls and pushes work."]);
+}
