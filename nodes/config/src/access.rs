@@ -30,7 +30,7 @@ pub struct AccessRule {
     pub groups: Vec<String>,
     /// `anonymous` (boolean): also for clients without a login. Default: false.
     pub anonymous: bool,
-    /// `actions` (list of words): `pull`, `push`, `delete`, `catalog`; `*` for all. Required. Each once.
+    /// `actions` (list of words): `pull`, `push`, `delete`, `catalog`; `*` for these four; `admin` for administrators. Required. Each once.
     pub actions: Vec<AccessAction>,
 }
 
@@ -200,6 +200,14 @@ impl AccessRule {
             rule.mistake("actions", "admin needs a login; remove it, or anonymous");
         }
 
+        if read
+            .users
+            .iter()
+            .any(|user| user.trim_start_matches(OIDC_PREFIX) == "*")
+        {
+            warn_of_admin_for_all(rule, &read.actions);
+        }
+
         let writes =
             |action: &AccessAction| matches!(action, AccessAction::Push | AccessAction::Delete);
         if read.anonymous && read.actions.iter().any(writes) {
@@ -252,6 +260,12 @@ impl IdentityRule {
             rule.missing("actions", WRITE_ACTIONS);
         }
         check_admin(rule, &actions, &repositories);
+        if claims
+            .values()
+            .all(|pattern| pattern.trim_matches('*').is_empty())
+        {
+            warn_of_admin_for_all(rule, &actions);
+        }
 
         Some(Self {
             issuer: issuer?,
@@ -271,6 +285,15 @@ fn check_admin(rule: &mut SettingReader<'_>, actions: &[AccessAction], repositor
     {
         let reason = "admin applies to the whole registry; write repositories: [\"**\"], or the action * for only these repositories";
         rule.mistake("actions", reason);
+    }
+}
+
+fn warn_of_admin_for_all(rule: &mut SettingReader<'_>, actions: &[AccessAction]) {
+    if actions.contains(&AccessAction::Admin) {
+        rule.warning(
+            "",
+            "makes everyone who can log in there an administrator; name those who are meant",
+        );
     }
 }
 

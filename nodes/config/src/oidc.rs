@@ -72,7 +72,7 @@ pub struct OidcSettings {
     /// `groupsclaim` (text): the claim with the user's groups; here and in `userclaim`, a dot leads into a nested
     /// claim. Default: `groups`.
     pub groups_claim: String,
-    /// `tokendays` (number, or duration): longest life of access tokens that these users create, in days; up to 3650.
+    /// `tokendays` (number, or duration): longest life of these users' personal access tokens, in days; up to 3650.
     /// Default: 30. The provider does not report users who have left.
     pub token_days: u32,
 }

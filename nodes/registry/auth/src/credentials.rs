@@ -142,7 +142,7 @@ impl CredentialVerifier {
             audit = LOGIN_REFUSED,
             user = token.user(),
             token = token.name,
-            token.id = roadstead_util::hex(&token.id),
+            auth.token.id = roadstead_util::hex(&token.id),
             "login refused: {refused}"
         );
         Err(LoginRefusal::Token(refused))

@@ -8,6 +8,7 @@ use super::{Laptop, RULES, assert_fails, has_line, push};
 use crate::auth::access_tokens::{created, status};
 use crate::auth::{Guarded, guarded};
 use crate::cluster::nodes::DEADLINE;
+use crate::web::session_cookie;
 
 fn with_token(guarded: &Guarded, token: &str, words: &str) -> Run {
     let run = command().env("ROADSTEAD_TOKEN", token);
@@ -25,7 +26,7 @@ fn a_pipeline_works_on_its_own_repositories_with_its_token() {
     let yaml = format!(
         "{RULES}
 retention: {{rules: [{{repositories: ['team/**'], tags: ['*'], keep: {{newest: 5}}}}]}}
-mirrors: [{{prefix: hub.example, remoteurl: '{url}'}}]
+mirrors: {{hub.example: {{remoteurl: '{url}'}}}}
 replication: {{site: here, peers: {{there: {{remoteurl: '{url}', pull: [{{repositories: [base, secret]}}]}}}}}}"
     );
     let guarded = guarded(&["root", "ann", "bob"], &yaml);
@@ -130,6 +131,10 @@ fn a_rule_cannot_name_an_administrator_of_a_part_or_without_a_login() {
         let printed = command().arg("check").arg(&file).fails().printed();
         assert!(printed.contains(reason), "{printed}");
     }
+
+    std::fs::write(&file, valid.replace("[root]", "['*']")).unwrap();
+    let printed = command().arg("check").arg(&file).ok().printed();
+    assert!(printed.contains("makes everyone"), "{printed}");
 }
 
 #[test]
@@ -160,4 +165,20 @@ fn the_log_tells_a_renewed_token_from_its_predecessor() {
             has_line(&guarded.registry.log(), &[path, &id])
         });
     }
+}
+
+#[test]
+fn a_web_login_with_a_token_is_logged_under_the_tokens_user() {
+    let guarded = guarded(&["root"], "");
+    let token = created(
+        &guarded.registry,
+        &["ci", "--repositories=a", "--actions=pull"],
+    );
+
+    session_cookie(guarded.registry.client(), "root", &token);
+
+    let words = ["audit=login", "robot:ci", "auth.token.id="];
+    wait_until("the login is logged", DEADLINE, || {
+        has_line(&guarded.registry.log(), &words)
+    });
 }

@@ -231,7 +231,7 @@ impl Caller {
             Right::Tokens => return self.token_page().map(drop),
             Right::Administer => (
                 self.visit.frame.shows_status,
-                "this needs a user who may do everything, logged in with the password; a token is not enough, unless it has the action admin",
+                "this needs a user who may do everything, logged in with the password; a token is not enough, unless it has the action admin, and is a robot's or such a user's",
             ),
             Right::Remove => (
                 self.check(Right::Administer)
@@ -239,7 +239,16 @@ impl Caller {
                 "this registry is read-only, or storage.delete.enabled is off",
             ),
         };
-        is_allowed.then_some(()).ok_or_else(|| reason.to_owned())
+
+        match right {
+            _ if is_allowed => Ok(()),
+            Right::Pull(name)
+            | Right::SeeActors(name)
+            | Right::Restore(name)
+            | Right::Push(name)
+            | Right::Delete(name) => Err(format!("{reason} ({name})")),
+            Right::Tokens | Right::Administer | Right::Remove => Err(reason.to_owned()),
+        }
     }
 
     /// Whether the caller may have the secret of a new token of this owner, or of a robot.

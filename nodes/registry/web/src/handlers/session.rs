@@ -169,7 +169,15 @@ pub(super) async fn log_in(visit: &Visit, body: Incoming) -> PageResult {
     let client = authorize::client(&visit.request);
     match sessions.open(user, sent.field("password"), client).await {
         Ok(session) => {
-            tracing::info!(audit = "login", user, "logged in on the page");
+            // Beside a token, the visitor may type any name.
+            let granted = sessions.resume(&session.token, client).await;
+            let token = granted.as_ref().and_then(Granted::used_token);
+            tracing::info!(
+                audit = "login",
+                user = granted.as_ref().and_then(Granted::user).unwrap_or(user),
+                auth.token.id = token.map(|token| roadstead_util::hex(&token.id)),
+                "logged in on the page"
+            );
             Ok(logged_in(&visit.frame, &session, then))
         }
         Err(denied) => {
