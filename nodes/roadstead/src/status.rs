@@ -78,6 +78,7 @@ async fn ask_server(config: &Config) -> Result<Value> {
         Ok(())
     };
     let limit = match server {
+        AdminClient::Store(_) if has_left_socket(config) => WITHIN,
         AdminClient::Store(_) => BY_MAILBOX_WITHIN,
         AdminClient::Socket(..) | AdminClient::Node(_) => WITHIN,
     };
@@ -88,10 +89,23 @@ async fn ask_server(config: &Config) -> Result<Value> {
         if metadata::is_cluster(config) {
             anyhow!("no node answers: none is running, or the cluster has no quorum. With cluster.secret, this command asks the members, and names the cause")
         } else {
-            anyhow!("the registry does not answer: it has stopped, or it hangs")
+            anyhow!("the registry does not answer: it has crashed, or it hangs. Restart it; if it runs on another machine, name it with --server URL")
         }
     })??;
     Ok(serde_json::from_str(&status)?)
+}
+
+/// A registry removes its socket when it stops. If none answers there, the last one on this machine has crashed.
+fn has_left_socket(config: &Config) -> bool {
+    let sockets = [
+        storage::local_directory::fixed_socket(config),
+        storage::full::socket(config),
+    ];
+    !metadata::is_cluster(config)
+        && sockets
+            .iter()
+            .flatten()
+            .any(|socket| socket.symlink_metadata().is_ok())
 }
 
 async fn find_server(config: &Config) -> Result<AdminClient> {

@@ -163,7 +163,12 @@ mod tests {
         });
         sleep(SECOND).await;
 
-        let kinds = Vec::from_iter(workers.problems.all().iter().map(|problem| problem.kind));
+        let kinds: Vec<_> = workers
+            .problems
+            .all()
+            .iter()
+            .map(|problem| problem.kind)
+            .collect();
         assert_eq!(kinds, ["inner"]);
     }
 

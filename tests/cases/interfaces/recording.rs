@@ -37,6 +37,17 @@ fn parse(text: &str) -> Recording {
     recording
 }
 
+fn corrected(mut recording: Recording) -> Recording {
+    for (command, facts) in &mut recording {
+        for correction in CORRECTIONS {
+            if command.starts_with(correction.command) && facts.remove(correction.was) {
+                facts.insert(correction.now.to_owned());
+            }
+        }
+    }
+    recording
+}
+
 fn save(recording: &Recording, directory: &Path, case: &str) {
     let mut paragraphs = Vec::new();
     for (command, facts) in recording {
@@ -59,7 +70,10 @@ pub(super) fn of_releases(case: &str) -> BTreeMap<String, Recording> {
         let file = release.path().join(format!("{case}.txt"));
         if file.is_file() {
             let text = fs::read_to_string(file).expect("a recording");
-            recordings.insert(release.file_name().display().to_string(), parse(&text));
+            recordings.insert(
+                release.file_name().display().to_string(),
+                corrected(parse(&text)),
+            );
         }
     }
     recordings
@@ -73,11 +87,6 @@ fn breaks(recorded: &Recording, current: &Recording) -> Vec<String> {
             continue;
         };
         for fact in recorded_facts {
-            let mut corrections = CORRECTIONS.iter();
-            let correction =
-                corrections.find(|known| command.starts_with(known.command) && fact == known.was);
-            let fact = correction.map_or(fact.as_str(), |correction| correction.now);
-
             if !still_holds(fact, facts) {
                 breaks.push(format!("`{command}` no longer gives: {fact}"));
             }

@@ -179,3 +179,26 @@ fn a_machine_reaches_its_own_roles_without_their_listed_addresses() {
         page.contains("All is well.") && page.contains(">1 of 1<")
     });
 }
+
+#[test]
+fn one_read_only_machine_is_a_problem_but_stops_no_rolling_restart() {
+    let mut machines = Machines::start(3, "");
+    machines.stop(2);
+    set(
+        &mut machines,
+        2,
+        "REGISTRY_STORAGE_MAINTENANCE_READONLY",
+        "{enabled: true}",
+    );
+    machines.run([2]);
+
+    let named = format!("Machine {} is read-only", machines.entries[2]);
+    wait_for_problem(&machines.config(), &[&named]);
+    wait_until("the cluster is complete", DEADLINE, || {
+        machines
+            .command(&["cluster", "status"])
+            .output()
+            .status
+            .success()
+    });
+}

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use roadstead_mock_http::{MockServer, Response};
 use roadstead_tests::proxy::certificate;
-use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_until};
+use roadstead_tests::{Gateway, Image, Options, Registry, Run, scratch, wait_until};
 use rustix::process::Signal;
 
 use super::{wait_for_problem, wait_until_well};
@@ -18,7 +18,7 @@ const ANN: &str = "ann:$2y$05$P82Zkl3AzqP8Rx.AhAh4uuGqZvnXZNtoxI69SKqXqZm91hiUFb
 
 /// Writes the file of users, and returns the section for it.
 fn auth(file: &Path, users: &str) -> String {
-    fs::write(file, users).unwrap();
+    fs::write(file, users).expect("a writable file");
     format!(
         "auth: {{htpasswd: {{realm: r, path: '{}'}}}}\n",
         file.display()
@@ -189,4 +189,15 @@ fn nodes_that_differ_or_are_missing_are_named() {
 
     cluster.stop(0);
     wait_for_problem(&config, &["No node is running. Pulls and pushes fail."]);
+}
+
+#[test]
+fn the_loss_of_the_only_gateway_leads_the_status() {
+    let cluster = Cluster::start(1);
+    let config = cluster.node_with("", None);
+    let gateway = Gateway::start(&[], "", &cluster.found_by());
+    super::wait_for_status(&config, 0, &["1 of 1 nodes up"]);
+
+    drop(gateway);
+    wait_for_problem(&config, &["No gateway runs."]);
 }

@@ -72,6 +72,7 @@ fn a_refused_write_shows_with_its_cause_until_a_push_succeeds_or_space_is_free()
     shows(&debug, "/metrics", "roadstead_storage_free_inodes{");
     disk.power().fill_after(0);
     shows(&client, STATUS, "little free space");
+    shows(&client, STATUS, "Pulls work. Pushes fail.");
     push(&repository, &noise(3, 3_000_000), 503);
     shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 1");
     wait_until("the free space is measured", DEADLINE, || {

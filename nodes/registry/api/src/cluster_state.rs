@@ -127,7 +127,7 @@ pub struct NodeStatus {
     pub announced: Announcement,
     /// The gateways whose checks it fails.
     down_at: Vec<String>,
-    /// It is part of a machine whose member does not answer, so its lease and its last announcement prove nothing.
+    /// It or the member of its machine is silent, so its lease and its last announcement prove nothing.
     is_silent: bool,
     /// It is the process that has made this status.
     pub(crate) is_observer: bool,
@@ -159,16 +159,18 @@ impl NodeStatus {
         }
     }
 
-    /// Whether balancers send it requests, and it can answer any. Clients of a machine need no gateway to reach it.
-    pub(crate) fn takes_requests(&self) -> bool {
+    /// Whether it can answer clients at all. A lease alone does not show that: a node announces itself only once it serves.
+    pub(crate) fn answers_clients(&self) -> bool {
         let own = &self.announced;
-        let is_reached = own.machine.is_some() || self.down_at.is_empty();
-        let is_in_service = !self.is_draining() && own.report.failing_checks.is_empty();
-        is_reached
-            && is_in_service
-            && !self.is_silent
-            && !own.lacks_storage
-            && !own.details.lacks_certificate
+        let has_announced = self.is_observer || !own.address.is_empty();
+        has_announced && !self.is_silent && !own.lacks_storage && !own.details.lacks_certificate
+    }
+
+    /// Whether balancers send it requests, too. Clients of a machine need no gateway to reach it.
+    pub(crate) fn takes_requests(&self) -> bool {
+        let is_reached = self.announced.machine.is_some() || self.down_at.is_empty();
+        let is_in_service = !self.is_draining() && self.announced.report.failing_checks.is_empty();
+        self.answers_clients() && is_reached && is_in_service
     }
 
     /// Whether its directory or its bucket fails.
@@ -229,7 +231,7 @@ impl NodeStatus {
         let checks = self.announced.report.failing_checks.join(", ");
 
         Some(match self.fault()? {
-            NodeFault::NoAnswer => format!("The machine of node {address} does not answer"),
+            NodeFault::NoAnswer => format!("Node {address} does not answer"),
             NodeFault::NoStorage => format!(
                 "The storage of node {address} hangs or is gone, so it serves nothing: check its disk or mount"
             ),
@@ -314,6 +316,7 @@ impl ClusterState {
                 down_at: failing.map(|it| it.name.clone()).collect(),
             }
         };
+        let are_nodes_heard = !latest.is_empty();
         let mut nodes = Vec::new();
         for (id, lease) in leases {
             let report = stored.by_lease.remove(&NodeFiles::lease_name(lease));
@@ -323,8 +326,12 @@ impl ClusterState {
                     report: report.unwrap_or_default(),
                     ..Announcement::default()
                 });
-            announced.lacks_lease &= !is_confirmed;
+            // If only the answers get lost, the leader renews a lease that the node cannot use.
+            announced.lacks_lease &= announced.is_cut_off || !is_confirmed;
             let mut status = node(&lease.address, &lease.version, announced);
+            // Without a quorum, the lease of a dead node does not end.
+            status.is_silent |=
+                !is_confirmed && are_nodes_heard && status.announced.address.is_empty();
             status.lease = Some((*id, lease.clone()));
             nodes.push(status);
         }
@@ -362,9 +369,32 @@ impl ClusterState {
         }
     }
 
+    /// Whether separate gateways have served lately, and none does now.
+    pub(crate) fn lacks_gateway(&self) -> bool {
+        let has_machines = self
+            .nodes
+            .iter()
+            .any(|node| node.announced.machine.is_some());
+        !has_machines
+            && !self.gateways.is_empty()
+            && self.gateways.iter().all(|gateway| gateway.silent.is_some())
+    }
+
     pub fn gateway_problems(&self) -> impl Iterator<Item = String> {
         let is_listed = |address: &str| self.nodes.iter().any(|node| node.address == address);
-        self.gateways.iter().flat_map(move |gateway| {
+
+        // A machine serves its clients itself. If it cannot reach another node, that node's problem says so.
+        let is_of_machine = |gateway: &GatewayStatus| {
+            self.nodes
+                .iter()
+                .any(|node| node.announced.machine.as_ref() == Some(&gateway.name))
+        };
+        let separate = self
+            .gateways
+            .iter()
+            .filter(move |gateway| !is_of_machine(gateway));
+
+        separate.flat_map(move |gateway| {
             let name = &gateway.name;
             let of_parts = gateway
                 .problems

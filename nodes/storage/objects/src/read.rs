@@ -195,8 +195,8 @@ pub(crate) async fn small(
         Err(failure) if failure.is_absent() || failure.kind == io::ErrorKind::Interrupted => {}
         Err(failure) => {
             breaker.demand_object();
-            // The attempt itself has counted only up to the headers.
-            if failure.kind == io::ErrorKind::UnexpectedEof {
+            // The attempt itself has counted only up to the headers, and a conflict as an answer.
+            if failure.kind == io::ErrorKind::UnexpectedEof || failure.is_answer() {
                 breaker.failed(failure);
             }
         }

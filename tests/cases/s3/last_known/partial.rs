@@ -249,7 +249,7 @@ fn status_names_a_store_that_returns_no_images_or_nothing() {
     };
     for (below, words) in [
         ("/docker/", "does not return images"),
-        ("", "could not read the storage"),
+        ("", "The storage cannot be read"),
     ] {
         site.proxy
             .set(ProxyFault::Unreadable(below, 503, "ServiceUnavailable"));

@@ -28,7 +28,7 @@ impl ClusterReport {
 
     /// The problems of the group, the machines and the nodes, without those that nodes report of their own parts.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = Vec::from_iter(self.group_problem());
+        let mut problems = Vec::new();
         if !self.is_blind() {
             problems.extend(
                 self.addresses()
@@ -37,9 +37,13 @@ impl ClusterReport {
             );
         }
 
+        // After its causes, since its remedy is the last resort.
+        problems.extend(self.group_problem());
+
         let is_led = self.has_quorum && !self.state.is_group_lost;
         problems.extend(node_problems::of_service(&self.state, is_led));
         problems.extend(self.missing_nodes());
+        problems.extend(self.read_only_machines());
         problems.extend(
             node_problems::differences(&self.state.nodes)
                 .iter()
@@ -147,12 +151,10 @@ impl ClusterReport {
         }
         let Some(status) = status else {
             // Machines beyond the first five have no member, and are not asked.
-            let error = self.error_at(address)?;
+            let silence = format!("cannot be reached ({})", self.error_at(address)?);
             return match (is_machine, self.machines.is_empty()) {
-                (true, _) => outage("machine", &format!("does not answer ({error}). {START_IT}")),
-                (false, true) => {
-                    outage("member", &format!("does not answer ({error}). {START_IT}"))
-                }
+                (true, _) => outage("machine", &format!("{silence}. {START_IT}")),
+                (false, true) => outage("member", &format!("{silence}. {START_IT}")),
                 (false, false) => outage(
                     "membership",
                     "is down, and no longer in `cluster.machines`: run `roadstead cluster apply`",
@@ -231,12 +233,26 @@ impl ClusterReport {
         if nodes.is_empty() && self.machines.is_empty() && self.best().is_some() {
             problems.push(Problem::warning("node", "No node is running: start one"));
         } else if !nodes.is_empty() && nodes.iter().all(NodeStatus::is_draining) {
-            problems.push(Problem::warning(
-                "node",
-                "All nodes are draining: see `roadstead cluster drain --undo`",
-            ));
+            let sentence = "All nodes are draining: see `roadstead cluster drain --undo`";
+            problems.push(if self.machines.is_empty() {
+                Problem::warning("node", sentence)
+            } else {
+                Problem::outage("machine", sentence)
+            });
         }
         problems
+    }
+
+    /// A machine does not relay the pushes that it refuses. Beside separate nodes, a gateway sends them elsewhere.
+    fn read_only_machines(&self) -> impl Iterator<Item = Problem> {
+        let nodes = self.state.nodes.iter().map(|node| &node.announced);
+        let has_writers = nodes.clone().any(|node| !node.details.is_read_only);
+
+        let read_only = nodes.filter(move |node| has_writers && node.details.is_read_only);
+        read_only.filter_map(|node| node.machine.as_ref()).map(|machine| {
+            let sentence = format!("Machine {machine} is read-only, unlike the others, so pushes that reach it fail: end its read-only mode");
+            Problem::warning("settings", sentence)
+        })
     }
 
     /// The separate nodes whose lease has expired, and that give no sign of life. Machines are compared with their list instead.

@@ -18,7 +18,7 @@ pub(super) fn of_service(state: &ClusterState, is_led: bool) -> Vec<Problem> {
 
     for node in state.nodes.iter().filter(|node| !node.is_draining()) {
         match node.fault() {
-            // The machine's problem names it.
+            // The problem of its machine, or of the quorum, explains it.
             None | Some(NodeFault::NoAnswer) => {}
             Some(NodeFault::NoLease) if !is_led => {}
             Some(NodeFault::Degraded) => degraded.push(node),
@@ -47,11 +47,16 @@ pub(super) fn of_service(state: &ClusterState, is_led: bool) -> Vec<Problem> {
         ));
     }
 
-    problems.extend(
-        state
-            .gateway_problems()
-            .map(|sentence| Problem::warning("gateway", sentence)),
-    );
+    if state.lacks_gateway() {
+        let sentence = "No gateway has checked the nodes lately: start one, unless clients no longer use gateways";
+        problems.push(Problem::warning("gateway", sentence));
+    } else {
+        problems.extend(
+            state
+                .gateway_problems()
+                .map(|sentence| Problem::warning("gateway", sentence)),
+        );
+    }
     problems
 }
 

@@ -15,6 +15,7 @@ use roadstead_storage_driver::{DiskSpace, Driver, StoreError};
 use roadstead_util::{Age, Problem, counted};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::summary::ObservedStorage;
 use super::{ClusterReport, MirrorStatus, Status, Summary, node_problems};
 use crate::cluster_state::{NodeStatus, StoredReports};
 use crate::node_reports::{self, ServerSetup};
@@ -131,8 +132,21 @@ async fn observe(
     }
     problems.sort_by_key(|problem| problem.severity);
 
+    let storage = match stored.disk {
+        _ if unread.is_some() => ObservedStorage::Unreadable,
+        Some(disk) if disk.free_bytes == 0 || (disk.inodes > 0 && disk.free_inodes == 0) => {
+            ObservedStorage::Full
+        }
+        _ => ObservedStorage::Usable,
+    };
+    let summary = Summary::of(&cluster.state, is_cluster.then_some(&cluster), storage);
+    if problems.is_empty() && !summary.serves_pulls {
+        let sentence = "No node has announced that it serves. Unless the nodes are just starting, see their logs";
+        problems.push(Problem::outage("node", sentence));
+    }
+
     Status {
-        summary: Summary::of(nodes, is_cluster.then_some(&cluster), unread.is_some()),
+        summary,
         problems,
         gateways: cluster.state.gateways.clone(),
         cluster: is_cluster.then_some(cluster),
@@ -187,7 +201,8 @@ async fn read_storage(
         read.map_err(|error| error.to_string())
     });
 
-    let budget = RequestBudget::for_diagnosis(CALL_WITHIN);
+    // A store that works in part gets more retries, which have to end in time, too.
+    let budget = RequestBudget::for_diagnosis(CALL_WITHIN / 3);
     let read = timeout(CALL_WITHIN, RequestBudget::scope(Some(budget), reading)).await;
     read.unwrap_or_else(|_elapsed| Err(format!("no answer within {CALL_WITHIN:?}")))
 }

@@ -1,7 +1,7 @@
 //! What clients get: the first words of the status.
 
 use super::{ClusterReport, GroupState};
-use crate::cluster_state::NodeStatus;
+use crate::cluster_state::{ClusterState, NodeStatus};
 
 #[derive(Debug)]
 pub struct Summary {
@@ -23,12 +23,21 @@ pub enum PushService {
     Refused,
 }
 
+/// The storage as the observer has just found it. Idle nodes learn of a failure only by their next request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ObservedStorage {
+    Usable,
+    Full,
+    Unreadable,
+}
+
 impl Summary {
     pub(super) fn of(
-        nodes: &[NodeStatus],
+        state: &ClusterState,
         cluster: Option<&ClusterReport>,
-        is_storage_unread: bool,
+        storage: ObservedStorage,
     ) -> Self {
+        let nodes = &state.nodes;
         let group = cluster.map(ClusterReport::group_state);
         let is_blind = cluster.is_some_and(ClusterReport::is_blind);
         let is_led = matches!(
@@ -40,14 +49,27 @@ impl Summary {
         let serves_pulls = serving
             .iter()
             .any(|node| !node.announced.details.fails_reads);
-        let pushes = pushes(&serving, is_led);
+        let pushes = match pushes(&serving, is_led) {
+            PushService::Accepted if storage == ObservedStorage::Unreadable => {
+                PushService::NoStorage
+            }
+            PushService::Accepted if storage == ObservedStorage::Full => PushService::Refused,
+            observed => observed,
+        };
 
+        let has_machines = cluster.is_some_and(|cluster| !cluster.machines.is_empty());
         let service = match pushes {
+            PushService::NoNode if nodes.iter().any(NodeStatus::answers_clients) => {
+                "No node is in service, so pulls and pushes fail at a balancer."
+            }
+            PushService::NoNode if is_blind && !has_machines => {
+                "No member answers. Running nodes may still serve pulls."
+            }
             PushService::NoNode if is_blind => "No process of the cluster answers.",
             PushService::NoNode if nodes.is_empty() => "No node is running. Pulls and pushes fail.",
             PushService::NoNode => "Pulls and pushes fail.",
             _ if !serves_pulls => "Only cached images can be pulled. Pushes fail.",
-            _ if is_storage_unread => {
+            _ if storage == ObservedStorage::Unreadable => {
                 "The storage cannot be read from here. Pulls and pushes may fail."
             }
             PushService::Accepted
@@ -56,6 +78,9 @@ impl Summary {
                     .any(|node| node.announced.details.fails_requests) =>
             {
                 "Some pulls or pushes fail."
+            }
+            PushService::Accepted if state.lacks_gateway() => {
+                "No gateway runs. Pulls and pushes work only at the nodes themselves."
             }
             PushService::Accepted => "Pulls and pushes work.",
             PushService::ReadOnly => "Pulls work. The registry is read-only.",

@@ -279,3 +279,19 @@ fn a_change_of_the_secret_shows_when_the_previous_one_can_be_removed() {
         ]
     );
 }
+
+#[test]
+fn a_node_that_hears_no_member_has_no_lease_although_the_leader_renews_it() {
+    for (is_cut_off, state) in [(true, "no lease"), (false, "serving")] {
+        let announcement = serde_json::json!({
+            "address": "node-a.example.com:5000",
+            "lacks_lease": true,
+            "is_cut_off": is_cut_off,
+        });
+        let mut leader = status(1, Some(1));
+        leader.reports.push(announcement.to_string().into_bytes());
+
+        let report = ClusterReport::new(vec![("meta-1".to_owned(), Ok(leader))], Some(nodes()));
+        assert_eq!(report.state.nodes[0].state(), state);
+    }
+}
