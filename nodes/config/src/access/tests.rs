@@ -42,7 +42,7 @@ fn an_empty_access_section_differs_from_none() {
 }
 
 #[test]
-fn a_star_means_every_action() {
+fn a_star_means_every_action_but_admin() {
     let actions = |actions: &str| {
         let text = format!("repositories: [a], users: [u], actions: [{actions}]");
         rule(&text).unwrap().0.unwrap().rules.remove(0).actions
@@ -51,7 +51,7 @@ fn a_star_means_every_action() {
     assert_eq!(actions("'*'"), [Pull, Push, Delete, Catalog]);
     assert_eq!(actions("push, pull, push"), [Pull, Push]);
     let reported = rule("repositories: [a], users: [u], actions: [psh]").unwrap_err();
-    let expected = "access.rules[0].actions[0] (line 5): \"psh\" is not one of pull, push, delete, catalog, *; \
+    let expected = "access.rules[0].actions[0] (line 5): \"psh\" is not one of pull, push, delete, catalog, *, admin; \
                     did you mean push?";
     assert_eq!(reported, [expected]);
 }
