@@ -98,7 +98,7 @@ impl Worker {
         match result {
             Ok(_) => drop(self.succeeded()),
             Err(error) if self.failed(error) => {
-                tracing::warn!(error = format!("{error:#}"), "{}", self.0.failure);
+                tracing::warn!(error = %format_args!("{error:#}"), "{}", self.0.failure);
             }
             Err(_logged_before) => {}
         }
