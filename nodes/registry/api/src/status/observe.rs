@@ -258,13 +258,15 @@ async fn stored_facts(
     })
 }
 
-/// Idle nodes may not have noticed the failure yet. If one has, it names the problem.
+/// Idle nodes may not have noticed the failure yet. If one has, it names the problem, unless it is draining.
 fn unreadable_storage(error: Option<&str>, nodes: &[NodeStatus]) -> Option<Problem> {
     let sentence = format!(
         "The storage does not answer, or does not return images: {}",
         error?
     );
-    let is_named = nodes.iter().any(NodeStatus::lacks_storage);
+    let is_named = nodes
+        .iter()
+        .any(|node| node.lacks_storage() && !node.is_draining());
     (!is_named).then(|| Problem::outage("storage", sentence))
 }
 
@@ -302,4 +304,34 @@ async fn collection(metadata: &dyn Metadata) -> Result<String, Unavailable> {
     let (amount, unit) = Age(Duration::from_millis(end.0.saturating_sub(now.0))).in_units();
     let left = counted(amount, unit, &format!("{unit}s"));
     Ok(format!("removes {condemned} in {left}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_metadata_client::{Node, NodeId};
+
+    use super::*;
+    use crate::cluster_state::ClusterState;
+
+    #[test]
+    fn a_failing_storage_is_named_once_also_if_only_a_draining_node_has_noticed() {
+        for draining in [false, true] {
+            let lease = Node {
+                address: "node-a:5000".to_owned(),
+                version: String::new(),
+                epoch: 1,
+                joined: Timestamp(0),
+                draining,
+            };
+            let mut node = NodeStatus::default();
+            node.lease = Some((NodeId([1; 16]), lease));
+            node.is_degraded = true;
+            let mut state = ClusterState::default();
+            state.nodes.push(node);
+
+            let mut problems = node_problems::of_service(&state, true);
+            problems.extend(unreadable_storage(Some("503"), &state.nodes));
+            assert_eq!(problems.len(), 1, "draining: {draining}: {problems:?}");
+        }
+    }
 }
