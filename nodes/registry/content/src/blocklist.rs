@@ -44,6 +44,8 @@ pub struct Blocklist {
 #[derive(Debug, Default)]
 struct BlocklistState {
     listed: BlockedDigests,
+    /// Computed once for each list, since a node announces it every second.
+    fingerprint: String,
     /// The manifests in each blocked digest whose bytes were read.
     platforms: HashMap<Digest, Vec<Digest>>,
     /// Maps each listed digest, and each manifest below it, to the entry of the list that blocks it.
@@ -77,7 +79,7 @@ impl BlocklistState {
 impl Blocklist {
     /// Equal for equal lists of digests, within one release.
     pub fn fingerprint(&self) -> String {
-        fingerprint(&self.state.read().listed.keys())
+        self.state.read().fingerprint.clone()
     }
 
     pub(crate) fn new(listed: &BlockedDigests) -> Self {
@@ -89,6 +91,7 @@ impl Blocklist {
     pub fn replace(&self, listed: &BlockedDigests) {
         let mut state = self.state.write();
         state.listed.clone_from(listed);
+        state.fingerprint = fingerprint(&listed.keys());
         state.expand();
         self.has_entries
             .store(!listed.is_empty(), Ordering::Release);
