@@ -1,6 +1,7 @@
 //! An operator deletes storage files while the registry runs.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,11 +11,17 @@ use crate::cluster::nodes::{Cluster, DEADLINE};
 
 const SOON: Duration = Duration::from_mins(1);
 
-/// Equals `rm -rf root/*`.
+/// Equals `rm -rf root/*`. That has to be repeated if the registry saves a record into a directory that is being removed.
 fn empty(root: &Path) {
     for entry in fs::read_dir(root).expect("the root") {
         let path = entry.expect("an entry").path();
-        fs::remove_dir_all(path).expect("the directory is emptied");
+        wait_until("the directory is emptied", SOON, || {
+            let Err(error) = fs::remove_dir_all(&path) else {
+                return true;
+            };
+            assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty, "{error}");
+            false
+        });
     }
 }
 
