@@ -125,7 +125,7 @@ async fn find_server(config: &Config) -> Result<AdminClient> {
     Ok(server)
 }
 
-/// A directory that hangs blocks the thread that opens it, which must not be the one that keeps the time.
+/// A directory that hangs blocks the thread that opens it, so the timeout has to run on another thread.
 async fn on_a_thread<T: Send + 'static>(
     config: &Config,
     work: impl AsyncFnOnce(&Config) -> Result<T> + Send + 'static,

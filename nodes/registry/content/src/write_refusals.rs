@@ -65,7 +65,7 @@ pub struct WriteRefusals {
 
 impl WriteRefusals {
     pub fn push_refusal(&self) -> Option<PushRefusal> {
-        let last_write = self.last_write.lock().clone().map(|it| it.0);
+        let last_write = self.last_write.lock().clone().map(|(refusal, _at)| refusal);
         let of_push = last_write.or_else(|| self.trial.lock().clone());
         of_push.or_else(|| Some(self.records.lock().values().next()?.0.clone()))
     }
@@ -81,10 +81,12 @@ impl WriteRefusals {
 
     /// The time since the storage last refused a write for lack of space, unless one has succeeded since.
     pub(crate) fn full_for(&self) -> Option<Duration> {
-        let (last_write, records) = (self.last_write.lock().clone(), self.records.lock());
+        let last_write = self.last_write.lock().clone();
+        let records = self.records.lock();
+
         let all = last_write.iter().chain(records.values());
-        let full = all.filter(|it| it.0.cause == FULL);
-        full.map(|it| it.1.elapsed()).min()
+        let full = all.filter(|(refusal, _at)| refusal.cause == FULL);
+        full.map(|(_refusal, at)| at.elapsed()).min()
     }
 
     /// Clears refused writes after a new blob or a manifest was stored. A denied permission for other paths may remain.

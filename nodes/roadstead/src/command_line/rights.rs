@@ -52,7 +52,7 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
     })
 }
 
-/// Checks the right that the command [needs](needed). For one that names its repositories, a right in each of them is enough.
+/// Checks the right that the command [needs](needed). If the command names its repositories, a right in each of them is enough.
 pub(super) fn check(caller: &Caller, command: &C, needed: Right<'_>) -> Result<(), String> {
     let general = caller.check(needed);
     if general.is_ok() {

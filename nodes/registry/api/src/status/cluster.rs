@@ -200,7 +200,7 @@ impl ClusterReport {
         }
     }
 
-    /// Whether the observer may be the one that is cut off. The silence of a process then says nothing about it.
+    /// Whether this process may itself be cut off. A member that does not answer may then be well.
     pub fn is_blind(&self) -> bool {
         matches!(
             self.group_state(),

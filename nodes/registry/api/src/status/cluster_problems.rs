@@ -163,7 +163,7 @@ impl ClusterReport {
         };
 
         let Some(member) = member.filter(|member| member.id == status.id) else {
-            // A separate member that was removed may still run, and one that is to be added runs already.
+            // A separate member also runs before it is added, and after it was removed.
             let severity = if is_machine {
                 Severity::Outage
             } else {
