@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use crate::HostPort;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
+use crate::{HostPort, ListenAddr};
 
 /// Possible sizes of a new group: an even number tolerates no more failures than the odd one below it.
 const SIZES: [usize; 3] = [1, 3, 5];
@@ -87,6 +87,33 @@ pub struct MetadataMember {
 }
 
 impl ClusterSettings {
+    /// A single registry behind a proxy listens on the loopback, and its file often becomes that of the machines.
+    pub(crate) fn warn_of_hidden_node(&self, reader: &mut SettingReader<'_>, addr: &ListenAddr) {
+        let entries = self
+            .machines
+            .as_ref()
+            .map_or(&[][..], |machines| &machines.all);
+        let is_remote = |entry: &String| {
+            entry
+                .parse::<HostPort>()
+                .is_ok_and(|entry| !entry.is_loopback())
+        };
+        let is_hidden = match addr {
+            ListenAddr::Tcp(addr) => addr.is_loopback(),
+            ListenAddr::Unix(_) => true,
+        };
+
+        if is_hidden
+            && self.advertise.is_none()
+            && entries.len() > 1
+            && entries.iter().any(is_remote)
+        {
+            let text = "the other machines cannot reach this address, so they cannot pass requests on to this one, and status \
+                        reports it; listen on an address that they reach, and keep clients out with a firewall";
+            reader.warning("http.addr", text);
+        }
+    }
+
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let machines = ClusterMachines::read(reader);
         let mut reader = reader.below("cluster");

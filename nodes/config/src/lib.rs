@@ -337,6 +337,9 @@ impl Config {
             mirrors: &config.mirrors,
         };
         config.replication = ReplicationSettings::read(reader, &others);
+        if let Some(cluster) = &config.cluster {
+            cluster.warn_of_hidden_node(reader, &config.http.addr);
+        }
         replication::refuse_unknown_keys(&mut findings);
         checks::settle_guards(&tree, &config.auth, config.access.is_some(), &mut findings);
         switch_off(&mut config, std::mem::take(&mut findings.suspects));

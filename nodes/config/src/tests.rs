@@ -142,6 +142,26 @@ fn roadsteads_own_keys_are_known() {
 }
 
 #[test]
+fn machines_that_cannot_reach_each_other_get_a_warning() {
+    for (addr, host, count) in [
+        ("127.0.0.1:5000", "reg", 1),
+        (":5000", "reg", 0),
+        ("127.0.0.1:5000", "127.0.0.", 0),
+    ] {
+        let text = format!(
+            "storage: inmemory\nhttp: {{addr: '{addr}'}}\n\
+             cluster: {{secret: 0123456789abcdef, machines: ['{host}1:7000', '{host}2:7000', '{host}3:7000']}}\n"
+        );
+        let warnings = warnings(&Config::load(&text, []).unwrap()).join("\n");
+        assert_eq!(
+            warnings.matches("cannot reach this address").count(),
+            count,
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn settings_of_other_releases_are_known() {
     let text = "version: 0.1\nstorage: {inmemory: ~, cache: {layerinfo: redis}}\nredis: {addr: 'a:1', pool: {maxidle: 1}, tls: {enabled: true}}\n\
                 compatibility: {schema1: {enabled: true}}\nreporting: {bugsnag: {apikey: k}}\n";
