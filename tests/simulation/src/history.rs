@@ -344,6 +344,12 @@ impl History {
 
     /// A drill takes as long as the rest of a history, since it can skip no time. So only some histories have one.
     async fn check_status(&self) {
+        // Tags that a wrong clock has dated in the future wait for an operator. The remedy in the status has to end that.
+        if self.plan.faults.contains(&Fault::WrongClock)
+            && status::asks_for_retention_run(&self.site).await
+        {
+            operator::run_retention(&self.site).await;
+        }
         status::check_all_is_well(&self.site).await;
 
         // A wrong clock does not end by itself.

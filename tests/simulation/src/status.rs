@@ -45,6 +45,13 @@ pub(crate) async fn check_all_is_well(site: &Site) {
     }
 }
 
+pub(crate) async fn asks_for_retention_run(site: &Site) -> bool {
+    let problems = ask(site).await;
+    problems
+        .iter()
+        .any(|sentence| sentence.contains("`roadstead retention run` confirms"))
+}
+
 /// Lets one fault last for more than a minute, while a client pushes.
 pub(crate) async fn drill(site: &Site, fault: Fault) {
     let pushes = (0..PUSHES).map(async |number| {
