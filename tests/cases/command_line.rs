@@ -1,5 +1,6 @@
 //! What all commands have in common: the configuration file, JSON, progress, pipes, completions and manual pages.
 
+mod endpoints;
 mod json;
 
 use std::path::Path;

@@ -136,8 +136,8 @@ fn ten_concurrent_large_transfers_take_little_memory() {
     assert!(pulled < RESIDENT, "pulling took {} MiB", pulled >> 20);
 }
 
-/// The listener, the socket for commands, two for those of release 1.0.0, and three sockets of the runtime for signals.
-const AT_REST: usize = 7;
+/// The listener, the socket for commands, and three sockets of the runtime for signals.
+const AT_REST: usize = 5;
 
 /// Sockets, and files below the storage root, that the process has open.
 fn held(registry: &Registry) -> usize {

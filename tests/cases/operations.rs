@@ -252,7 +252,7 @@ impl Receiver {
         }
     }
 
-    fn answer_with(&self, status: u16) {
+    pub(crate) fn answer_with(&self, status: u16) {
         *self.status.lock().expect("a lock") = status;
     }
 

@@ -2,6 +2,7 @@
 
 mod machines;
 mod parts;
+mod writes;
 
 use std::path::Path;
 

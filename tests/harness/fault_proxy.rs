@@ -24,6 +24,8 @@ pub enum ProxyFault {
     DeniedFrom(&'static str),
     /// Each `PUT` is refused, as by a bucket at its quota.
     Full,
+    /// Each `PUT` gets this status and error code.
+    Unwritable(u16, &'static str),
     /// Each `PUT` gets 503.
     NoWrites,
     /// Each `PUT` is read, and never answered.
@@ -217,6 +219,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             ProxyFault::Unreadable(text, status, code) => {
                 is_read_of(first, text).then(|| refusal(status, code))
             }
+            ProxyFault::Unwritable(status, code) => is_put.then(|| refusal(status, code)),
             ProxyFault::Full => is_put.then(|| refusal(400, "QuotaExceeded")),
             ProxyFault::NoWrites | ProxyFault::NoObjects => is_put.then(|| refusal(503, "")),
             ProxyFault::Foreign(status, kind, body) => Some(page(status, kind, body)),

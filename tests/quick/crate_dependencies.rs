@@ -42,7 +42,7 @@ const ALLOWED: &str = "
     mirror: config content http-server metadata-client oci repository storage-driver telemetry upstream
     replication: auth config content http-server tokens metadata-client mirror oci repository storage-driver tag-rules upstream verify
     archive: config content http-server oci repository storage-driver tag-rules
-    admin: archive config content metadata-client mirror oci repository storage-driver verify
+    admin: archive config content metadata-client mirror oci replication repository storage-driver verify
     gc: admin config content webhooks machine metadata-client mirror oci repository storage-driver telemetry
     retention: admin config content metadata-client oci replication repository storage-driver tag-rules telemetry
     jobs: admin archive content gc metadata-client mirror oci replication retention storage-driver telemetry verify
@@ -50,7 +50,7 @@ const ALLOWED: &str = "
     web: admin admission api auth config content http-server tokens metadata-client mirror oci replication repository retention storage-driver tag-rules
     server: acme admin api auth cache clouds config content disk-cache webhooks gateway http-client http-server jobs listen tokens metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify web
     check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
-    roadstead: admin archive auth check config content gc http-client jobs last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
+    roadstead: admin archive auth check config content http-client last-known listen tokens metadata-client mirror objects oci replication repository retention server storage-driver tag-rules telemetry verify
     gateway: admission config http-client http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http

@@ -92,7 +92,7 @@ groups:
 
       - alert: RoadsteadNeedsOperator
         # These kinds have alerts of their own.
-        expr: max by (namespace, job, kind) (roadstead_problems{kind!~"storage|quota|configuration"}) > 0
+        expr: max by (namespace, job, kind) (roadstead_problems{kind!~"storage|quota|configuration|damage|peer|retention confirmation"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

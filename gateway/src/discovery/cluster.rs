@@ -1,6 +1,6 @@
 //! Nodes from the metadata service: those that hold a lease. Without a quorum, those that can still be found.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -275,23 +275,18 @@ impl ClusterNodes {
 
 fn list(view: &ClusterView) -> NodeList {
     let joined = view.nodes.values().map(|node| node.joined.0);
-    // The lease of a killed node outlasts the start of the next one at its address.
-    let mut by_age: Vec<_> = view.nodes.values().collect();
-    by_age.sort_by_key(|node| node.epoch);
-    let latest: BTreeMap<_, _> = by_age.into_iter().map(|it| (&it.address, it)).collect();
-    let proving = latest.into_values().filter(|it| gives_proofs(&it.version));
     NodeList {
-        proving: proving.filter_map(info).map(|node| node.name).collect(),
+        proving: view
+            .nodes
+            .values()
+            .filter_map(info)
+            .map(|node| node.name)
+            .collect(),
         nodes: view.nodes.values().filter_map(info).collect(),
         last_join: joined.max().unwrap_or_default(),
         expect: view.authentication.as_deref().map(expected),
         ..NodeList::default()
     }
-}
-
-/// Nodes of 1.0.0 give no proof of their membership. Older ones are asked for one, and so get no requests.
-fn gives_proofs(version: &str) -> bool {
-    roadstead_util::release_number(version) != "1.0.0"
 }
 
 /// The response to requests without credentials, by the kind of `auth`.

@@ -3,59 +3,116 @@
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_admin::AdminClient;
+use roadstead_admin::{AdminClient, AdminError, Envelope, Handler as _, Mailbox, OnReply};
 use roadstead_config::{Config, DriverKind};
-use roadstead_server::storage::{self, OpenStorage, full};
+use roadstead_metadata_client::BUDGET;
+use roadstead_server::OfflineNode;
+use roadstead_server::storage::{self, full};
+use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::claim::Claim;
-use roadstead_storage_driver::layout::{self, own};
+use roadstead_storage_driver::layout;
+use roadstead_storage_driver::{Driver, StoreError};
 
-use crate::caller;
+use crate::{caller, progress};
 
 const UNREADABLE: &str = "could not read the storage, through which this command reaches the registry; to ask a running one directly, name it with --server URL";
 
-pub(crate) enum Executor {
+/// The dispatcher that takes this process's commands.
+pub(crate) enum Endpoint {
     Server(AdminClient),
     /// No registry serves the storage, and its lock or claim keeps one from starting.
-    ThisProcess(Box<OpenStorage>),
+    InProcess(Box<OfflineNode>),
 }
 
-/// For a command that changes the storage, of which the disk cache's notes would know nothing.
-pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor> {
-    let executor = find_executor(config, Box::pin(storage::open(config, instance))).await?;
-    if matches!(executor, Executor::ThisProcess(_)) {
-        roadstead_last_known::discard_saved_links(config);
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+impl Endpoint {
+    /// Tries the registry's socket, then the storage itself, then the mailbox in it. Call [`Self::close`] at the end.
+    pub(crate) async fn connect(config: &Config, instance: &str, access: Access) -> Result<Self> {
+        check_release(config).await?;
+        // If no registry answers, none serves this root, or the lock will report it.
+        if let Ok(client) = socket(config).await {
+            return Ok(Self::Server(client));
+        }
+
+        let opened = match access {
+            Access::Read => Box::pin(storage::open_for_dry_run(config, instance)).await,
+            Access::Write => Box::pin(storage::open(config, instance)).await,
+        };
+        let mut storage = match opened {
+            Ok(storage) => storage,
+            Err(refused) if full::is_refusal(&refused) => return Err(refused),
+            Err(refused) => {
+                let client = mailbox(config).await.unwrap_or_default();
+                return client.map(Self::Server).ok_or(refused);
+            }
+        };
+        storage.driver = progress::metered(storage.driver);
+
+        let mut config = Box::new(config.clone());
+        match access {
+            Access::Read => config.storage.read_only = true,
+            // The notes beside the disk cache would not learn of the changes.
+            Access::Write => roadstead_last_known::discard_saved_links(&config),
+        }
+        let node = Box::pin(OfflineNode::start(&config, instance, storage)).await?;
+        Ok(Self::InProcess(node))
     }
-    Ok(executor)
-}
 
-pub(crate) async fn executor_of_dry_run(config: &Config, instance: &str) -> Result<Executor> {
-    let opening = Box::pin(storage::open_for_dry_run(config, instance));
-    find_executor(config, opening).await
-}
-
-/// Tries the socket in the storage root, then the storage itself, then the mailbox in it.
-async fn find_executor(
-    config: &Config,
-    opening: impl Future<Output = Result<OpenStorage>>,
-) -> Result<Executor> {
-    // If no registry answers, none serves this root, or the lock will report it.
-    if let Ok(client) = socket(config).await {
-        return Ok(Executor::Server(client));
+    pub(crate) fn is_server(&self) -> bool {
+        matches!(self, Self::Server(_))
     }
-    match opening.await {
-        Ok(opened) => Ok(Executor::ThisProcess(Box::new(opened))),
-        Err(refused) if full::is_full(&refused) => Err(refused),
-        Err(refused) => {
-            let client = mailbox(config).await.unwrap_or_default();
-            client.map(Executor::Server).ok_or(refused)
+
+    pub(crate) async fn send(
+        &self,
+        envelope: Envelope,
+        on_reply: OnReply<'_>,
+    ) -> Result<(), AdminError> {
+        match self {
+            Self::Server(client) => Box::pin(client.send(envelope, on_reply)).await,
+            Self::InProcess(node) => node.dispatcher().send(envelope, on_reply).await,
+        }
+    }
+
+    /// The storage, for the files that a command names.
+    pub(crate) async fn store(&self, config: &Config) -> Result<Arc<dyn Driver>> {
+        match self {
+            Self::Server(_) => storage::open_unclaimed(config).await,
+            Self::InProcess(node) => Ok(Arc::clone(&node.dispatcher().backend().store)),
+        }
+    }
+
+    /// Call it after a failed command, too: that may have changed some tags.
+    pub(crate) async fn close(self) -> Result<()> {
+        match self {
+            Self::Server(_) => Ok(()),
+            Self::InProcess(node) => Box::pin(node.stop()).await,
         }
     }
 }
 
+/// Fails if a single registry on this machine is too old for this program. The members tell that of a cluster.
+pub(crate) async fn check_release(config: &Config) -> Result<()> {
+    if let Some(directory) = storage::log_directory(config)
+        && AdminClient::is_outdated(&directory).await
+    {
+        bail!(
+            "the running registry is of a release before 1.1.0, and does not understand this command: restart it with this program, or use the program of its release"
+        );
+    }
+    Ok(())
+}
+
 /// The registry or cluster that serves the storage, for commands that need one.
 pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
+    check_release(config).await?;
     match socket(config).await {
         Ok(client) => Ok(Some(client)),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -74,7 +131,10 @@ async fn socket(config: &Config) -> io::Result<AdminClient> {
         let client = Box::pin(socket_of_full_bucket(config)).await;
         return client.ok_or_else(|| ErrorKind::NotFound.into());
     };
-    AdminClient::connect(&roadstead_storage_driver::home(root), false).await
+    match AdminClient::connect(&roadstead_storage_driver::home(root)).await {
+        Err(error) => socket_of_full_storage(config).await.ok_or(error),
+        connected => connected,
+    }
 }
 
 /// Reaches a server of a bucket on this machine, without a request to the bucket.
@@ -96,12 +156,9 @@ pub(crate) async fn fixed_socket(config: &Config) -> Option<AdminClient> {
 async fn socket_of_full_bucket(config: &Config) -> Option<AdminClient> {
     let client = AdminClient::at(full::socket(config)?).await?;
     let store = storage::open_unclaimed(config).await.ok()?;
-    let is_full = store
-        .put_one(&own::CLOCK, "now".into())
-        .await
-        .is_err_and(|it| it.is_full());
-    let _or_by_the_next = store.remove_if_exists(&own::CLOCK).await;
-    (is_full || !Claim::is_made(&*store).await.ok()?).then_some(client)
+    let written = store.check_writes().await;
+    let is_refused = written.as_ref().is_err_and(StoreError::is_write_refused);
+    (is_refused || !Claim::is_made(&*store).await.ok()?).then_some(client)
 }
 
 /// Reaches a registry or cluster that has claimed the storage, or had no room for its socket there.
@@ -113,10 +170,18 @@ async fn mailbox(config: &Config) -> Result<Option<AdminClient>> {
         return Ok(None);
     }
     let store = storage::open_unclaimed(config).await?;
-    if Claim::is_made(&*store).await? {
-        return Ok(Some(AdminClient::Store(store)));
+    let Some(holder) = Claim::holder(&*store).await? else {
+        return Ok(socket_of_full_storage(config).await);
+    };
+
+    let mut mailbox = Mailbox::in_store(store);
+    // A single registry may run with the configuration of a cluster.
+    if holder.starts_with(roadstead_server::cluster::CLAIM_PREFIX)
+        && let Ok(members) = metadata::client(config, BUDGET)
+    {
+        mailbox.members = Some(Arc::new(members));
     }
-    Ok(socket_of_full_storage(config).await)
+    Ok(Some(AdminClient::Mailbox(mailbox)))
 }
 
 async fn socket_of_full_storage(config: &Config) -> Option<AdminClient> {

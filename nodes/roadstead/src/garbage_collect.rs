@@ -4,31 +4,23 @@ use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_admin::{
-    AdminClient, AdminCommand, AdminError, AdminReply, CollectTiming, CollectTotals,
-};
+use roadstead_admin::{AdminCommand, AdminError, AdminReply, CollectTiming, CollectTotals};
 use roadstead_config::Config;
-use roadstead_content::{hold_periods, mirror_scope};
 use roadstead_oci::Digest;
 use roadstead_repository::{CollectEvent, CollectOptions};
-use roadstead_server::storage::{self, OpenStorage};
-use roadstead_storage_driver::layout;
+use roadstead_server::storage;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
-use crate::admin::{self, Executor};
+use crate::admin::{self, Access, Endpoint};
 use crate::caller::envelope;
 use crate::output::{self, Output};
-use crate::{configuration, log, process, progress, untagged};
-
-/// Requests to the storage at a time.
-const AT_ONCE: usize = 16;
+use crate::{configuration, interruption, log, process, progress, untagged};
 
 const COLLECTING: &str = "the registry collects garbage";
 
@@ -74,8 +66,9 @@ pub(crate) fn run(
         output.finish(&json!({"cancelled": true}), Ok(()))?;
         return Ok(ExitCode::SUCCESS);
     }
-    process::run_command(config, async |instance| {
-        let executor = executor(config, instance, arguments.dry_run).await?;
+
+    let ended = process::run_command(config, async |instance| {
+        let endpoint = Box::pin(connect(config, instance, arguments.dry_run)).await?;
         let mut collection = Collection {
             config,
             options: CollectOptions {
@@ -90,9 +83,10 @@ pub(crate) fn run(
             is_json: output.is_json,
             document: CollectDocument::default(),
         };
-        let ended = Box::pin(collection.run(executor)).await;
+        let ended = Box::pin(collection.run(endpoint)).await;
         output.finish(&collection.document, ended)
-    })?;
+    });
+    interruption::pass_on(ended)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -106,7 +100,7 @@ async fn cancel(config: &Config) -> Result<()> {
     Ok(server.send(envelope(command), &mut |_reply| Ok(())).await?)
 }
 
-async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<Executor> {
+async fn connect(config: &Config, instance: &str, is_dry_run: bool) -> Result<Endpoint> {
     if let Some(refusal) = config.suspects.collection().filter(|_| !is_dry_run) {
         bail!(refusal);
     }
@@ -114,13 +108,14 @@ async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<E
     let mut config = Box::new(config.clone());
     config.storage.read_only &= is_dry_run;
     admin::check_storage(&config)?;
-    let executor = if is_dry_run {
-        admin::executor_of_dry_run(&config, instance).await
+
+    let access = if is_dry_run {
+        Access::Read
     } else {
-        admin::executor(&config, instance).await
+        Access::Write
     };
-    match executor {
-        Err(error) if format!("{error:#}").contains(" is in use by ") => Err(error).context(
+    match Endpoint::connect(&config, instance, access).await {
+        Err(error) if storage::is_in_use(&error) => Err(error).context(
             "garbage-collect cannot use the storage while a registry serves it; stop the registry first",
         ),
         opened => opened,
@@ -159,12 +154,25 @@ struct Collection<'a> {
 }
 
 impl Collection<'_> {
-    async fn run(&mut self, executor: Executor) -> Result<()> {
+    async fn run(&mut self, endpoint: Endpoint) -> Result<()> {
         self.document.dry_run = self.options.dry_run;
-        match executor {
-            Executor::Server(server) => self.online(server).await?,
-            Executor::ThisProcess(storage) => self.offline(&storage).await?,
-        }
+        self.document.online = endpoint.is_server();
+
+        // A signal may end this process at any time, unless it has events to pass on.
+        let interrupted = if endpoint.is_server() || self.config.notifications.endpoints.is_empty()
+        {
+            CancellationToken::new()
+        } else {
+            interruption::listen()?
+        };
+        let collected = interrupted
+            .run_until_cancelled(Box::pin(self.collect(&endpoint)))
+            .await;
+        let collected = collected
+            .context("interrupted; run the command again to continue")
+            .flatten();
+        endpoint.close().await.and(collected)?;
+
         // Without retention, the output is that of the CNCF registry, and no untagged image is spared.
         if self.options.dry_run
             && self.config.retention.is_some()
@@ -203,9 +211,10 @@ impl Collection<'_> {
         Ok(())
     }
 
-    async fn online(&mut self, server: AdminClient) -> Result<()> {
-        self.document.online = true;
-        progress::step(COLLECTING);
+    async fn collect(&mut self, endpoint: &Endpoint) -> Result<()> {
+        let is_online = self.document.online;
+        progress::step(if is_online { COLLECTING } else { "marking" });
+
         let command = if self.timing == CollectTiming::default() {
             AdminCommand::Collect(self.options)
         } else {
@@ -218,11 +227,14 @@ impl Collection<'_> {
                 AdminReply::Warning(text) => self.print(text)?,
                 _ => {}
             }
-            self.flush()
+            // A running registry may wait for days after a line. A stopped one prints millions of them in a row.
+            if is_online { self.flush() } else { Ok(()) }
         };
-        let result = server.send(envelope(command), &mut on_reply).await;
+        let result = endpoint.send(envelope(command), &mut on_reply).await;
+        self.flush()?;
+
         result.map_err(|error| match error {
-            AdminError::Failed(reason) => {
+            AdminError::Failed(reason) if is_online => {
                 anyhow!("the registry that serves the storage failed to collect: {reason}")
             }
             AdminError::Disconnected => anyhow!(
@@ -230,64 +242,12 @@ impl Collection<'_> {
             ),
             error => error.into(),
         })?;
-        if self.options.dry_run {
-            self.document.totals.bytes = self.size_of_blobs().await?;
+        if self.options.dry_run
+            && let Some(planned) = self.document.totals.planned
+        {
+            self.document.totals.bytes = planned;
         }
         Ok(())
-    }
-
-    /// The replies of earlier releases have no sizes.
-    async fn size_of_blobs(&self) -> Result<u64> {
-        if let Some(bytes) = self.document.totals.planned {
-            return Ok(bytes);
-        }
-        progress::step("reading the sizes of the blobs");
-        let store = &progress::metered(storage::open_unclaimed(self.config).await?);
-        let paths = self.document.blobs.iter().map(layout::blob_data);
-        let stats = stream::iter(paths).map(|path| async move { store.stat_optional(&path).await });
-        let (mut stats, mut bytes) = (stats.buffer_unordered(AT_ONCE), 0);
-        while let Some(stat) = stats.try_next().await? {
-            bytes += stat.map_or(0, |it| it.size);
-        }
-        Ok(bytes)
-    }
-
-    async fn offline(&mut self, storage: &OpenStorage) -> Result<()> {
-        progress::step("marking");
-        let store = progress::metered(Arc::clone(&storage.driver));
-        let (options, mirrors, mut unwritten) = (self.options, mirror_scope(self.config), None);
-        let periods = hold_periods(self.config);
-        let (config, is_now) = (self.config, self.timing.now);
-        let mut print = |event| {
-            if let Err(error) = self.add(event) {
-                unwritten.get_or_insert(error);
-            }
-        };
-        let collecting = async {
-            let used = storage::full::unsaved_uses(config)?;
-            let summary =
-                roadstead_gc::collect(&*store, options, &mirrors, periods, &used, &mut print)
-                    .await?;
-            if is_now {
-                let uploads = if options.dry_run {
-                    roadstead_gc::open_uploads(&*store).await
-                } else {
-                    let content = Box::pin(storage.content(config)).await?;
-                    roadstead_gc::end_abandoned_uploads(&content.backend).await
-                };
-                let held = CollectEvent::Held(summary.held);
-                uploads.into_iter().chain([held]).for_each(&mut print);
-            }
-            Ok(summary)
-        };
-        let collected = storage.while_claimed(Box::pin(collecting)).await;
-        self.flush()?;
-        let summary = collected?;
-        self.document.totals.bytes += summary.bytes;
-        if !options.dry_run {
-            self.document.totals.removed = summary.blobs + summary.manifests + summary.layer_links;
-        }
-        unwritten.map_or(Ok(()), |error| Err(error.into()))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -301,6 +261,12 @@ impl Collection<'_> {
 
     fn add(&mut self, event: CollectEvent) -> io::Result<()> {
         let totals = &mut self.document.totals;
+        // The CNCF registry's output has no such line.
+        if !self.document.online && matches!(event, CollectEvent::Removed { .. }) {
+            totals.add(&event);
+            return Ok(());
+        }
+
         let lines = match &event {
             CollectEvent::UnneededManifest(..) if self.options.dry_run => vec![event.to_string()],
             _ if self.timing.now => totals.summarize(&event),
@@ -318,7 +284,7 @@ impl Collection<'_> {
             CollectEvent::UnneededLink(repository, digest, _) if self.is_json => {
                 document.layer_links.insert(Link { repository, digest });
             }
-            CollectEvent::UnneededBlob(digest, _) if self.is_json || document.online => {
+            CollectEvent::UnneededBlob(digest, _) if self.is_json => {
                 document.blobs.insert(digest);
             }
             CollectEvent::Marked { needed, .. } => {

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_config::{Config, ReplicationSettings, parse_period};
 use roadstead_metadata_client::Timestamp;
 use roadstead_mirror::ImageName;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage};
+use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage, request_by_journal};
 use roadstead_server::{Right, storage};
 use roadstead_storage_driver::Driver;
 use roadstead_util::system_clock;
@@ -225,9 +226,9 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
             digest: image.digest,
         },
     };
-    let store = open_for_request(config).await?;
+    let site = RunningSite::connect(config).await?;
     progress::step("waiting for the registry");
-    let text = roadstead_replication::request(&*store, request).await?;
+    let text = site.send(request).await?;
     Ok(Outcome {
         json: json!({"result": text}),
         text,
@@ -235,15 +236,45 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
     })
 }
 
-async fn open_for_request(config: &Config) -> Result<Arc<dyn Driver>> {
-    admin::check_storage(config)?;
-    if config.storage.read_only {
-        bail!("storage.maintenance.readonly: a read-only registry does not replicate");
+struct RunningSite {
+    server: AdminClient,
+    store: Arc<dyn Driver>,
+}
+
+impl RunningSite {
+    async fn connect(config: &Config) -> Result<Self> {
+        admin::check_storage(config)?;
+        if config.storage.read_only {
+            bail!("storage.maintenance.readonly: a read-only registry does not replicate");
+        }
+
+        let server = admin::server(config).await?;
+        Ok(Self {
+            server: server.context("no registry serves the storage; start it first")?,
+            store: storage::open_unclaimed(config).await?,
+        })
     }
-    if admin::server(config).await?.is_none() {
-        bail!("no registry serves the storage; start it first");
+
+    /// Returns a sentence about the outcome.
+    async fn send(&self, request: Request) -> Result<String> {
+        let mut sentence = String::new();
+        let mut on_reply = |reply| {
+            match reply {
+                AdminReply::Replication(outcome) => sentence = outcome.to_string(),
+                AdminReply::Warning(text) => crate::log::warn(&text),
+                _ => {}
+            }
+            Ok(())
+        };
+        let command = crate::caller::envelope(AdminCommand::Replication(request.clone()));
+
+        match Box::pin(self.server.send(command, &mut on_reply)).await {
+            Ok(()) => Ok(sentence),
+            // The leader runs 1.1.0, or a fetch names more images than a command holds.
+            Err(AdminError::Unsupported) => Ok(request_by_journal(&*self.store, request).await?),
+            Err(error) => Err(error.into()),
+        }
     }
-    storage::open_unclaimed(config).await
 }
 
 async fn open_to_read(config: &Config) -> Result<Arc<dyn Driver>> {

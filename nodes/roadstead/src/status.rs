@@ -78,8 +78,8 @@ async fn ask_server(config: &Config) -> Result<Value> {
         Ok(())
     };
     let limit = match server {
-        AdminClient::Store(_) if has_left_socket(config) => WITHIN,
-        AdminClient::Store(_) => BY_MAILBOX_WITHIN,
+        AdminClient::Mailbox(_) if has_left_socket(config) => WITHIN,
+        AdminClient::Mailbox(_) => BY_MAILBOX_WITHIN,
         AdminClient::Socket(..) | AdminClient::Node(_) => WITHIN,
     };
     let sending = server.send(AdminCommand::Status.into(), &mut on_reply);
@@ -118,8 +118,8 @@ async fn find_server(config: &Config) -> Result<AdminClient> {
         "no registry serves this storage; start it, or name a running one with --server URL",
     )?;
     // A registry in an outage does not read its mailbox.
-    if let AdminClient::Store(store) = &server {
-        let read = store.check_image_reads().await;
+    if let AdminClient::Mailbox(mailbox) = &server {
+        let read = mailbox.store.check_image_reads().await;
         read.context("the storage does not return images; for the registry's own status, name it with --server URL")?;
     }
     Ok(server)

@@ -7,25 +7,21 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::mirror_scope;
-use roadstead_jobs::Repairer;
-use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_oci::Name;
 use roadstead_replication::offer_repairs;
 use roadstead_server::storage;
-use roadstead_server::storage::OpenStorage;
 use roadstead_storage_driver::Driver;
-use roadstead_telemetry::metrics::Metrics;
-use roadstead_util::system_clock;
 use roadstead_verify::{
     ContentCheck, Finding, KNOWN_WITHIN, Repair, StoreVerifier, VerifyError, VerifyReport,
 };
+use tokio_util::sync::CancellationToken;
 
-use crate::admin::{self, Executor};
+use crate::admin::{self, Access, Endpoint};
 use crate::output::{Output, note};
 use crate::{configuration, log, process, progress};
 use output::HashProgressPrinter;
@@ -114,9 +110,9 @@ async fn verify_and_repair(
     let repairs = report.findings.iter().filter_map(|it| it.repair.clone());
     let repairs: Vec<_> = repairs.collect();
     if options.repair && !repairs.is_empty() {
-        let repairing = Box::pin(repair(config, instance, repairs));
-        let ended = interrupted.run_until_cancelled(repairing).await;
-        if let Err(error) = ended.context("interrupted")? {
+        let ended = Box::pin(repair(config, instance, repairs, &interrupted)).await;
+        ensure!(!interrupted.is_cancelled(), "interrupted");
+        if let Err(error) = ended {
             log::fatal(&error.context("could not repair"));
         }
         let after: VerifyReport = check(None).await?;
@@ -165,36 +161,30 @@ async fn open(config: &Config) -> Result<(Arc<dyn Driver>, bool)> {
 
 /// `roadstead verify --repair`: the registry or cluster that serves the storage carries out the repairs; without one, this
 /// process does.
-async fn repair(config: &Config, instance: &str, repairs: Vec<Repair>) -> Result<()> {
+async fn repair(
+    config: &Config,
+    instance: &str,
+    repairs: Vec<Repair>,
+    interrupted: &CancellationToken,
+) -> Result<()> {
     progress::step("repairing");
-    match admin::executor(config, instance).await? {
-        Executor::Server(server) => {
-            let mut on_reply = |reply| {
-                if let AdminReply::Warning(line) = reply {
-                    note(line);
-                }
-                Ok(())
-            };
-            let command = crate::caller::envelope(AdminCommand::Repair(repairs));
-            Ok(server.send(command, &mut on_reply).await?)
-        }
-        Executor::ThisProcess(storage) => {
-            let repairing = repair_here(config, &storage, &repairs);
-            storage.while_claimed(Box::pin(repairing)).await
-        }
-    }
-}
+    let connecting = Box::pin(Endpoint::connect(config, instance, Access::Write));
+    let endpoint = interrupted
+        .run_until_cancelled(connecting)
+        .await
+        .context("interrupted")??;
 
-async fn repair_here(config: &Config, storage: &OpenStorage, repairs: &[Repair]) -> Result<()> {
-    let metrics = Metrics::new(crate::VERSION, system_clock()());
-    let upstreams = Upstreams::of(config, &metrics).context("proxy or mirrors")?;
-    let content = storage.content(config).await?;
-    let mirrors = Mirrors::open(&content, &upstreams, system_clock()).await;
-    let repairer = Repairer { content, mirrors };
-    repairer
-        .carry_out(repairs, &|line: String| note(line))
+    let mut on_reply = |reply| {
+        if let AdminReply::Warning(line) = reply {
+            note(line);
+        }
+        Ok(())
+    };
+    let command = crate::caller::envelope(AdminCommand::Repair(repairs));
+    let ended = interrupted
+        .run_until_cancelled(endpoint.send(command, &mut on_reply))
         .await;
-    repairer.mirrors.stop();
-    repairer.content.backend.quiesce().await;
-    Ok(())
+
+    endpoint.close().await?;
+    Ok(ended.context("interrupted")??)
 }

@@ -46,6 +46,9 @@ pub mod storage_id;
 mod storage_marks;
 mod storage_proof;
 
+/// A cluster claims its storage under this word and its id, in place of a host name.
+pub const CLAIM_PREFIX: &str = "cluster ";
+
 /// The limit for the ids of the storage and of the cluster.
 const MARK_BYTES: usize = 64;
 
@@ -132,6 +135,7 @@ pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Resul
         claim_lease: Some(claim_lease),
         postponed: None,
         lock,
+        unwritable_root: None,
         events,
         node: Some(StartingNode {
             id: Uuid::from_bytes(id.0),
@@ -228,7 +232,8 @@ impl JoiningNode {
     /// To be called while the lease is renewed. From then on, the node writes under it, answers joining nodes, and keeps the
     /// records for cold starts.
     pub async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
-        if self.postponed.is_some() {
+        let was_postponed = self.postponed.is_some();
+        if was_postponed {
             let (claiming, joined_as) = (&self.claiming, Some(self.store.as_str()));
             let claim = claiming.claim(self.cluster, joined_as, &mut self.postponed);
             (_, self.proof) = Box::pin(claim).await?;
@@ -241,6 +246,14 @@ impl JoiningNode {
             proof.answer(own.wakeup).await;
         });
         backend.lease.confirm();
+        // The directory has refused to begin this epoch, so the first push would fail. A bucket keeps no epochs.
+        if was_postponed
+            && !backend.is_on_bucket()
+            && let Some(epoch) = backend.lease.epoch()
+        {
+            backend.lease.renounce(epoch);
+        }
+
         if let Some(start) = &self.claiming.start {
             start.complete(&self.cluster.to_string(), &self.store);
         }

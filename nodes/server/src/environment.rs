@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ServerRole;
 use crate::cluster::node_id;
+use crate::storage::OpenStorage;
 use crate::wiring::bucket::{self, Writers};
 use crate::wiring::metadata;
 
@@ -27,6 +28,8 @@ use crate::wiring::metadata;
 pub struct Environment {
     pub platform: Arc<dyn Platform>,
     pub role: ServerRole,
+    /// The storage of a stopped registry, which a command has taken. The node then serves no client, and runs no job.
+    pub offline: Option<OpenStorage>,
     /// A unique name, which changes with each start.
     pub instance: String,
     /// Opens the ports for clients. The node awaits it only once it has its storage, so that balancers pass it over until then.

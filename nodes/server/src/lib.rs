@@ -24,7 +24,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use environment::{Environment, Platform, ThisMachine};
-pub use node::{Node, NodeStart, ServingNode};
+pub use node::{Node, NodeStart, OfflineNode, ServingNode};
 pub use roadstead_api::{GatewayStatus, cluster_state, status};
 use roadstead_config::ProgramName;
 pub use roadstead_content::PullRecorder;

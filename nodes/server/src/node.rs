@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! Node::start ──▶ begin_serving ──▶ requests, until the drain ──▶ stop
+//!             └─▶ offline: the commands of this process ───────▶ stop
 //! ```
 //! The caller carries the requests, and owns TLS, signals and further ports. It prepares them before `begin_serving`, so that
 //! a mistake in their settings ends the process before the cluster relies on this node.
@@ -10,6 +11,7 @@ mod claim_task;
 mod logins;
 mod maintenance;
 pub(crate) mod membership;
+mod offline;
 pub(crate) mod outages;
 mod purging;
 mod replication_metrics;
@@ -41,12 +43,16 @@ use crate::wiring::{self, acme, notifications};
 use crate::{Environment, Platform, ServerRole, access_log, cluster};
 use claim_task::HeldStorage;
 use membership::ClusterMembership;
+pub use offline::OfflineNode;
+use offline::OfflineParts;
 use telemetry::Telemetry;
 
 /// The outcome of a start that has not failed.
 #[derive(Debug)]
 pub enum NodeStart {
     Ready(Box<Node>),
+    /// If the environment [asks for it](Environment::offline).
+    Offline(Box<OfflineNode>),
     /// The drain began before the node could serve.
     Stopped(ExitCode),
 }
@@ -58,6 +64,11 @@ pub struct Node {
     pub(crate) parts: NodeParts,
     pub(crate) telemetry: Telemetry,
     storage: HeldStorage,
+}
+
+enum Assembly {
+    Server(Box<NodeParts>),
+    Offline(Box<OfflineParts>),
 }
 
 pub(crate) struct NodeParts {
@@ -111,12 +122,14 @@ impl Node {
         started
     }
 
-    async fn open(config: &Config, environment: Environment) -> Result<NodeStart> {
+    async fn open(config: &Config, mut environment: Environment) -> Result<NodeStart> {
         let redirects = Box::pin(Redirects::start(&config.redirects, system_clock()))
             .await
             .context("privatekey of the middleware cloudfront")?;
         let telemetry = Telemetry::build(config)?;
 
+        let offline = environment.offline.take();
+        let is_offline = offline.is_some();
         let Environment {
             platform,
             role,
@@ -125,9 +138,12 @@ impl Node {
             ..
         } = &environment;
         let opening = Box::pin(async {
-            match role {
-                ServerRole::Alone => storage::open_to_serve(config, platform, instance).await,
-                ServerRole::Node => cluster::open(config, platform).await,
+            match (offline, role) {
+                (Some(taken), _) => Ok(taken),
+                (None, ServerRole::Alone) => {
+                    storage::open_to_serve(config, platform, instance).await
+                }
+                (None, ServerRole::Node) => cluster::open(config, platform).await,
             }
         });
         let Some(mut store) = drain.run_until_cancelled(opening).await.transpose()? else {
@@ -135,10 +151,21 @@ impl Node {
         };
         let storage = HeldStorage::keep(&mut store, drain.clone());
 
-        let assembling = NodeParts::assemble(config, environment, store, redirects, &telemetry);
+        let assembling = NodeParts::assemble(
+            config,
+            environment,
+            store,
+            is_offline,
+            redirects,
+            &telemetry,
+        );
         match Box::pin(assembling).await {
-            Ok(Some(parts)) => Ok(NodeStart::Ready(Box::new(Self {
-                parts,
+            Ok(Some(Assembly::Offline(parts))) => Ok(NodeStart::Offline(Box::new(OfflineNode {
+                parts: *parts,
+                storage,
+            }))),
+            Ok(Some(Assembly::Server(parts))) => Ok(NodeStart::Ready(Box::new(Self {
+                parts: *parts,
                 telemetry,
                 storage,
             }))),
@@ -183,9 +210,10 @@ impl NodeParts {
         config: &Config,
         environment: Environment,
         store: OpenStorage,
+        is_offline: bool,
         redirects: Redirects,
         telemetry: &Telemetry,
-    ) -> Result<Option<Self>> {
+    ) -> Result<Option<Assembly>> {
         let Environment {
             platform,
             role,
@@ -194,15 +222,19 @@ impl NodeParts {
             drain,
             workers,
             readiness,
+            offline: _,
         } = environment;
         let metrics = &telemetry.metrics;
 
         let mut backend = open_backend(&store, config, role, &*platform, telemetry).await?;
         backend.redirects = redirects;
-        let (deliveries, events) =
-            notifications::build(config, config.file.as_deref(), &store).await?;
-        let (upstreams, peers) = upstreams(config, metrics).await?;
-        let token_log = logins::read_only_log(config, role).await?;
+        let (deliveries, events) = notifications::build(config, &store, is_offline).await?;
+        let (upstreams, peers, token_log) = if is_offline {
+            (offline::upstreams(config, metrics), Vec::new(), None)
+        } else {
+            let (upstreams, peers) = upstreams(config, metrics).await?;
+            (upstreams, peers, logins::read_only_log(config, role).await?)
+        };
 
         let listeners = listening.await?;
         let membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
@@ -215,6 +247,14 @@ impl NodeParts {
         let content = Content::new(backend);
         let registry = Registry::new(content, &upstreams, metrics.retention(), token_log).await;
         storage::full::keep_unsaved_pulls(&registry.content)?;
+
+        // All that a change of content involves belongs above, so that commands have it, too. The rest serves clients and peers.
+        if is_offline {
+            let jobs = registry.jobs(metrics, &drain);
+            let parts = OfflineParts::start(registry, jobs, deliveries, store.local_log).await?;
+            return Ok(Some(Assembly::Offline(Box::new(parts))));
+        }
+
         let registry = registry.with_replication(peers);
         let registry = registry.with_last_known(metrics.last_known()).await;
 
@@ -228,8 +268,14 @@ impl NodeParts {
         maintenance::follow_blocked_platforms(&registry.content, &workers).await;
         logins::start(&registry, &api, membership.cold.as_ref(), &workers).await;
         wiring::health_checks::start(&registry.content.backend, &health, &workers);
+        if let Some(root) = store.unwritable_root {
+            workers.spawn(
+                "unwritable directory",
+                storage::unwritable::restart_when_writable(root, drain),
+            );
+        }
 
-        Ok(Some(Self {
+        Ok(Some(Assembly::Server(Box::new(Self {
             registry,
             membership,
             health,
@@ -242,7 +288,7 @@ impl NodeParts {
             deliveries,
             workers,
             local_log: store.local_log,
-        }))
+        }))))
     }
 
     async fn run(

@@ -1,4 +1,4 @@
-//! A process whose cluster was lost starts again in place: all that it remembers belongs to that cluster.
+//! A process starts again in place, as when its cluster was lost: all that it remembers belongs to that cluster.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -13,7 +13,11 @@ static IS_SIGNALLED: OnceLock<()> = OnceLock::new();
 
 /// To be called before the drain begins.
 pub(crate) fn request() {
-    tracing::warn!("this process starts again, because of `roadstead cluster recover`");
+    request_because("of `roadstead cluster recover`");
+}
+
+pub(crate) fn request_because(reason: &str) {
+    tracing::warn!("this process starts again, because {reason}");
     IS_REQUESTED.get_or_init(|| ());
 }
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use roadstead_admin::AdminSocket;
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::Backend;
@@ -87,6 +87,7 @@ async fn serve(
     let environment = Environment {
         platform: Arc::new(ThisMachine),
         role: process.role,
+        offline: None,
         instance: process.instance,
         listening: Box::pin(async move { listeners::bind_http(&http, process.inherited).await }),
         drain: drain.clone(),
@@ -95,6 +96,7 @@ async fn serve(
     };
     let mut node = match Box::pin(Node::start(&config, environment)).await? {
         NodeStart::Ready(node) => node,
+        NodeStart::Offline(_) => bail!("a server was started for a command"),
         NodeStart::Stopped(code) => return Ok(code),
     };
 
@@ -195,7 +197,7 @@ fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
     let has_log = role == ServerRole::Alone && !config.storage.read_only;
     // The default directory of a registry on a bucket may be unusable, which the start has logged.
     let directory = storage::log_directory(config).filter(|path| has_log && path.is_dir());
-    let mut sockets = directory.map_or_else(Vec::new, |it| AdminSocket::open_all(&it));
+    let mut sockets = Vec::from_iter(directory.as_deref().and_then(AdminSocket::open_in));
     let needs_another = match (&config.storage.driver, storage::log_directory(config)) {
         (DriverKind::Filesystem { .. }, _) => has_log && sockets.is_empty(),
         _ if config.storage.read_only => false,

@@ -11,7 +11,7 @@ use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::claim::{
     Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
 };
-use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, StoreError};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
 use roadstead_util::system_clock;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -30,10 +30,22 @@ pub mod local_directory;
 pub mod log_copy;
 mod root_lock;
 mod session_directory;
+pub(crate) mod unwritable;
 
 /// In the storage root, outside the CNCF registry's layout, or in `metadata.dir`.
 pub const SESSIONS: &str = "sessions.redb";
 const EVENTS: &str = "events.redb";
+
+/// Another process has the storage or `metadata.dir`. The text names the setting and the remedy.
+#[derive(Debug, derive_more::Display)]
+pub(crate) struct InUse(pub(crate) String);
+
+impl std::error::Error for InUse {}
+
+/// Whether opening has failed because another process has the storage.
+pub fn is_in_use(error: &anyhow::Error) -> bool {
+    error.is::<InUse>() || matches!(error.downcast_ref(), Some(ClaimError::InUse { .. }))
+}
 
 /// Ends with the claim, unless the registry is read-only.
 pub type PostponedClaim = AbortOnDropHandle<Result<Option<Claim>>>;
@@ -57,6 +69,8 @@ pub struct OpenStorage {
     pub postponed: Option<PostponedClaim>,
     /// The lock on a storage root: to be held while the registry serves.
     pub lock: Option<RootLock>,
+    /// The directory of a single registry, if it refused writes at the start.
+    pub unwritable_root: Option<PathBuf>,
     /// The file for notifications; `None` keeps them in memory.
     pub events: Option<PathBuf>,
 }
@@ -81,7 +95,7 @@ pub async fn open_for_dry_run(config: &Config, instance: &str) -> Result<OpenSto
     let claimant = claimant(directory.as_ref(), instance, Liveness::Answers, true);
     match Claim::wait_until_free(&*driver, &claimant).await {
         // A server cannot be asked then, and reading beside one does no harm.
-        Err(ClaimError::Store(StoreError::Full(_))) => {}
+        Err(ClaimError::Store(error)) if error.is_write_refused() => {}
         free => free.context("the storage")?,
     }
     let storage =
@@ -110,7 +124,7 @@ async fn open_for(
         DriverKind::Filesystem { root, .. } if storage.read_only => Ok(with_sessions_in_memory(
             Arc::new(FilesystemDriver::open_read_only(root)?),
         )?),
-        DriverKind::Filesystem { root, .. } => in_directory(writers, root, instance).await,
+        DriverKind::Filesystem { root, .. } => in_directory(writers, config, root, instance).await,
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             in_bucket(writers, config, platform, instance).await
         }
@@ -136,30 +150,9 @@ impl OpenStorage {
             claim_lease: None,
             postponed: None,
             lock: None,
+            unwritable_root: None,
             events,
         }
-    }
-
-    /// The content, for a command that has the storage to itself.
-    pub async fn content(&self, config: &Config) -> Result<Arc<Content>> {
-        let (driver, metadata) = (Arc::clone(&self.driver), Arc::clone(&self.metadata));
-        let content = Content::open(driver, metadata, config.clone()).await?;
-        full::keep_unsaved_pulls(&content)?;
-        content.backend.collection.begin_alone().await?;
-        Ok(content)
-    }
-
-    /// Renews the claim during a command's work, and releases it. Stops if another registry takes over the storage.
-    pub async fn while_claimed<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let Some(claim) = &self.claim else {
-            return work.await;
-        };
-        let ended = tokio::select! {
-            ended = work => ended,
-            lost = claim.keep() => Err(lost).context("the storage"),
-        };
-        release(claim.clone()).await;
-        ended
     }
 }
 
@@ -225,7 +218,8 @@ pub(crate) async fn shared(
         DriverKind::Unnamed => bail!(NO_DRIVER),
         DriverKind::InMemory => bail!(bucket::NOT_SHARED),
         DriverKind::Filesystem { root, .. } => {
-            let driver = FilesystemDriver::open(root)?;
+            // A node writes only once it has renewed the claim.
+            let (driver, _refusal) = unwritable::open_to_serve(root)?;
             if !config.storage.read_only {
                 driver.check_atomic_renames()?;
             }
@@ -245,8 +239,21 @@ fn with_sessions_in_memory(driver: Arc<dyn Driver>) -> Result<OpenStorage> {
     Ok(OpenStorage::with_local_log(driver, metadata, None))
 }
 
-async fn in_directory(writers: Writers, root: &Path, instance: &str) -> Result<OpenStorage> {
-    let driver: Arc<dyn Driver> = Arc::new(FilesystemDriver::open(root)?);
+async fn in_directory(
+    writers: Writers,
+    config: &Config,
+    root: &Path,
+    instance: &str,
+) -> Result<OpenStorage> {
+    let (driver, refusal) = match writers {
+        Writers::Command => (FilesystemDriver::open(root)?, None),
+        Writers::One | Writers::Several => unwritable::open_to_serve(root)?,
+    };
+    if let Some(refusal) = refusal {
+        return unwritable::for_pulls(config, root, driver, &refusal);
+    }
+
+    let driver: Arc<dyn Driver> = Arc::new(driver);
     let lock = RootLock::alone(root)?;
     let home = roadstead_storage_driver::home(root);
     let log = home.join(SESSIONS);
@@ -258,10 +265,10 @@ async fn in_directory(writers: Writers, root: &Path, instance: &str) -> Result<O
             let _never_created = std::fs::remove_file(&log);
             LocalMetadata::open(LogLocation::NewFile(log), system_clock())?
         }
-        Err(error) if error.is_in_use() => bail!(
+        Err(error) if error.is_in_use() => bail!(InUse(format!(
             "storage.filesystem.rootdirectory: {} is in use by another roadstead; give each its own root",
             root.display()
-        ),
+        ))),
         Err(error) => return Err(error.into()),
     };
     let claim = claim_after_cluster(writers, &driver, instance).await;
@@ -271,12 +278,12 @@ async fn in_directory(writers: Writers, root: &Path, instance: &str) -> Result<O
         Some(claim) => Arc::new(ClaimedDriver::new(driver, claim.lease())),
         None => driver,
     };
-    let events = home.join(EVENTS);
+    let events = Some(home.join(EVENTS));
     Ok(OpenStorage {
         claim_lease: claim.as_ref().map(Claim::lease),
         claim,
         lock: Some(lock),
-        ..OpenStorage::with_local_log(driver, metadata, Some(events))
+        ..OpenStorage::with_local_log(driver, metadata, events)
     })
 }
 
@@ -367,13 +374,13 @@ async fn claim_or_postpone(
     lease: ClaimLease,
 ) -> Result<(Option<Claim>, Option<PostponedClaim>)> {
     if start.postponed().is_none() {
-        let claimed = claim_unless_full(&start, &driver, claimant.clone(), &lease).await;
+        let claimed = claim_unless_refused(&start, &driver, claimant.clone(), &lease).await;
         if start.postponed().is_none() {
             return claimed;
         }
     }
     let later = tokio::spawn(async move {
-        match claim_unless_full(&start, &driver, claimant, &lease).await? {
+        match claim_unless_refused(&start, &driver, claimant, &lease).await? {
             (_, Some(when_it_has_room)) => {
                 start.complete("", "");
                 when_it_has_room.await?
@@ -384,8 +391,8 @@ async fn claim_or_postpone(
     Ok((None, Some(AbortOnDropHandle::new(later))))
 }
 
-/// So is a bucket that is full, or was a moment ago.
-async fn claim_unless_full(
+/// So is a bucket that refuses writes, or did a moment ago.
+async fn claim_unless_refused(
     start: &BucketStart,
     driver: &Arc<dyn Driver>,
     claimant: Option<Claimant>,
@@ -397,11 +404,14 @@ async fn claim_unless_full(
     };
     if claimant.is_command || !full::is_being_freed(&**driver).await {
         let refusal = match claiming.await {
-            Err(error) if full::is_full(&error) => error,
+            Err(error) if full::is_refusal(&error) => error,
             claimed => return Ok((claimed?, None)),
         };
+        if let Some(cause) = store_error(&refusal) {
+            lease.set_refusal(cause);
+        }
         if !claimant.is_command {
-            tracing::warn!("{}", full::NO_ROOM);
+            full::log_refusal(&refusal);
         } else if let Some(holder) = Claim::holder(&**driver).await? {
             return Err(refusal.context(full::where_to_run(&holder)));
         }

@@ -41,7 +41,7 @@ pub use masking::{MASK, mask_tokens};
 pub use plural::counted;
 pub use problems::{Alarm, Problem, Problems, Severity};
 pub use refreshed::{Freshness, Reading, Refreshed};
-pub use release::{OutdatedProcess, is_outdated, release_number};
+pub use release::{OutdatedProcess, is_outdated};
 pub use reserve::{Reserve, is_disk_full};
 pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;

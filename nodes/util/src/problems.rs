@@ -61,6 +61,7 @@ pub struct Problems(Arc<Mutex<ProblemList>>);
 #[derive(Debug, Default)]
 struct ProblemList {
     by_kind: BTreeMap<&'static str, Problem>,
+    stored: BTreeMap<&'static str, Vec<Problem>>,
     sources: Vec<Weak<dyn ProblemSource>>,
 }
 
@@ -87,6 +88,19 @@ impl Problems {
             ..Problem::warning(kind, sentence)
         };
         self.0.lock().by_kind.insert(kind, problem);
+    }
+
+    /// Replaces this server's copy of the problems in a stored record. Status reads the record itself, since a copy may be old.
+    pub fn set_stored(&self, record: &'static str, problems: impl IntoIterator<Item = Problem>) {
+        self.0
+            .lock()
+            .stored
+            .insert(record, problems.into_iter().collect());
+    }
+
+    /// These copies, for the metric and the log.
+    pub fn stored(&self) -> Vec<Problem> {
+        self.0.lock().stored.values().flatten().cloned().collect()
     }
 
     /// The kinds that were ever set. The metric shows 0 for them, so that a graph has no gaps.

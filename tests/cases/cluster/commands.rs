@@ -141,16 +141,15 @@ fn an_unknown_command_is_refused() {
     const ID: &str = "01020304-0506-0708-090a-0b0c0d0e0f10";
     let registry = Registry::roadstead(Options::default());
     let home = registry.root().join("roadstead");
-    for socket in ["collect.sock", "admin.sock"] {
-        let mut stream = UnixStream::connect(home.join(socket)).expect("a socket");
-        stream.write_all(COMMAND.as_bytes()).expect("a connection");
-        let reply = BufReader::new(stream)
-            .lines()
-            .next()
-            .expect("a reply")
-            .expect("text");
-        assert!(reply.contains("does not know this command"), "{reply}");
-    }
+    let mut stream = UnixStream::connect(home.join("admin.sock")).expect("a socket");
+    stream.write_all(COMMAND.as_bytes()).expect("a connection");
+    let reply = BufReader::new(stream)
+        .lines()
+        .next()
+        .expect("a reply")
+        .expect("text");
+    assert!(reply.contains("does not know this command"), "{reply}");
+
     std::fs::create_dir_all(home.join("collect")).expect("a directory");
     std::fs::write(home.join(format!("collect/command-{ID}")), COMMAND).expect("a file");
     wait_for("the refusal is in the storage", DEADLINE, || {
@@ -238,7 +237,6 @@ fn upgrades_keep_commands_working_while_the_leader_changes() {
         .collect(home.path(), "joined")
         .kill();
         cluster.stop(0);
-        // Release 1.0.0 cancels only a request that it has read.
         let ended = wait_for("the next leader ends the response", DEADLINE, || {
             operator.json("garbage-collect --cancel");
             first.ended()

@@ -8,7 +8,8 @@ use std::process::{Child, Command, Stdio};
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::registry::command;
 use roadstead_tests::{
-    Client, FaultProxy, Image, Options, ProxyFault, Registry, Seaweed, scratch, seaweed, wait_until,
+    Client, FaultProxy, Image, Options, ProxyFault, Registry, Run, Seaweed, scratch, seaweed,
+    wait_until,
 };
 
 use super::requested::{GC, lose, output_of};
@@ -62,6 +63,16 @@ impl SmallDisk {
         }
     }
 
+    /// `mode` is `ro` or `rw`.
+    pub(crate) fn remount(&self, mode: &str) {
+        let inside =
+            Run::new("nsenter").args(["--user", "--mount", "--preserve-credentials", "--target"]);
+        inside
+            .arg(self.holder.id().to_string())
+            .args(["mount", "-o", &format!("remount,bind,{mode}"), "/tmp"])
+            .ok();
+    }
+
     pub(crate) fn make_room(&self) {
         for number in 0..self.inodes {
             let _absent = fs::remove_file(self.top.join(number.to_string()));
@@ -80,7 +91,7 @@ fn takes_pushes(client: &Client) -> bool {
     client.repository("new").push_blob(b"new", &digest).status == 201
 }
 
-pub(super) fn push(client: &Client, seeds: std::ops::Range<u64>) {
+pub(crate) fn push(client: &Client, seeds: std::ops::Range<u64>) {
     wait_until("pushes work", DEADLINE, || takes_pushes(client));
     for seed in seeds {
         client
@@ -206,6 +217,21 @@ fn each_webhook_arrives_once_from_a_full_disk() {
 
 #[test]
 fn a_full_bucket_is_served_and_freed() {
+    assert_served_and_freed(ProxyFault::Full);
+}
+
+/// Backblaze answers so at its storage cap.
+#[test]
+fn a_bucket_that_denies_writes_is_served_and_freed() {
+    assert_served_and_freed(ProxyFault::Unwritable(403, "AccessDenied"));
+}
+
+#[test]
+fn a_bucket_that_refuses_writes_with_an_unknown_code_is_served_and_freed() {
+    assert_served_and_freed(ProxyFault::Unwritable(400, "TenantFrozen"));
+}
+
+fn assert_served_and_freed(refusal: ProxyFault) {
     roadstead_tests::shorten_protocol_times();
     let (seaweed, home) = (Seaweed::start(), scratch());
     let (proxy, store) = (
@@ -222,7 +248,7 @@ fn a_full_bucket_is_served_and_freed() {
     let used = Image::new(9).build();
     let digest = used.root().digest.to_string();
     registry.repository("app").push("used", &used);
-    proxy.set(ProxyFault::Full);
+    proxy.set(refusal);
     registry.kill();
     registry.restart();
     delete(&registry.client(), 1);

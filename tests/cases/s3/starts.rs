@@ -80,8 +80,17 @@ fn errors_name_the_setting(seaweed: &Seaweed) {
     let reader = right
         .replace("admins-key", "readers-key")
         .replace("a-secret-of", "another-secret-of");
-    let output = refused(&reader).printed();
-    assert!(output.contains("may not be written to"), "{output}");
+    let mut denied = Registry::roadstead(Options::default().storage(reader.clone()));
+    denied
+        .repository("nothing")
+        .manifest("v1")
+        .expect_status(404);
+    denied.stop();
+    assert!(
+        denied.log().contains("may not be written to"),
+        "{}",
+        denied.log()
+    );
     let read_only = format!("{reader}  maintenance: {{readonly: {{enabled: true}}}}\n");
     let mut reads = Registry::roadstead(Options::default().storage(read_only));
     reads

@@ -201,3 +201,27 @@ fn the_loss_of_the_only_gateway_leads_the_status() {
     drop(gateway);
     wait_for_problem(&config, &["No gateway runs."]);
 }
+
+#[test]
+fn stored_problems_are_in_the_metric() {
+    let silent = roadstead_tests::gateway::unused_address();
+    let (registry, debug) = observed(&format!(
+        "replication: {{site: eu, peers: {{us: {{remoteurl: 'http://{silent}', pull: [{{repositories: ['shared/**']}}]}}}}}}\n"
+    ));
+    let image = Image::new(1).build();
+    registry.repository("app").push("v1", &image);
+    let hex = image.config().digest.hex();
+    let blob = format!("docker/registry/v2/blobs/sha256/{hex:.2}/{hex}/data");
+    fs::write(registry.root().join(blob), "damaged").unwrap();
+    roadstead_tests::registry::command()
+        .args(["verify", "--content", "--config"])
+        .arg(registry.config())
+        .fails();
+
+    for kind in ["damage", "peer"] {
+        let sample = format!("roadstead_problems{{kind=\"{kind}\"}} 1");
+        wait_until(&sample, DEADLINE, || {
+            debug.get("/metrics").text().contains(&sample)
+        });
+    }
+}

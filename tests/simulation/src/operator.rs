@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_admin::{
-    AdminClient, AdminCommand, AdminReply, CollectTiming, RestoreSelection, RetentionCommand,
-    RetentionReply,
+    AdminClient, AdminCommand, AdminReply, CollectTiming, Mailbox, RestoreSelection,
+    RetentionCommand, RetentionReply,
 };
 use roadstead_repository::CollectOptions;
 use roadstead_retention::retention_fingerprint;
@@ -126,10 +126,8 @@ async fn run(
     mut on_reply: impl FnMut(AdminReply) + Send,
 ) -> bool {
     trace::event(format_args!("$ {name}{arguments}"));
-    let client = AdminClient::Store(Arc::new(bucket::connect(
-        Address::Client,
-        &site.cluster.bucket,
-    )));
+    let store = bucket::connect(Address::Client, &site.cluster.bucket);
+    let client = AdminClient::Mailbox(Mailbox::in_store(Arc::new(store)));
     let mut on_reply = |reply| {
         on_reply(reply);
         Ok(())

@@ -115,12 +115,12 @@ pub(super) enum RefusalKind {
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
         let kind = match (failure.cause, failure.status) {
-            (FailureCause::Full, _) => RefusalKind::Full,
+            _ if failure.names_lack_of_space() => RefusalKind::Full,
             (FailureCause::Unsigned, _) => RefusalKind::Denied,
             _ if failure.is_transient() => RefusalKind::Unavailable,
             _ if failure.is_not_implemented() => RefusalKind::Unsupported,
             _ if failure.lacks_permission() => RefusalKind::Denied,
-            (FailureCause::ReadOnly, _) | (_, Some(401 | 403)) => RefusalKind::Blocked,
+            (_, Some(401 | 403)) => RefusalKind::Blocked,
             (_, None) => RefusalKind::Unavailable,
             _ => RefusalKind::Unsupported,
         };

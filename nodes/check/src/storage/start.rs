@@ -19,7 +19,7 @@ use crate::directories::MOUNT;
 /// For each request, with its retries.
 const ANSWER_WITHIN: Duration = Duration::from_mins(1);
 /// The pause after a trial that has not passed: a corrected permission is noticed without a restart.
-const AGAIN: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(5));
+const AGAIN: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(45));
 /// How often the trial looks whether the server may write yet, as a node may once it has its lease. Costs no request.
 const WAITING: Duration = Duration::from_millis(200);
 /// How long a stopping server lets a trial finish, so that it leaves no object.

@@ -29,6 +29,8 @@ pub enum LogLocation {
     Memory,
     /// In memory, beginning with the content of this file, which is only read.
     CopyOf(PathBuf),
+    /// As `CopyOf`, but a change fails unless it reaches the file: a revocation must not seem to be saved.
+    Unwritable(PathBuf),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +82,9 @@ impl Journal {
                 journal.awaited_file = Some(path.clone());
                 return Ok((journal, machine));
             }
-            LogLocation::CopyOf(path) => builder.create_with_backend(copy_of(path)?)?,
+            LogLocation::CopyOf(path) | LogLocation::Unwritable(path) => {
+                builder.create_with_backend(copy_of(path)?)?
+            }
         };
         // Both tables are created together, once: a commit would cost each start a sync.
         if database.begin_read()?.list_tables()?.next().is_none() {

@@ -78,9 +78,10 @@ impl LocalMetadata {
     /// Opens the log and starts the thread that appends to it. Blocks.
     pub fn open(home: LogLocation, clock: Clock) -> Result<Self, LogOpenError> {
         let named = match &home {
-            LogLocation::File(path) | LogLocation::NewFile(path) | LogLocation::CopyOf(path) => {
-                path.display().to_string()
-            }
+            LogLocation::File(path)
+            | LogLocation::NewFile(path)
+            | LogLocation::CopyOf(path)
+            | LogLocation::Unwritable(path) => path.display().to_string(),
             LogLocation::Memory => "in memory".to_owned(),
         };
         let failed = |source| LogOpenError {
@@ -91,9 +92,13 @@ impl LocalMetadata {
         let (versions, published) = watch::channel(StateVersions::of(&machine));
         let machine = Arc::new(RwLock::new(machine));
         let (proposals, queue) = mpsc::channel(QUEUE);
+        let (home, journal) = match home {
+            LogLocation::Unwritable(path) => (LogLocation::File(path), None),
+            open => (open, Some(journal)),
+        };
         let writer = JournalWriter {
             home,
-            journal: Some(journal),
+            journal,
             machine: Arc::clone(&machine),
             clock: Arc::clone(&clock),
             versions,

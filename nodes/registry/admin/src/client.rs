@@ -2,18 +2,19 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use roadstead_storage_driver::Driver;
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-use crate::codec::{Codec, legacy};
-use crate::mailbox::send_by_mailbox;
+use crate::codec::{self, COMMAND_LIMIT};
+use crate::mailbox::Mailbox;
 use crate::replies::{AdminError, OnReply, beside, read_replies};
 use crate::retention::RetentionCommand::{Mark, Restore};
 use crate::socket::{INTERRUPT, SOCKET};
-use crate::{AdminCommand, AdminReply, Envelope, Replies, StopReason};
+use crate::{AdminCommand, AdminReply, Envelope, Replies};
+
+/// Only a registry from before 1.1.0 has no other socket than this one.
+const OUTDATED_SOCKET: &str = "collect.sock";
 
 /// Images and repairs that fit into one command.
 const IMAGES_AT_ONCE: usize = 150;
@@ -22,30 +23,35 @@ const REPAIRS_AT_ONCE: usize = 120;
 /// A client that sends commands to a running server.
 #[derive(derive_more::Debug)]
 pub enum AdminClient {
-    Socket(PathBuf, Codec),
-    /// The mailbox in this store.
-    Store(Arc<dyn Driver>),
+    Socket(PathBuf),
+    Mailbox(Mailbox),
     /// The node in which a remote command runs.
     Node(#[debug(skip)] Box<dyn Fn(Envelope) -> Replies + Send + Sync>),
 }
 
 impl AdminClient {
     /// Finds the socket of the single registry whose log is in this directory.
-    pub async fn connect(directory: &Path, for_tokens: bool) -> io::Result<Self> {
-        if let Some(client) = Self::at(directory.join(SOCKET)).await {
-            return Ok(client);
+    pub async fn connect(directory: &Path) -> io::Result<Self> {
+        let path = directory.join(SOCKET);
+        match UnixStream::connect(&path).await {
+            Ok(_) => Ok(Self::Socket(path)),
+            Err(error) => Err(io::Error::new(
+                error.kind(),
+                format!("{}: {error}", path.display()),
+            )),
         }
-        let name = for_tokens.then_some(legacy::TOKEN_SOCKET);
-        let path = directory.join(name.unwrap_or(legacy::SOCKET));
-        let named = |it: io::Error| io::Error::new(it.kind(), format!("{}: {it}", path.display()));
-        UnixStream::connect(&path).await.map_err(named)?;
-        Ok(Self::Socket(path, Codec::Legacy))
+    }
+
+    /// Whether the single registry whose log is in this directory runs a release before 1.1.0.
+    pub async fn is_outdated(directory: &Path) -> bool {
+        Self::at(directory.join(OUTDATED_SOCKET)).await.is_some()
+            && Self::connect(directory).await.is_err()
     }
 
     /// `None` if no server listens on this socket.
     pub async fn at(path: PathBuf) -> Option<Self> {
         UnixStream::connect(&path).await.ok()?;
-        Some(Self::Socket(path, Codec::Json))
+        Some(Self::Socket(path))
     }
 
     /// Waits for the end of the command. A long one is sent in parts: if the server refuses one, the others follow.
@@ -64,34 +70,41 @@ impl AdminClient {
     }
 
     async fn exchange(&self, sent: &Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
-        let (mut stream, codec) = match self {
-            Self::Socket(path, codec) => (UnixStream::connect(path).await?, *codec),
-            Self::Store(store) => return send_by_mailbox(&**store, sent, on_reply).await,
-            Self::Node(start) => return receive(start(sent.clone()), on_reply).await,
-        };
-        stream.write_all(&codec.write_command(sent)?).await?;
-        let (reader, mut writer) = stream.split();
-        let mut reader = BufReader::new(reader);
-        let reading = read_replies(codec, &sent.command, &mut reader, on_reply);
-        let interrupting = async {
-            sent.interrupted.cancelled().await;
-            writer.write_u8(INTERRUPT).await
-        };
-        beside(reading, interrupting).await
+        let line = codec::line(sent)?;
+        match self {
+            Self::Node(start) => receive(start(sent.clone()), on_reply).await,
+            _ if line.len() > COMMAND_LIMIT => Err(AdminError::Unsupported),
+            Self::Mailbox(mailbox) => mailbox.send(sent, on_reply).await,
+            Self::Socket(path) => {
+                let mut stream = UnixStream::connect(path).await?;
+                stream.write_all(&line).await?;
+
+                let (reader, mut writer) = stream.split();
+                let interrupting = async {
+                    sent.interrupted.cancelled().await;
+                    writer.write_u8(INTERRUPT).await
+                };
+                beside(
+                    read_replies(&mut BufReader::new(reader), on_reply),
+                    interrupting,
+                )
+                .await
+            }
+        }
     }
 }
 
 async fn receive(mut replies: Replies, on_reply: OnReply<'_>) -> Result<(), AdminError> {
     loop {
         match replies.recv().await.ok_or(AdminError::Disconnected)? {
-            AdminReply::End(result) => return Ok(result.map_err(StopReason::Other)?),
+            AdminReply::End(result) => return result.map_err(AdminError::of_server),
             reply => on_reply(reply).map_err(AdminError::Output)?,
         }
     }
 }
 
 /// Divides a command into commands within the limit of their size.
-pub(crate) fn split(command: AdminCommand) -> Vec<AdminCommand> {
+fn split(command: AdminCommand) -> Vec<AdminCommand> {
     use AdminCommand::{Repair, Retention};
     fn parts<T: Clone>(all: &[T], size: usize) -> impl Iterator<Item = Vec<T>> {
         all.chunks(size).map(<[T]>::to_vec)
@@ -103,4 +116,15 @@ pub(crate) fn split(command: AdminCommand) -> Vec<AdminCommand> {
         whole => return vec![whole],
     };
     parts.into_iter().map(Retention).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_commands_are_split() {
+        let mark = |count| AdminCommand::Retention(Mark(vec!["a/b:v1".parse().unwrap(); count]));
+        assert_eq!(split(mark(301)), [mark(150), mark(150), mark(1)]);
+    }
 }

@@ -22,7 +22,7 @@ pub struct CollectTotals {
     pub bytes: u64,
     spared_bytes: u64,
     pub pending: bool,
-    /// The size of the blobs in the last mark. Earlier releases do not tell it.
+    /// The size of the blobs in the last mark of a running registry.
     #[serde(skip)]
     pub planned: Option<u64>,
 }

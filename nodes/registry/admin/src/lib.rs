@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! client ──▶ socket ───┐
-//!        └─▶ mailbox ──┴─▶ a `Handler` ──▶ replies, from which the client makes text or JSON
+//!        ├─▶ mailbox ──┼─▶ a `Handler` ──▶ replies, from which the client makes text or JSON
+//!        └─▶ a call ───┘
 //! ```
-//! Both travel as lines of JSON, between processes of different releases: add variants, and change none.
+//! Commands and replies travel as lines of JSON, between processes of different releases: add variants, and change none.
 //!
 //! The [`Scheduler`] runs a [`Job`] at the leading node, when it is requested or due.
 
@@ -21,6 +22,7 @@ use roadstead_archive::{ImageReply, ImportBatch};
 use roadstead_content::{Actor, Backend, OPERATOR};
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, Timestamp};
 use roadstead_mirror::{MirrorCommand, MirrorReply};
+use roadstead_replication::{Request, RequestOutcome};
 use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_verify::Repair;
 use serde::{Deserialize, Serialize};
@@ -29,10 +31,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub use client::AdminClient;
-pub use codec::Codec;
 pub use collection::{CollectTiming, CollectTotals};
 pub use mailbox::responder::{MAILBOX_INTERVAL, serve_mailbox};
-pub use mailbox::{is_posted, post_command, send_by_mailbox};
+pub use mailbox::{Mailbox, is_posted, post_command};
 pub use replies::{AdminError, OnReply};
 pub use retention::{
     ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage, RetentionCommand,
@@ -55,6 +56,7 @@ pub enum AdminCommand {
     Mirror(MirrorCommand),
     /// Stores the images that `roadstead import` has staged.
     Import(ImportBatch),
+    Replication(Request),
     ReadTokens,
     ChangeTokens(Box<AccessTokenCommand>),
     Status,
@@ -64,6 +66,15 @@ pub enum AdminCommand {
 }
 
 impl AdminCommand {
+    /// `None` unless this is a collection or its dry run.
+    pub fn collect_options(&self) -> Option<(CollectOptions, CollectTiming)> {
+        match *self {
+            Self::Collect(options) => Some((options, CollectTiming::default())),
+            Self::CollectWith(options, timing) => Some((options, timing)),
+            _ => None,
+        }
+    }
+
     fn is_collection(&self) -> bool {
         matches!(self, Self::Collect(options) if !options.dry_run)
     }
@@ -72,7 +83,11 @@ impl AdminCommand {
     fn is_resumed(&self) -> bool {
         // A second restoration of a tag would undo the first.
         let is_undo = matches!(self, Self::Retention(RetentionCommand::Undo(..)));
-        !is_undo && !matches!(self, Self::Mirror(_) | Self::Import(_))
+        !is_undo
+            && !matches!(
+                self,
+                Self::Mirror(_) | Self::Import(_) | Self::Replication(_)
+            )
     }
 }
 
@@ -135,6 +150,7 @@ pub enum AdminReply {
     Retention(RetentionReply),
     Mirror(MirrorReply),
     Import(ImageReply),
+    Replication(RequestOutcome),
     /// In the format of the metadata service, which alone has the owners' groups.
     Tokens(Vec<u8>),
     TokensChanged(AccessTokenOutcome),

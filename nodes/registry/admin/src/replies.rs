@@ -3,11 +3,12 @@
 use std::io;
 
 use roadstead_storage_driver::StoreError;
+use roadstead_util::OutdatedProcess;
 use tokio::io::AsyncBufReadExt as _;
 
-use crate::codec::{Codec, Reader, legacy};
+use crate::AdminReply;
+use crate::codec::{self, Reader};
 use crate::scheduler::StopReason;
-use crate::{AdminCommand, AdminReply};
 
 /// Receives each reply but the last. An error ends the wait; the command may go on.
 pub type OnReply<'a> = &'a mut (dyn FnMut(AdminReply) -> io::Result<()> + Send);
@@ -18,21 +19,30 @@ pub enum AdminError {
     #[error(transparent)]
     Failed(#[from] StopReason),
     #[error("could not communicate with the registry that serves the storage: {0}")]
-    Connection(#[source] io::Error),
+    Connection(#[from] io::Error),
+    /// Servers of all releases send this text, by which clients recognize the refusal.
     #[error(
-        "the registry has not taken this command: its release, or that of the leading node, may be too old for it"
+        "the registry does not know this command, or it is too long; nothing was done. Use the program of the registry's release"
     )]
     Unsupported,
-    #[error(
-        "the registry ended the connection: it has stopped, or its release is older than this command"
-    )]
+    #[error(transparent)]
+    Outdated(#[from] OutdatedProcess),
+    #[error("the registry ended the connection: it has stopped")]
     Disconnected,
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("another collection has been requested and has not ended; cancel it with --cancel")]
     Conflict,
-    #[error("another command for retention or a repair has not ended; repeat this one later")]
-    Occupied,
+    #[error("no node is running; start one, and repeat the command")]
+    NoNode,
+    #[error(
+        "the cluster has no quorum, so no node takes commands; `roadstead status` names the cause"
+    )]
+    NoQuorum,
+    #[error(
+        "no node has taken the command, and no quorum of members answers; `roadstead status` names the cause"
+    )]
+    NoMembers,
     #[error("no registry that serves the storage has responded")]
     NoResponse,
     #[error("the registry stopped responding; see its log, and repeat the command")]
@@ -42,33 +52,27 @@ pub enum AdminError {
     Output(io::Error),
 }
 
-impl From<io::Error> for AdminError {
-    fn from(error: io::Error) -> Self {
-        match error.kind() {
-            io::ErrorKind::Unsupported => Self::Unsupported,
-            _ => Self::Connection(error),
+impl AdminError {
+    /// The failure in a server's last reply.
+    pub(crate) fn of_server(reason: String) -> Self {
+        if reason == Self::Unsupported.to_string() {
+            Self::Unsupported
+        } else {
+            Self::Failed(StopReason::Other(reason))
         }
     }
 }
 
 /// Passes on the replies of a connection or a page. Without the last reply, the result is [`AdminError::Disconnected`].
 pub(crate) async fn read_replies(
-    codec: Codec,
-    to: &AdminCommand,
     reader: Reader<'_>,
     on_reply: OnReply<'_>,
 ) -> Result<(), AdminError> {
-    if let AdminCommand::ReadTokens | AdminCommand::ChangeTokens(_) = to
-        && let Some(frame) = legacy::read_frame(codec, reader, legacy::FRAME_LIMIT).await?
-    {
-        return Ok(on_reply(legacy::read_token_reply(to, frame)?)?);
-    }
     let mut lines = reader.lines();
     while let Some(line) = lines.next_line().await? {
-        match codec.read_reply(to, line) {
-            Some(AdminReply::End(result)) => return Ok(result.map_err(StopReason::Other)?),
-            Some(reply) => on_reply(reply).map_err(AdminError::Output)?,
-            None => {}
+        match codec::read_reply(line) {
+            AdminReply::End(result) => return result.map_err(AdminError::of_server),
+            reply => on_reply(reply).map_err(AdminError::Output)?,
         }
     }
     Err(AdminError::Disconnected)

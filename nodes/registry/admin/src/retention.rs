@@ -100,7 +100,7 @@ pub enum RetentionReply {
     RestoreEnded(usize, usize),
     #[display("{_0} is not in the registry")]
     UnknownImage(ImageReference),
-    #[display("{_0} images marked as in use for {}", Age(*_1))]
+    #[display("{} marked as in use for {}", counted(*_0, "image", "images"), Age(*_1))]
     Marked(usize, Duration),
     #[display("{}", _0.line(false))]
     Image(RestoredImage),
@@ -112,10 +112,6 @@ impl RetentionReply {
     /// The text of the next reply. `untagged` counts the removed untagged images, since `RunEnded` has only tags.
     pub fn line(&self, untagged: &mut usize) -> String {
         *untagged += usize::from(matches!(self, Self::UntaggedRemoved(..)));
-        // Commands of release 1.0.0 parse the plural, so `Display` keeps it.
-        if let Self::Marked(1, period) = self {
-            return format!("1 image marked as in use for {}", Age(*period));
-        }
         let (Self::RunEnded(tags, undo), 1..) = (self, *untagged) else {
             return self.to_string();
         };

@@ -13,8 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::codec::{Codec, legacy};
-use crate::{AdminCommand, AdminReply, Handler};
+use crate::{AdminCommand, AdminReply, Handler, codec};
 
 pub(crate) const SOCKET: &str = "admin.sock";
 
@@ -29,7 +28,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub struct AdminSocket {
-    codec: Codec,
     path: PathBuf,
     listener: UnixListener,
     /// It replaces the mailbox, and has its limits.
@@ -37,32 +35,25 @@ pub struct AdminSocket {
 }
 
 impl AdminSocket {
-    /// Opens the sockets, and logs a failure. The caller holds the directory's lock, so an existing socket is stale.
-    pub fn open_all(directory: &Path) -> Vec<Self> {
-        let earlier = [legacy::TOKEN_SOCKET, legacy::SOCKET].map(|it| (it, Codec::Legacy));
-        let all = [(SOCKET, Codec::Json)].into_iter().chain(earlier);
-        let open = |(name, codec): (&str, _)| Self::open(directory.join(name), codec);
-        all.map_while(open).collect()
-    }
-
-    pub fn open_at(path: PathBuf) -> Option<Self> {
-        Self::open(path, Codec::Json)
+    /// The caller holds the directory's lock, so an existing socket is stale.
+    pub fn open_in(directory: &Path) -> Option<Self> {
+        Self::open_at(directory.join(SOCKET))
     }
 
     pub fn open_for_full_storage(path: PathBuf) -> Option<Self> {
         std::fs::create_dir_all(path.parent()?).ok()?;
-        let mut socket = Self::open(path, Codec::Json)?;
+        let mut socket = Self::open_at(path)?;
         socket.is_for_full_storage = true;
         Some(socket)
     }
 
-    fn open(path: PathBuf, codec: Codec) -> Option<Self> {
+    /// Logs a failure.
+    pub fn open_at(path: PathBuf) -> Option<Self> {
         let bound = Reserve::beside(&path).lend(0, is_disk_full, || bind(&path));
         let listener = bound.inspect_err(|error| {
             tracing::warn!(%error, socket = %path.display(), "could not create the socket for commands");
         });
         Some(Self {
-            codec,
             listener: listener.ok()?,
             path,
             is_for_full_storage: false,
@@ -79,7 +70,7 @@ impl AdminSocket {
             if clients.len() < CLIENTS {
                 // A failure means that the client is gone, or only checked whether a registry runs.
                 let has_tokens = !self.is_for_full_storage;
-                clients.spawn(answer(self.codec, has_tokens, stream, handler.clone()));
+                clients.spawn(answer(has_tokens, stream, handler.clone()));
             }
         }
         clients.shutdown().await;
@@ -104,14 +95,9 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn answer(
-    codec: Codec,
-    has_tokens: bool,
-    stream: UnixStream,
-    handler: impl Handler,
-) -> io::Result<()> {
+async fn answer(has_tokens: bool, stream: UnixStream, handler: impl Handler) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
-    let mut envelope = timeout(TIMEOUT, codec.read_command(&mut stream)).await??;
+    let mut envelope = timeout(TIMEOUT, codec::read_command(&mut stream)).await??;
     if !has_tokens
         && let AdminCommand::ReadTokens | AdminCommand::ChangeTokens(_) = envelope.command
     {
@@ -121,11 +107,11 @@ async fn answer(
     if !backend.collection.is_leader(&backend.lease).await {
         let leader = backend.collection.leader_address().await;
         let text = format!(
-            "the bucket has no room for a message to the leading node; run this command on the machine or in the container of that node ({})",
+            "the bucket takes no message to the leading node, since it is full or refuses writes; run this command on the machine or in the container of that node ({})",
             leader.as_deref().unwrap_or("none leads at the moment")
         );
         let refusal = AdminReply::End(Err(text.as_str().into()));
-        let refusal = codec.write_reply(&envelope.command, &refusal)?;
+        let refusal = codec::line(&refusal)?;
         return stream.write_all(&refusal).await;
     }
     let mut replies = handler.start(envelope.clone(), None);
@@ -134,7 +120,7 @@ async fn answer(
             Ok(INTERRUPT) = stream.read_u8() => envelope.interrupted.cancel(),
             reply = replies.recv() => {
                 let Some(reply) = reply else { return Ok(()) };
-                let bytes = codec.write_reply(&envelope.command, &reply)?;
+                let bytes = codec::line(&reply)?;
                 timeout(TIMEOUT, stream.write_all(&bytes)).await??;
             }
         }

@@ -14,7 +14,7 @@ use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 
 use crate::gateways::GatewayStatus;
-use crate::node_reports::{self, NodeDetails, NodeReport, NodeReports, ServerSetup};
+use crate::node_reports::{self, NodeDetails, NodeReport, ServerSetup};
 use crate::state::Api;
 
 pub const LOST_GROUP: &str = "The metadata service has lost its state, so pushes are refused. Unless the disks of most members return, run `roadstead cluster recover`";
@@ -90,10 +90,9 @@ impl Announcement {
     }
 }
 
-/// The reports that did not pass through a member: those of nodes that are cut off, or of 1.0.0.
+/// The reports that did not pass through a member: those of nodes that are cut off.
 #[derive(Debug, Default)]
 pub struct StoredReports {
-    by_lease: NodeReports,
     cut_off: Vec<Announcement>,
 }
 
@@ -111,7 +110,6 @@ impl StoredReports {
         );
         let is_recent = |it: &Announcement| (from..until).contains(&it.at);
         Ok(Self {
-            by_lease: node_reports::read(store).await?,
             cut_off: read.into_values().flatten().filter(is_recent).collect(),
         })
     }
@@ -277,7 +275,7 @@ impl ClusterState {
     pub fn new(
         members: &[MemberAnswer],
         (leases, is_confirmed): (&Nodes, bool),
-        mut stored: StoredReports,
+        stored: StoredReports,
     ) -> Self {
         let statuses = || members.iter().flat_map(|(_, answer)| answer);
         let reports = statuses().flat_map(|status| &status.reports);
@@ -319,13 +317,7 @@ impl ClusterState {
         let are_nodes_heard = !latest.is_empty();
         let mut nodes = Vec::new();
         for (id, lease) in leases {
-            let report = stored.by_lease.remove(&NodeFiles::lease_name(lease));
-            let mut announced = latest
-                .remove(&lease.address)
-                .unwrap_or_else(|| Announcement {
-                    report: report.unwrap_or_default(),
-                    ..Announcement::default()
-                });
+            let mut announced = latest.remove(&lease.address).unwrap_or_default();
             // If only the answers get lost, the leader renews a lease that the node cannot use.
             announced.lacks_lease &= announced.is_cut_off || !is_confirmed;
             let mut status = node(&lease.address, &lease.version, announced);

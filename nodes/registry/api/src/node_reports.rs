@@ -1,30 +1,14 @@
 //! Problems that only one node sees. It [announces](crate::cluster_state) them, so that Status is the same at all nodes.
-//!
-//! ```text
-//! /roadstead/status/<epoch>-<joined>-<number>      the report of a node of 1.0.0 with this lease, in JSON
-//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::PushRefusal;
-use roadstead_repository::NodeFiles;
-use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::{Problem, Severity, fingerprint};
 use serde::{Deserialize, Serialize};
 
 use crate::failed_requests::FailedRequests;
 use crate::state::Api;
-
-/// Enough for a sentence about each of the gateways that a node remembers.
-const FILES: NodeFiles = NodeFiles {
-    directory: own::NODE_REPORTS,
-    limit: 1 << 19,
-};
-
-/// Listings at most, while nodes replace their files.
-const LISTINGS: usize = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -36,9 +20,6 @@ pub struct NodeReport {
     /// Sentences that other nodes may report, too.
     pub problems: BTreeSet<String>,
 }
-
-/// By [`NodeFiles::lease_name`].
-pub(crate) type NodeReports = BTreeMap<String, NodeReport>;
 
 /// The subject of the htpasswd file in [`NodeDetails::settings`].
 pub(crate) const USERS: &str = "users or passwords";
@@ -262,38 +243,14 @@ fn waiting_notifications(api: &Api) -> Option<Problem> {
     (count > 0).then(|| Problem::warning("notifications", sentence))
 }
 
-/// The latest reports, also those of nodes that have left.
-pub(crate) async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
-    let mut reports = NodeReports::new();
-    for _listing in 0..LISTINGS {
-        let files = store.list_paths(&FILES.directory).await?;
-        let decode = |content: &[u8]| serde_json::from_slice(content).ok();
-        let read = FILES.read::<NodeReport>(store, &files, decode).await?;
-        let is_complete = read.values().all(Option::is_some);
-        reports.extend(read.into_iter().filter_map(|(node, it)| Some((node, it?))));
-        if is_complete {
-            break;
-        }
-    }
-    Ok(reports)
-}
-
 #[cfg(test)]
 mod tests {
-    use roadstead_storage_driver::MemoryDriver;
-
     use super::*;
 
-    #[tokio::test]
-    async fn the_latest_report_of_a_node_counts_and_its_format_is_frozen() {
+    #[test]
+    fn the_format_of_a_report_is_frozen() {
         let frozen = r#"{"mirrors":{"docker.io":false},"refuses_pushes":true,"failing_checks":["a"],"problems":["b"]}"#;
-        let store: &dyn Driver = &MemoryDriver::new();
-        for (name, content) in [("7-1000-9", "{}"), ("7-1000-10", frozen), ("other", "")] {
-            let path = own::NODE_REPORTS.join(name).unwrap();
-            store.put_one(&path, content.into()).await.unwrap();
-        }
-        let reports = read(store).await.unwrap();
-        assert_eq!(reports.len(), 1);
-        assert_eq!(serde_json::to_string(&reports["7-1000"]).unwrap(), frozen);
+        let report: NodeReport = serde_json::from_str(frozen).unwrap();
+        assert_eq!(serde_json::to_string(&report).unwrap(), frozen);
     }
 }

@@ -108,11 +108,11 @@ pub(crate) fn frame(method: &Method, response: &mut Response<Body>) {
     }
 }
 
-/// Fails the health check of a gateway from before 1.0.0, which logs the status.
+/// Fails the health check of a gateway from before 1.1.0, which logs the status.
 pub(crate) fn outdated_gateway() -> Response<Body> {
     plain(
         StatusCode::UPGRADE_REQUIRED,
-        "upgrade through 1.0.0, or stop the cluster\n",
+        "upgrade through 1.1.0, or stop the cluster\n",
     )
 }
 

@@ -50,7 +50,7 @@ pub struct Backend {
     pub disk: DiskCache,
     pub journal: Arc<Journal>,
     pub listeners: Arc<ChangeListeners>,
-    /// `None` without endpoints for webhooks, and in commands.
+    /// `None` without endpoints for webhooks.
     pub notifier: Option<Notifier>,
     pub config: Arc<Config>,
     /// Derived from the secret that all nodes share.
@@ -94,7 +94,7 @@ impl Backend {
         };
         if !config.storage.read_only {
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
-            begun.unless_full().map_err(Unavailable::because)?;
+            begun.unless_refused().map_err(Unavailable::because)?;
         }
         Ok(Self::build(store, metadata, config, cache, keys))
     }
@@ -199,6 +199,13 @@ impl Backend {
         };
         if let Some(refusal) = refusal {
             self.refusals.write_refused(refusal);
+        }
+    }
+
+    /// Finds out whether the store takes writes now, and brings [`refusals`](Self::refusals) up to date.
+    pub async fn test_writes(&self) {
+        if !self.is_read_only() {
+            Box::pin(self.refusals.test(&*self.store)).await;
         }
     }
 

@@ -33,6 +33,9 @@ const COUNT_EVERY: Duration = Duration::from_secs(5);
 const TRY_FULL_AFTER: Duration = Duration::from_mins(1);
 const TRIAL_BYTES: usize = 1 << 20;
 
+/// While the storage refuses writes, each node sends it one request in this time.
+const TEST_WRITES_EVERY: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reclaimed {
     pub temporary_files: usize,
@@ -218,6 +221,15 @@ impl Maintenance {
             if let Ok(open) = self.backend.metadata.open_sessions().await {
                 metrics.upload_sessions(open);
             }
+        }
+    }
+
+    /// Notices the end of a refusal of writes, also while no client pushes.
+    pub async fn keep_testing_writes(self) {
+        loop {
+            self.backend.refusals.until_test_is_due().await;
+            self.backend.test_writes().await;
+            tokio::time::sleep(TEST_WRITES_EVERY).await;
         }
     }
 

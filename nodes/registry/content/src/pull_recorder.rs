@@ -242,7 +242,8 @@ impl PullRecorder {
         times.add(pulls.chain(marks).chain(at_peers.clone()));
         match times.save(store, now).await {
             // A mirror ignores a full store: eviction uses the times in memory, and the next save writes them all.
-            Err(error) if error.is_full() && matches!(self.format, PullFormat::Mirror) => {}
+            Err(error) if error.is_write_refused() && matches!(self.format, PullFormat::Mirror) => {
+            }
             saved => saved?,
         }
         *self.saved.lock() = (Arc::new(times), Some(taken));

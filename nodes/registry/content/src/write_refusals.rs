@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,9 +11,11 @@ use roadstead_oci::Digest;
 use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, Operation, StoreError, StorePath,
 };
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 const DENIED: &str = "permission denied";
+const READ_ONLY: &str = "read-only";
 const FULL: &str = "full";
 
 /// Records that are written regularly are tried again within this time.
@@ -40,7 +43,7 @@ impl PushRefusal {
             {
                 DENIED
             }
-            StoreError::ReadOnly(_) => "read-only",
+            StoreError::ReadOnly(_) => READ_ONLY,
             StoreError::Io { source, .. } if source.raw_os_error().is_some() => "disk error",
             _ => return None,
         };
@@ -61,6 +64,9 @@ pub struct WriteRefusals {
     last_write: Mutex<Option<(PushRefusal, Instant)>>,
     /// The last refusal of each [kind](record_kind) of Roadstead's own records, until one of that kind is written.
     records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,
+    /// The last [test](Self::test) has failed, so the refusals are not about certain paths or sizes.
+    refuses_all: AtomicBool,
+    refused: Notify,
 }
 
 impl WriteRefusals {
@@ -77,6 +83,7 @@ impl WriteRefusals {
 
     pub(crate) fn write_refused(&self, refusal: PushRefusal) {
         *self.last_write.lock() = Some((refusal, Instant::now()));
+        self.refused.notify_one();
     }
 
     /// The time since the storage last refused a write for lack of space, unless one has succeeded since.
@@ -87,6 +94,33 @@ impl WriteRefusals {
         let all = last_write.iter().chain(records.values());
         let full = all.filter(|(refusal, _at)| refusal.cause == FULL);
         full.map(|(_refusal, at)| at.elapsed()).min()
+    }
+
+    /// Tries a write to the [watched](Self::watch) store, and forgets the refusals that its success disproves.
+    pub(crate) async fn test(&self, store: &dyn Driver) {
+        let works = !store.health().is_degraded() && store.check_writes().await.is_ok();
+        let has_refused_all = self.refuses_all.swap(!works, Ordering::Relaxed);
+        if !works {
+            return;
+        }
+
+        // A permission, a mount or the free space may differ by path or size. A bucket's other reasons concern the account.
+        let is_bucket = store.health().has_breaker();
+        let is_over =
+            |refusal: &PushRefusal| has_refused_all || (is_bucket && refusal.cause == READ_ONLY);
+        self.last_write
+            .lock()
+            .take_if(|(refusal, _at)| is_over(refusal));
+        self.records
+            .lock()
+            .retain(|_, (refusal, _at)| !is_over(refusal));
+    }
+
+    /// Ends after a refusal, or at once if a failed test has left one standing.
+    pub(crate) async fn until_test_is_due(&self) {
+        if !self.refuses_all.load(Ordering::Relaxed) || self.push_refusal().is_none() {
+            self.refused.notified().await;
+        }
     }
 
     /// Clears refused writes after a new blob or a manifest was stored. A denied permission for other paths may remain.
@@ -122,6 +156,7 @@ impl Interceptor for RefusalWatch {
             (Some(kind), Err(Some(refusal))) => {
                 let refused = (refusal, Instant::now());
                 self.0.records.lock().insert(kind, refused);
+                self.0.refused.notify_one();
             }
             (None, Err(Some(refusal))) => self.0.write_refused(refusal),
             (None, Ok(())) | (_, Err(None)) => {}

@@ -15,7 +15,7 @@ mod remove;
 
 pub use extent::{MarkExtent, object_key};
 pub use mark::mark;
-pub use offline::{CollectSummary, collect};
+pub use offline::{CollectSummary, carry_out_offline, collect};
 pub use online::{Collector, Coordinator, carry_out, end_abandoned_uploads, open_uploads};
 pub use plan::{GarbageReason, MarkPolicy, MarkResult, UnneededObject};
 pub use remove::{TagIndexEntries, remove_objects};

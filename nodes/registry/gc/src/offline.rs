@@ -1,16 +1,21 @@
 //! Collects a store that no registry serves.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
+use roadstead_content::{Backend, hold_periods};
+use roadstead_oci::Reference;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
     CollectError, CollectEvent, CollectOptions, Depth, HeldManifests, HoldPeriods, Inventory,
     ManifestKey, MirrorScope,
 };
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
+use roadstead_webhooks::{Actor, EventKind, EventTarget};
 
 use crate::extent::MarkExtent;
+use crate::online::{end_abandoned_uploads, open_uploads};
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
 use crate::remove::{ManifestsByRepository, TagIndexEntries, note_collected};
 
@@ -32,12 +37,57 @@ pub struct CollectSummary {
 
 type CollectOutput<'a> = &'a mut (dyn FnMut(CollectEvent) + Send);
 
+/// The command `garbage-collect` in a process that has the storage to itself. The last event has the totals.
+pub async fn carry_out_offline(
+    backend: &Backend,
+    options: CollectOptions,
+    is_now: bool,
+    unsaved_uses: &[ManifestKey],
+    print: CollectOutput<'_>,
+) -> Result<(), CollectError> {
+    let store = &*backend.store;
+    let periods = hold_periods(&backend.config);
+    let summary = collect(
+        store,
+        options,
+        &backend.mirrored,
+        periods,
+        unsaved_uses,
+        Some(backend),
+        print,
+    )
+    .await?;
+
+    if is_now {
+        let uploads = if options.dry_run {
+            open_uploads(store).await
+        } else {
+            end_abandoned_uploads(backend).await
+        };
+        for event in uploads
+            .into_iter()
+            .chain([CollectEvent::Held(summary.held)])
+        {
+            print(event);
+        }
+    }
+
+    let objects = summary.blobs + summary.manifests + summary.layer_links;
+    print(CollectEvent::Removed {
+        removed: if options.dry_run { 0 } else { objects },
+        bytes: summary.bytes,
+    });
+    Ok(())
+}
+
+/// `node` sends the events.
 pub async fn collect(
     store: &dyn Driver,
     options: CollectOptions,
     mirrors: &MirrorScope,
     periods: HoldPeriods,
     unsaved_uses: &[ManifestKey],
+    node: Option<&Backend>,
     print: CollectOutput<'_>,
 ) -> Result<CollectSummary, CollectError> {
     let mut inventory = Inventory::default();
@@ -57,6 +107,7 @@ pub async fn collect(
     let collection = OfflineCollection {
         store,
         options,
+        node,
         plan: &plan,
         inventory: &inventory,
     };
@@ -67,6 +118,7 @@ pub async fn collect(
 struct OfflineCollection<'a> {
     store: &'a dyn Driver,
     options: CollectOptions,
+    node: Option<&'a Backend>,
     plan: &'a RemovalPlan,
     inventory: &'a Inventory,
 }
@@ -117,7 +169,9 @@ impl OfflineCollection<'_> {
             manifests: summary.manifests,
             bytes: None,
         });
+
         self.remove_manifests().await?;
+
         for layers in plan.layers.chunks(REMOVED_TOGETHER) {
             let mut links = Vec::with_capacity(layers.len());
             for Candidate {
@@ -133,7 +187,7 @@ impl OfflineCollection<'_> {
                 ));
                 links.push(below(repository, &digest_path(LAYERS, digest))?);
             }
-            self.remove(&links).await?;
+            self.remove_links(layers, &links).await?;
         }
         for blobs in plan.blobs.chunks(REMOVED_TOGETHER) {
             for Candidate { digest, .. } in blobs {
@@ -156,6 +210,50 @@ impl OfflineCollection<'_> {
         Ok(summary)
     }
 
+    /// Sends the same events as a running registry.
+    async fn remove_links(
+        &self,
+        links: &[Candidate],
+        directories: &[StorePath],
+    ) -> Result<(), CollectError> {
+        let notifying = self
+            .node
+            .and_then(|node| Some((node, node.notifier.clone()?)));
+        let (Some((node, notifier)), false) = (notifying, self.options.dry_run) else {
+            return self.remove(directories).await;
+        };
+        let target = |link: &Candidate| {
+            let name = self.plan.repositories[link.repository].name.as_ref()?;
+            Some(EventTarget::of(
+                name,
+                &Reference::Digest(link.digest.clone()),
+            ))
+        };
+
+        for (links, directories) in links
+            .chunks(REMOVED_TOGETHER)
+            .zip(directories.chunks(REMOVED_TOGETHER))
+        {
+            let targets: Vec<_> = links.iter().filter_map(target).collect();
+            let directories = directories.to_vec();
+            let store = Arc::clone(&node.store);
+            let notifier = notifier.clone();
+
+            // Ctrl-C drops the collection, but waits for this task: so no removal lacks its event.
+            let removing = node.background.spawn(async move {
+                remove_directories(&*store, &directories).await?;
+                notifier
+                    .record(&Actor::default(), EventKind::Delete, &targets)
+                    .await;
+                Ok::<_, StoreError>(())
+            });
+            removing
+                .await
+                .map_err(|panic| StoreError::other("removing links".to_owned(), panic))??;
+        }
+        Ok(())
+    }
+
     async fn remove_manifests(&self) -> Result<(), CollectError> {
         let (mut removed, mut revisions) = (ManifestsByRepository::new(), Vec::new());
         for manifest in &self.plan.revisions {
@@ -167,14 +265,22 @@ impl OfflineCollection<'_> {
         }
         let entries = TagIndexEntries::read(self.store, &removed).await?;
         self.remove(&entries.into_all()).await?;
-        self.remove(&revisions).await
+        self.remove_links(&self.plan.revisions, &revisions).await
     }
 
     async fn remove(&self, directories: &[StorePath]) -> Result<(), CollectError> {
         if !self.options.dry_run {
-            let has_store = || std::future::ready(true).boxed();
-            self.store.remove_fenced(directories, &has_store).await?;
+            remove_directories(self.store, directories).await?;
         }
         Ok(())
     }
+}
+
+async fn remove_directories(
+    store: &dyn Driver,
+    directories: &[StorePath],
+) -> Result<(), StoreError> {
+    let has_store = || std::future::ready(true).boxed();
+    store.remove_fenced(directories, &has_store).await?;
+    Ok(())
 }

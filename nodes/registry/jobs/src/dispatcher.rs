@@ -1,4 +1,4 @@
-//! Carries out commands in the server.
+//! Carries out commands in a server, or for a stopped registry in the command's own process.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -6,14 +6,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use roadstead_admin::{
-    AdminCommand, AdminError, AdminReply, CollectTiming, Envelope, Handler, OnReply, Output,
-    PostedCommand, Replies, StopReason, send_by_mailbox,
+    AdminCommand, AdminError, AdminReply, CollectTiming, Envelope, Handler, Mailbox, OnReply,
+    Output, PostedCommand, Replies, StopReason,
 };
 use roadstead_archive::Importer;
-use roadstead_content::Backend;
-use roadstead_gc::{Collector, carry_out};
+use roadstead_content::{Backend, ManifestKey};
+use roadstead_gc::{Collector, carry_out, carry_out_offline};
 use roadstead_metadata_client::{Command, Outcome, encode_access_tokens};
 use roadstead_mirror::MirrorAdmin;
+use roadstead_replication::Replication;
 use roadstead_retention::Retention;
 use roadstead_util::LogContext;
 use tokio::sync::mpsc;
@@ -22,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use crate::repair::Repairer;
 
 const READ_ONLY: &str = "storage.maintenance.readonly: the storage is read-only";
-const UNKNOWN: &str = "the registry does not know this command, or it is too long; nothing was done. Use the program of the registry's release";
+const NO_REPLICATION: &str =
+    "the running registry has no section `replication`; restart it with this configuration";
 
 /// Makes the document of `roadstead status`. `None` once the server stops.
 pub trait StatusSource: Debug + Send + Sync {
@@ -36,9 +38,17 @@ pub struct Dispatcher {
     pub retention: Retention,
     pub(crate) repairer: Repairer,
     pub(crate) importer: Importer,
+    pub(crate) replication: Option<Arc<Replication>>,
+    pub(crate) offline: Option<OfflineStorage>,
     pub drain: CancellationToken,
     /// Set when the server has its routes.
     pub status: Arc<OnceLock<Box<dyn StatusSource>>>,
+}
+
+/// A storage that no client uses, so that a collection need not wait for pushes.
+#[derive(Debug, Clone)]
+pub(crate) struct OfflineStorage {
+    pub(crate) unsaved_uses: Arc<[ManifestKey]>,
 }
 
 impl Handler for Dispatcher {
@@ -81,7 +91,9 @@ impl Dispatcher {
         let (metadata, collector) = (&self.backend().metadata, &self.collector);
         let reply = |reply| drop(output.send(reply));
         match sent.command {
-            AdminCommand::Unknown => return Err(StopReason::Other(UNKNOWN.to_owned())),
+            AdminCommand::Unknown => {
+                return Err(StopReason::Other(AdminError::Unsupported.to_string()));
+            }
             AdminCommand::Collect(options) => {
                 let timing = CollectTiming::default();
                 carry_out(collector, options, timing, posted, output).await?;
@@ -122,6 +134,14 @@ impl Dispatcher {
                 let stored = self.importer.store(&batch, &print).await;
                 stored.map_err(StopReason::failed)?;
             }
+            AdminCommand::Replication(request) => {
+                let absent = || StopReason::Other(NO_REPLICATION.to_owned());
+                let replication = self.replication.as_ref().ok_or_else(absent)?;
+                let outcome = replication.commands.carry_out(request).await;
+                reply(AdminReply::Replication(
+                    outcome.map_err(StopReason::failed)?,
+                ));
+            }
             AdminCommand::ReadTokens => {
                 let tokens = metadata.access_tokens(None, Duration::ZERO).await?;
                 let encoded = encode_access_tokens(&tokens.unwrap_or_default());
@@ -137,35 +157,68 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Sends a command of the web UI or of a remote client to the leading node. A shutdown ends it.
+    /// Sends a command of this process to the leading node, which may be this one. A shutdown ends it.
     pub async fn send(&self, envelope: Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
         let backend = self.backend();
         let sending = Box::pin(async {
-            if !backend.collection.is_leader(&backend.lease).await {
-                if let AdminCommand::Retention(_) = envelope.command {
-                    tracing::info!("retention: passing the run on to the leading node");
-                }
-                match send_by_mailbox(&*backend.store, &envelope, on_reply).await {
-                    // A leader of release 1.0.0 takes no command during a requested collection.
-                    Err(AdminError::Conflict | AdminError::Occupied) => {}
-                    ended => return ended,
-                }
+            if backend.collection.is_leader(&backend.lease).await {
+                return self.execute_here(envelope, on_reply).await;
             }
+
+            if let AdminCommand::Retention(_) = envelope.command {
+                tracing::info!("retention: passing the run on to the leading node");
+            }
+            let mailbox = Mailbox {
+                store: Arc::clone(&backend.store),
+                members: Some(Arc::clone(&backend.metadata)),
+            };
+            mailbox.send(&envelope, on_reply).await
+        });
+
+        let ended = self.drain.run_until_cancelled(sending).await;
+        ended.unwrap_or(Err(AdminError::Disconnected))
+    }
+
+    /// The command goes on if its replies cannot be printed.
+    async fn execute_here(
+        &self,
+        envelope: Envelope,
+        on_reply: OnReply<'_>,
+    ) -> Result<(), AdminError> {
+        let mut printed = Ok(());
+        let mut print = |reply| {
+            if printed.is_ok() {
+                printed = on_reply(reply);
+            }
+        };
+
+        if let Some(offline) = &self.offline
+            && let Some((options, timing)) = envelope.command.collect_options()
+        {
+            // It names each layer of each image. A queue for a slow reader would outgrow the memory.
+            let mut print = |event| print(AdminReply::Collect(event));
+            let collecting = carry_out_offline(
+                self.backend(),
+                options,
+                timing.now,
+                &offline.unsaved_uses,
+                &mut print,
+            );
+            Box::pin(collecting).await.map_err(StopReason::from)?;
+        } else {
             let (output, mut replies) = mpsc::unbounded_channel();
             let user = envelope.requester.clone().unwrap_or_default();
             let running = async move { self.execute(envelope, None, &output).await };
             let reading = async {
                 while let Some(reply) = replies.recv().await {
-                    on_reply(reply)?;
+                    print(reply);
                 }
-                Ok(())
             };
-            let (ended, read) = tokio::join!(user.acting(running), reading);
+            let (ended, ()) = tokio::join!(user.acting(running), reading);
             ended?;
-            read
-        });
-        let ended = self.drain.run_until_cancelled(sending).await;
-        ended.unwrap_or(Err(AdminError::Disconnected))
+        }
+
+        printed.map_err(AdminError::Output)
     }
 }
 

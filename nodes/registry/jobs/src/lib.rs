@@ -9,5 +9,4 @@ mod tasks;
 mod verification;
 
 pub use dispatcher::{Dispatcher, StatusSource};
-pub use repair::Repairer;
 pub use tasks::Jobs;

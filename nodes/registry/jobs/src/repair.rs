@@ -16,14 +16,14 @@ type RepairError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Carries out repairs.
 #[derive(Debug, Clone)]
-pub struct Repairer {
-    pub content: Arc<Content>,
-    pub mirrors: Mirrors,
+pub(crate) struct Repairer {
+    pub(crate) content: Arc<Content>,
+    pub(crate) mirrors: Mirrors,
 }
 
 impl Repairer {
     /// Prints a line for each repair that fails; the others go on.
-    pub async fn carry_out(&self, repairs: &[Repair], print: &(dyn Fn(String) + Sync)) {
+    pub(crate) async fn carry_out(&self, repairs: &[Repair], print: &(dyn Fn(String) + Sync)) {
         let peers = Peers::new();
         for repair in repairs {
             match Box::pin(self.repair(repair, &peers)).await {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roadstead_admin::{AdminSocket, Handler as _, MAILBOX_INTERVAL, Scheduler, serve_mailbox};
 use roadstead_archive::Importer;
-use roadstead_content::{Backend, Content};
+use roadstead_content::{Backend, Content, ManifestKey};
 use roadstead_gc::{Collector, Coordinator};
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
@@ -15,7 +15,7 @@ use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
 
-use crate::dispatcher::Dispatcher;
+use crate::dispatcher::{Dispatcher, OfflineStorage};
 use crate::repair::Repairer;
 use crate::replication::ReplicationJob;
 use crate::verification::Verification;
@@ -28,7 +28,6 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Jobs {
     pub dispatcher: Dispatcher,
     metrics: Metrics,
-    replication: Option<Arc<Replication>>,
 }
 
 impl Jobs {
@@ -50,13 +49,14 @@ impl Jobs {
                 content: Arc::clone(content),
                 mirrors: mirrors.clone(),
             },
+            replication: None,
+            offline: None,
             drain: drain.clone(),
             status: Arc::default(),
         };
         Self {
             dispatcher,
             metrics: metrics.clone(),
-            replication: None,
         }
     }
 
@@ -67,10 +67,25 @@ impl Jobs {
         records: &Records,
     ) -> Self {
         self.dispatcher.retention.share_records(records);
-        Self {
-            replication,
-            ..self
+        self.dispatcher.replication = replication;
+        self
+    }
+
+    /// Starts no job, and returns the dispatcher for the command of a process that has the storage to itself.
+    ///
+    /// `unsaved_uses` are the images in use that a server could note only on this machine.
+    pub async fn offline(self, unsaved_uses: Vec<ManifestKey>) -> Result<Dispatcher, Unavailable> {
+        let mut dispatcher = self.dispatcher;
+        dispatcher.offline = Some(OfflineStorage {
+            unsaved_uses: unsaved_uses.into(),
+        });
+        dispatcher.importer.audits = false;
+
+        let backend = dispatcher.backend();
+        if !backend.config.storage.read_only {
+            backend.collection.begin_alone().await?;
         }
+        Ok(dispatcher)
     }
 
     /// Starts the jobs. Call it before serving, and end the returned supervisor only after the last request, since
@@ -126,7 +141,7 @@ impl Jobs {
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));
         let retention = dispatcher.retention.clone();
-        if let Some(replication) = self.replication {
+        if let Some(replication) = dispatcher.replication.clone() {
             let job = ReplicationJob(replication);
             tasks.spawn_graceful("replication", scheduler.clone().run(job));
         }

@@ -15,11 +15,11 @@ use crate::record::now;
 use crate::site::Replication;
 use crate::writer::{ReplicationWriter, Reviewed};
 
-/// The leader looks for the pending changes of other nodes this often. A single registry has only commands to look for.
+/// The leader looks for the pending changes of other nodes this often. A single registry looks only for commands of 1.1.0.
 const CLUSTER_POLL: Duration = Duration::from_millis(400);
 const SINGLE_POLL: Duration = Duration::from_secs(2);
 
-/// In a bucket it lists them this often without an announcement. The commands of release 1.0.0 make none, and wait 30 s.
+/// In a bucket it lists them this often without an announcement. That may have failed, and a command of 1.1.0 waits 30 s.
 const UNANNOUNCED_POLL: Duration = Duration::from_secs(25);
 
 /// Intervals of the checks of the lead and of the log, and of the full comparison at a site without peers.
@@ -49,6 +49,7 @@ impl Replication {
         tracing::info!(site = %self.settings.site, "replication: this node keeps the records and pulls from the peers");
         let mut tasks = JoinSet::new();
         tasks.spawn(follow_pending(Arc::clone(&writer)));
+        tasks.spawn(Arc::clone(&writer).answer_commands());
         tasks.spawn(keep_comparing(Arc::clone(&writer)));
         tasks.spawn(keep_reviewing(Arc::clone(&writer)));
         tasks.spawn(maintain(Arc::clone(&writer)));
@@ -166,12 +167,6 @@ async fn watch_cluster(writer: &ReplicationWriter, epoch: u64) {
                 writer.compare_again.notify_one();
             }
             known = epochs;
-            // Nodes of earlier releases do not announce their changes.
-            let releases: BTreeSet<_> = view.nodes.values().map(|it| &it.version).collect();
-            if releases.len() > 1 {
-                let announcing = backend.journal.activity.announce(&*backend.store);
-                let _or_next_time = timeout(LEAD_CHECK, announcing).await;
-            }
         }
         if matches!(backend.collection.may_lead(epoch).await, Ok(false)) {
             return;

@@ -1,5 +1,6 @@
 //! Replication: a site pulls images from its peers by rules, and reads through to them what has not arrived.
 
+mod commands;
 mod copy;
 mod deleted;
 mod deletion_limit;
@@ -23,6 +24,7 @@ pub mod version;
 mod wanted;
 mod writer;
 
+pub use commands::{Request, RequestError, RequestOutcome, RequestQueue};
 pub use copy::{CopiedImage, Copier, CopyError, PeerRepairs, offer_repairs};
 pub use feed::{FeedPage, PATH as FEED_PATH, restoration_stay};
 pub use inspect::{
@@ -31,7 +33,7 @@ pub use inspect::{
 };
 pub use listing::PRODUCT;
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};
-pub use pending::{Request, RequestError, request};
+pub use pending::request_by_journal;
 pub use read_through::ReadThrough;
 pub use records::{OriginalPush, Records};
 pub use report::{PeerReport, PeerState, SiteReport};

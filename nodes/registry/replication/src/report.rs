@@ -5,7 +5,7 @@ use std::time::Duration;
 use roadstead_config::{PeerSettings, ReplicationSettings};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
-use roadstead_util::counted;
+use roadstead_util::{Problem, counted};
 use serde::Serialize;
 
 use crate::status::{Conflict, PeerStatus, SiteStatus, SourceKind};
@@ -111,6 +111,17 @@ impl SiteReport {
             saved: status.saved,
             peers: peers.collect(),
         }
+    }
+
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+        self.peers.iter().flat_map(|peer| {
+            peer.problems.iter().map(|problem| {
+                Problem::warning(
+                    "peer",
+                    format!("Replication from {}: {problem}", peer.status.name),
+                )
+            })
+        })
     }
 
     pub fn has_problems(&self) -> bool {

@@ -9,6 +9,7 @@ use roadstead_oci::{Digest, Name};
 use roadstead_tag_rules::RetentionRules;
 use roadstead_tokens::AccessTokenCache;
 
+use crate::commands::RequestQueue;
 use crate::copy::Copier;
 use crate::deleted::Deletions;
 use crate::peer::Peer;
@@ -19,6 +20,7 @@ use crate::status::StatusBoard;
 #[derive(Debug)]
 pub struct Replication {
     pub settings: ReplicationSettings,
+    pub commands: RequestQueue,
     pub copier: Copier,
     pub records: Records,
     pub read_through: ReadThrough,
@@ -63,6 +65,7 @@ impl Replication {
                 .map(|it| RetentionRules::new(&it.rules)),
             content: Arc::clone(content),
             settings,
+            commands: RequestQueue::new(),
             copier,
             records,
             peers,

@@ -14,6 +14,7 @@ use roadstead_content::Backend;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::layout::own::REPLICATION_WANTED;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_util::Supervisor;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -47,7 +48,8 @@ impl WantedDigests {
         let mut unsaved = self.unsaved.lock();
         if unsaved.len() < MOST_UNSAVED && unsaved.insert(file.path.clone()) {
             let (unsaved, backend) = (Arc::clone(&self.unsaved), backend.clone());
-            tokio::spawn(async move {
+            let workers = backend.problems.clone().in_scope(Supervisor::default);
+            workers.spawn("wanted images", async move {
                 while save(&backend, &file).await.is_err() {
                     sleep(RETRY_PAUSE).await;
                 }

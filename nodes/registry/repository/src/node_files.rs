@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     const FILES: NodeFiles = NodeFiles {
-        directory: own::NODE_REPORTS,
+        directory: own::CUT_OFF_NODES,
         limit: 10,
     };
 

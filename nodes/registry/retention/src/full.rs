@@ -1,4 +1,4 @@
-//! A run in a storage that is too full for its records. Only `undo: 0s` lets it remove tags without an undo list.
+//! A run in a storage that refuses its records, as a full one does. Only `undo: 0s` lets it remove tags without an undo list.
 
 use roadstead_admin::RetentionReply;
 use roadstead_config::RetentionSettings;
@@ -7,13 +7,12 @@ use roadstead_oci::Name;
 
 use crate::Retention;
 
-const NO_UNDO: &str = "the storage is too full to record removals for their undo, and they would free nothing until it ends: \
+const NO_UNDO: &str = "the storage is full or refuses writes, so it cannot record removals for their undo, and they would free nothing until it ends: \
     set retention.undo to 0s, restart the registry, and run this command again";
-const NO_PULLS: &str =
-    "the storage is too full to record pulls, so the tags of rules with pulledwithin stay";
+const NO_PULLS: &str = "the storage is full or refuses writes, so it cannot record pulls, and the tags of rules with pulledwithin stay";
 
-pub(crate) fn is_full(error: &RegistryError) -> bool {
-    matches!(error, RegistryError::Store(error) if error.is_full())
+pub(crate) fn is_refusal(error: &RegistryError) -> bool {
+    matches!(error, RegistryError::Store(error) if error.is_write_refused())
 }
 
 /// Tells an operator why a run has removed less than its preview.
@@ -27,7 +26,7 @@ pub(crate) fn advice(
         .iter()
         .any(|it| it.keep.pulled_within.is_some());
     let no_pulls = (needs_pulls && !knows_pulls).then_some(NO_PULLS);
-    let no_undo = (failure.is_some_and(is_full) && !settings.undo.is_zero()).then_some(NO_UNDO);
+    let no_undo = (failure.is_some_and(is_refusal) && !settings.undo.is_zero()).then_some(NO_UNDO);
     no_pulls.into_iter().chain(no_undo).map(str::to_owned)
 }
 
@@ -39,10 +38,10 @@ impl Retention {
         error: &RegistryError,
         print: &(dyn Fn(RetentionReply) + Sync),
     ) -> bool {
-        let goes_on = is_full(error) && self.settings().is_some_and(|it| it.undo.is_zero());
+        let goes_on = is_refusal(error) && self.settings().is_some_and(|it| it.undo.is_zero());
         if goes_on {
             let warning = format!(
-                "{name}: the storage is too full to list the images that go; `roadstead garbage-collect -m --now` frees them, \
+                "{name}: the storage is full or refuses writes, so it cannot list the images that go; `roadstead garbage-collect -m --now` frees them, \
                  with all other untagged images that are not in use"
             );
             tracing::warn!("retention: {warning}");

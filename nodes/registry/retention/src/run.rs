@@ -9,7 +9,7 @@ use roadstead_storage_driver::Optional as _;
 
 use crate::Retention;
 use crate::count::TagCount;
-use crate::full::{self, is_full};
+use crate::full::{self, is_refusal};
 use crate::planner::{RepositoryDecisions, RetentionPlanner};
 use crate::state::{RetentionState, identity};
 use crate::unreliable_times::UnreliableRecord;
@@ -134,7 +134,7 @@ impl Retention {
         let _only_run = self.unless_interrupted(self.running.lock()).await?;
         let mut planner = planner.clone();
         match self.save_evidence().await {
-            Err(error) if is_full(&error) => planner.knows_pulls = false,
+            Err(error) if is_refusal(&error) => planner.knows_pulls = false,
             saved => saved?,
         }
         let mut state = self.begin_run().await?;
@@ -152,7 +152,7 @@ impl Retention {
         state.confirmed = state.confirmed.max(Some(result.removed));
         state.add_run(result.removed);
         match self.end_run(state, &result).await {
-            Err(error) if is_full(&error) => {}
+            Err(error) if is_refusal(&error) => {}
             ended => ended?,
         }
         print(RetentionReply::RunEnded(result.removed_tags, settings.undo));
@@ -188,7 +188,7 @@ impl Retention {
         }
         if unreliable != walk.unreliable {
             // Without it, they are found again.
-            unreliable.save(self.store()).await.unless_full()?;
+            unreliable.save(self.store()).await.unless_refused()?;
         }
         if result.removed_tags > 0 {
             tracing::info!(removed = result.removed_tags, "retention: removed tags");
@@ -263,6 +263,7 @@ impl Retention {
         let (problems, failure) = (&self.content.backend.problems, state.failure.clone());
         let count = usize::from(failure.is_some());
         problems.set("skipped by retention", count, failure.unwrap_or_default());
+        problems.set_stored("retention", state.confirmation_problem());
     }
 
     async fn end_run(

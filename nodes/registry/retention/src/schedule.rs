@@ -7,6 +7,7 @@ use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_repository::store_time;
 use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::Problem;
 use tokio::time::timeout;
 
 use crate::Retention;
@@ -116,13 +117,18 @@ impl Retention {
         }))
     }
 
-    /// Sentences about the last run, from the storage: they are the same at all nodes, and outlast restarts.
-    pub async fn problems(store: &dyn Driver) -> Result<Vec<String>, StoreError> {
+    /// The problems of the last run, from the storage: they are the same at all nodes, and outlast restarts.
+    pub async fn problems(store: &dyn Driver) -> Result<Vec<Problem>, StoreError> {
         let state = RetentionState::load(store).await?;
-        let waiting = state.waiting.map(|count| format!(
-            "Retention waits for a confirmation of removals ({count}): `roadstead retention preview` lists them, and `roadstead retention run` confirms them"
-        ));
-        Ok(waiting.into_iter().chain(state.failure).collect())
+        let failure = state
+            .failure
+            .as_ref()
+            .map(|sentence| Problem::warning("retention", sentence));
+        Ok(state
+            .confirmation_problem()
+            .into_iter()
+            .chain(failure)
+            .collect())
     }
 
     /// Records the images that were pushed again, since a store is often copied after a stop. Call it after the job

@@ -9,6 +9,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
+use roadstead_util::Problem;
 use serde::{Deserialize, Serialize};
 
 const LIMIT: usize = 1 << 16;
@@ -40,6 +41,14 @@ pub(crate) struct RetentionState {
 }
 
 impl RetentionState {
+    pub(crate) fn confirmation_problem(&self) -> Option<Problem> {
+        let sentence = format!(
+            "Retention waits for a confirmation of removals ({}): `roadstead retention preview` lists them, and `roadstead retention run` confirms them",
+            self.waiting?
+        );
+        Some(Problem::warning("retention confirmation", sentence))
+    }
+
     /// Content that cannot be read counts as absent: then the next run is a dry run.
     pub(crate) async fn load(store: &dyn Driver) -> Result<Self, StoreError> {
         Ok(RECORD.load_lenient(store).await?.unwrap_or_default())

@@ -6,11 +6,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use parking_lot::Mutex;
-use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
+use roadstead_admin::{AdminCommand, AdminError, AdminReply};
 use roadstead_archive::{
-    Destination, ImageReply, ImportBatch, ImportOptions, Importer, Layout, Receiver, Renaming,
-    import,
+    Destination, ImageReply, ImportBatch, ImportOptions, Layout, Receiver, Renaming, import,
 };
 use roadstead_config::{Config, DriverKind};
 use roadstead_oci::{Name, Tag};
@@ -20,7 +18,7 @@ use roadstead_storage_driver::Driver;
 
 use super::CommonArguments;
 use super::output::{Action, Printer};
-use crate::admin::{self, Executor};
+use crate::admin::{self, Access, Endpoint};
 use crate::output::Output;
 use crate::token::store::check_user;
 use crate::{configuration, log, process};
@@ -76,7 +74,7 @@ fn read_layout(
         },
         overwrite: arguments.overwrite,
     };
-    let importing = async |receiver: Option<Registry>| {
+    let importing = async |receiver: Option<Registry<'_>>| {
         let content = Box::pin(storage::content_to_read(&config)).await?;
         // Without immutable tags, an import needs neither the peers nor their certificates.
         let peers = (!config.immutable.is_empty()).then(|| ReadThrough::for_command(&content));
@@ -105,7 +103,7 @@ fn read_layout(
 pub(super) fn with_registry(
     config: &Config,
     dry_run: bool,
-    mut importing: impl AsyncFnMut(Option<Registry>) -> Result<()>,
+    mut importing: impl AsyncFnMut(Option<Registry<'_>>) -> Result<()>,
 ) -> Result<()> {
     if dry_run {
         admin::check_storage(config)?;
@@ -113,33 +111,21 @@ pub(super) fn with_registry(
     }
     check_writable(config)?;
     process::run_command(config, async |instance| {
-        let executor = Box::pin(admin::executor(config, instance)).await?;
-        let interrupted = crate::interruption::listen()?;
-        let mut importing = async |receiver| {
+        let endpoint = Box::pin(Endpoint::connect(config, instance, Access::Write)).await?;
+        let work = async {
+            let interrupted = crate::interruption::listen()?;
+            let registry = Registry {
+                endpoint: &endpoint,
+                store: endpoint.store(config).await?,
+            };
             let ended = interrupted
-                .run_until_cancelled(Box::pin(importing(Some(receiver))))
+                .run_until_cancelled(Box::pin(importing(Some(registry))))
                 .await;
             ended.context("interrupted; run the command again to continue")?
         };
-        match executor {
-            Executor::Server(server) => {
-                let store = storage::open_unclaimed(config).await?;
-                importing(Registry::Running(server, store)).await
-            }
-            Executor::ThisProcess(storage) => {
-                let work = async {
-                    let content = Box::pin(storage.content(config)).await?;
-                    let importer = Importer {
-                        content: Arc::clone(&content),
-                        audits: false,
-                    };
-                    let ended = importing(Registry::Stopped(importer)).await;
-                    content.backend.quiesce().await;
-                    ended
-                };
-                storage.while_claimed(Box::pin(work)).await
-            }
-        }
+
+        let ended = Box::pin(work).await;
+        endpoint.close().await.and(ended)
     })
 }
 
@@ -185,17 +171,14 @@ fn used_directory(root: &Path) -> Option<PathBuf> {
     signs.into_iter().find(|it| it.is_dir())
 }
 
-pub(super) enum Registry {
-    Running(AdminClient, Arc<dyn Driver>),
-    Stopped(Importer),
+pub(super) struct Registry<'a> {
+    endpoint: &'a Endpoint,
+    store: Arc<dyn Driver>,
 }
 
-impl Receiver for Registry {
+impl Receiver for Registry<'_> {
     fn store(&self) -> &dyn Driver {
-        match self {
-            Self::Running(_, store) => &**store,
-            Self::Stopped(importer) => &*importer.content.backend.store,
-        }
+        &*self.store
     }
 
     async fn deliver(
@@ -203,28 +186,20 @@ impl Receiver for Registry {
         batch: ImportBatch,
         replies: &mut Vec<ImageReply>,
     ) -> Result<(), String> {
-        match self {
-            Self::Running(server, _) => {
-                let mut on_reply = |reply| {
-                    if let AdminReply::Import(it) = reply {
-                        replies.push(it);
-                    }
-                    Ok(())
-                };
-                let command = crate::caller::envelope(AdminCommand::Import(batch));
-                let sent = server.send(command, &mut on_reply).await;
-                sent.map_err(|error| match error {
-                    AdminError::NoResponse => format!(
-                        "{error}; check that it runs this release and accepts pushes, and repeat the command"
-                    ),
-                    _ => error.to_string(),
-                })
+        let mut on_reply = |reply| {
+            if let AdminReply::Import(image) = reply {
+                replies.push(image);
             }
-            Self::Stopped(importer) => {
-                let replies = Mutex::new(replies);
-                let stored = importer.store(&batch, &|it| replies.lock().push(it)).await;
-                stored.map_err(|error| error.to_string())
+            Ok(())
+        };
+        let command = crate::caller::envelope(AdminCommand::Import(batch));
+
+        let sent = self.endpoint.send(command, &mut on_reply).await;
+        sent.map_err(|error| match error {
+            AdminError::NoResponse => {
+                format!("{error}; check that it runs and accepts pushes, and repeat the command")
             }
-        }
+            _ => error.to_string(),
+        })
     }
 }

@@ -12,7 +12,7 @@ use roadstead_util::{Backoff, counted};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Outcome, PROBLEM, UNCHECKED, open_for_request, open_to_read};
+use super::{Outcome, PROBLEM, RunningSite, UNCHECKED, open_to_read};
 use crate::table::period;
 use crate::{admin, log, progress};
 
@@ -74,7 +74,7 @@ async fn save_loss(config: &Config, store: &dyn Driver, report: &Report) -> Resu
     let record = loss_record(&report.peer)?;
     let saved = record.load_lenient(store).await?.flatten();
     if saved != report.loss && (report.is_complete() || report.loss.is_some()) {
-        let writable = open_for_request(config).await?;
+        let writable = RunningSite::connect(config).await?.store;
         record.save(&*writable, &report.loss).await?;
     }
     Ok(())
@@ -99,11 +99,27 @@ fn outcome(reports: &[Report], if_different: u8) -> Outcome {
 /// From the first peer that has the image.
 pub(super) async fn fetch(config: &Config, image: &ImageName, limit: Duration) -> Result<Outcome> {
     let deadline = (!limit.is_zero()).then(|| Instant::now() + limit);
-    let (peers, store) = (peers(config, None)?, open_for_request(config).await?);
+    let peers = peers(config, None)?;
+    let site = RunningSite::connect(config).await?;
+    let send = async |request| {
+        site.send(request)
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
+    };
+
     let mut failure = None;
     for peer in &peers {
         progress::step(&format!("fetching {image} from {}", peer.name));
-        match Box::pin(roadstead_replication::fetch(peer, &store, image, deadline)).await {
+        match Box::pin(roadstead_replication::fetch(
+            peer,
+            &site.store,
+            image,
+            deadline,
+            &send,
+        ))
+        .await
+        {
             Ok(Some(fetched)) => return Ok(outcome_of_fetch(image, &fetched)),
             Ok(None) => {}
             Err(error) => failure = Some(format!("peer {}: {error}", peer.name)),

@@ -4,16 +4,14 @@
 //! same, since that removes nothing.
 
 use std::io;
-use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;
 use roadstead_admin::{
-    AdminClient, AdminCommand, AdminError, AdminReply, RetentionCommand, RetentionFingerprint,
+    AdminCommand, AdminError, AdminReply, RetentionCommand, RetentionFingerprint,
     RetentionReply as Reply, TagSelection,
 };
 use roadstead_config::Config;
-use roadstead_content::Content;
 use roadstead_oci::Tag;
 use roadstead_retention::{Retention, retention_fingerprint};
 use roadstead_server::storage::content_to_read;
@@ -21,15 +19,13 @@ use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::{self, Executor};
+use crate::admin::{Access, Endpoint};
 use crate::log::warn;
 use crate::output::{self, Output};
 use crate::{caller, interruption, progress};
 
-/// The wait after an interruption. A leader takes a command within 5 s; one of an earlier release does not stop.
+/// The wait after an interruption. A leader takes a command within 5 s.
 const STOPS_WITHIN: std::time::Duration = std::time::Duration::from_secs(15);
-
-const WORKING: &str = "the registry works on the tags";
 
 const RESTART: &str = "restart the registry (in a cluster: every node) with this file, or name the file and the variables that it runs with";
 
@@ -63,30 +59,18 @@ pub(crate) async fn run(
     let interrupted = &interruption::listen()?;
     // A remote command is dropped when its client leaves.
     let _on_drop = interrupted.drop_guard_ref();
-    let carry_out = async |content: Arc<Content>| {
-        let mut retention = Retention::new(&content, RetentionMetrics::default());
-        retention.interrupted = interrupted.clone();
-        let ended = Box::pin(retention.carry_out(command, &|it| drop(print(it)))).await;
-        content.backend.quiesce().await;
-        anyhow::Ok(ended?)
-    };
+
+    let mut connected = None;
     let ended = async {
         if dry_run {
-            return carry_out(content_to_read(config).await?).await;
+            return preview(config, command, interrupted, &print).await;
         }
-        let executor = interrupted.run_until_cancelled(admin::executor(config, instance));
-        let executor = executor.await.context("interrupted: nothing has changed")?;
-        let mut storage = match executor.context("could not use the storage")? {
-            Executor::Server(it) => return send(it, config, command, interrupted, &print).await,
-            Executor::ThisProcess(storage) => storage,
-        };
-        if config.storage.read_only {
-            bail!("storage.maintenance.readonly: the storage is read-only");
-        }
-        progress::step("working on the tags");
-        storage.driver = progress::metered(Arc::clone(&storage.driver));
-        let carrying_out = async { carry_out(storage.content(config).await?).await };
-        storage.while_claimed(Box::pin(carrying_out)).await
+
+        let connecting = Box::pin(Endpoint::connect(config, instance, Access::Write));
+        let endpoint = interrupted.run_until_cancelled(connecting).await;
+        let endpoint = endpoint.context("interrupted: nothing has changed")?;
+        let endpoint = connected.insert(endpoint.context("could not use the storage")?);
+        send(endpoint, config, command, interrupted, &print).await
     };
     let unconfirmed = async {
         interrupted.cancelled().await;
@@ -94,8 +78,28 @@ pub(crate) async fn run(
         tokio::time::sleep(STOPS_WITHIN).await;
         bail!("interrupted, but the stop is not confirmed; `roadstead history` lists the changes")
     };
-    let ended = tokio::select! { it = Box::pin(ended) => it, it = unconfirmed => it };
+    let mut ended = tokio::select! { ended = Box::pin(ended) => ended, late = unconfirmed => late };
+
+    if let Some(endpoint) = connected {
+        ended = endpoint.close().await.and(ended);
+    }
     output.finish(&document.into_inner(), ended)
+}
+
+/// A dry run only reads the storage, so it needs no registry.
+async fn preview(
+    config: &Config,
+    command: &RetentionCommand,
+    interrupted: &CancellationToken,
+    print: Print<'_>,
+) -> Result<()> {
+    let content = content_to_read(config).await?;
+    let mut retention = Retention::new(&content, RetentionMetrics::default());
+    retention.interrupted = interrupted.clone();
+
+    let ended = Box::pin(retention.carry_out(command, &|reply| drop(print(reply)))).await;
+    content.backend.quiesce().await;
+    Ok(ended?)
 }
 
 /// Adds a reply to the list that the document has for it.
@@ -130,13 +134,19 @@ fn add(document: &mut Value, reply: Reply) {
 }
 
 async fn send(
-    server: AdminClient,
+    endpoint: &Endpoint,
     config: &Config,
     command: &RetentionCommand,
     interrupted: &CancellationToken,
     print: Print<'_>,
 ) -> Result<()> {
-    progress::step(WORKING);
+    let working = if endpoint.is_server() {
+        "the registry works on the tags"
+    } else {
+        "working on the tags"
+    };
+    progress::step(working);
+
     let mut settings = None;
     let mut on_reply = |reply| match reply {
         AdminReply::RetentionSettings(sent) => {
@@ -147,7 +157,7 @@ async fn send(
             if let Reply::Removed(it, _) | Reply::UntaggedRemoved(it, ..) | Reply::Restored(it, _) =
                 &reply
             {
-                progress::update(|| format!("{WORKING}, at {}", it.repository));
+                progress::update(|| format!("{working}, at {}", it.repository));
             }
             print(reply)
         }
@@ -156,7 +166,7 @@ async fn send(
     };
     let mut sent = caller::envelope(AdminCommand::Retention(command.clone()));
     sent.interrupted = interrupted.clone();
-    let result = server.send(sent, &mut on_reply).await;
+    let result = endpoint.send(sent, &mut on_reply).await;
     match (&result, settings) {
         (Ok(()) | Err(AdminError::Failed(_)), Some(settings)) => {
             compare(config, command, &settings)?;

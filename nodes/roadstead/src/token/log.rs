@@ -112,10 +112,12 @@ async fn of_registry(
     }
     let directory = storage::log_directory(config)
         .context("storage: a registry in memory stores no access tokens")?;
+    crate::admin::check_release(config).await?;
+
     // If no registry listens, none has the log open, or the lock will report it.
     let socket = match crate::admin::fixed_socket(config).await {
         Some(socket) => Ok(socket),
-        None => AdminClient::connect(&directory, true).await,
+        None => AdminClient::connect(&directory).await,
     };
     if let Ok(socket) = socket {
         return Ok(TokenLog::new(SocketLog(socket), files.ok(), true));

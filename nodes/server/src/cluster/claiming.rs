@@ -21,12 +21,15 @@ use uuid::Uuid;
 
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
-use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_id, storage_marks};
+use super::{CLAIM_PREFIX, JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_id, storage_marks};
 use crate::Platform;
 use crate::storage::{BucketLocation, BucketStart, LastStart, full, store_error};
 
 /// Time for a probe of a bucket that has refused a write.
 const PROBED_WITHIN: Duration = Duration::from_secs(2);
+
+const NODES_WRITE: &str = "storage.maintenance.readonly: a node of a cluster writes below roadstead/ also in read-only mode; \
+    allow that, or serve pulls with `roadstead serve`, which needs no writes";
 
 /// The steps before a node may write to the storage.
 pub(super) struct StorageClaiming {
@@ -53,13 +56,16 @@ impl StorageClaiming {
         let (store, proof) = match self.store_of_last_start(cluster) {
             Some(store) => (store, self.proof()),
             None => match Box::pin(self.claim(cluster, None, &mut unclaimed)).await {
-                // While the storage is full or fails, the node joins first.
+                // While the storage refuses writes or fails, the node joins first.
                 Err(error)
-                    if full::is_full(&error)
+                    if full::is_refusal(&error)
                         || (self.postponed().is_some() && store_error(&error).is_some()) =>
                 {
-                    if full::is_full(&error) {
-                        tracing::warn!("{}", full::NO_ROOM);
+                    if full::is_refusal(&error) {
+                        full::log_refusal(&error);
+                        if let Some(refusal) = store_error(&error) {
+                            self.lease.set_refusal(refusal);
+                        }
                     }
                     match self.store_of_last_start(cluster) {
                         Some(store) => (store, self.proof()),
@@ -137,10 +143,13 @@ impl StorageClaiming {
             outcome = full::until_room(attempt).await;
         }
         let (claim, mark, proof) = match outcome {
-            Err(error) if self.config.storage.read_only && is_write_refused(&error) => return Err(error.context(
-                "storage.maintenance.readonly: a node of a cluster writes below roadstead/ also in read-only mode; allow that, \
-                 or serve pulls with `roadstead serve`, which needs no writes",
-            )),
+            // No push would show the refusal, and retention would never learn of this node's pulls.
+            Err(error)
+                if self.config.storage.read_only
+                    && matches!(store_error(&error), Some(StoreError::ReadOnly(_))) =>
+            {
+                bail!("{NODES_WRITE}: {error:#}")
+            }
             outcome => outcome?,
         };
         let store = self.store_id(&mark);
@@ -167,7 +176,7 @@ impl StorageClaiming {
         let claimant = Claimant {
             owner: Some(name.clone()),
             instance: name.clone(),
-            host: format!("cluster {cluster}"),
+            host: format!("{CLAIM_PREFIX}{cluster}"),
             liveness: liveness(kind),
             is_command: false,
         };
@@ -209,10 +218,6 @@ impl StorageClaiming {
         );
         Ok((claim, mark, proof))
     }
-}
-
-fn is_write_refused(error: &anyhow::Error) -> bool {
-    store_error(error).is_some_and(StoreError::is_write_refused)
 }
 
 /// The setting that names the storage.

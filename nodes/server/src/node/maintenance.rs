@@ -42,6 +42,10 @@ pub(super) async fn start(content: &Arc<Content>, metrics: &Metrics, workers: &S
     if config.storage.read_only {
         return;
     }
+    workers.spawn(
+        "write test",
+        content.maintenance.clone().keep_testing_writes(),
+    );
     workers.spawn("log time", content.maintenance.clone().keep_log_time());
     // A postponed start leaves that to the purge: when it ends, pushes begin.
     if content.backend.lease.is_unlimited() && !content.backend.store.health().is_degraded() {

@@ -9,7 +9,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_replication::{PeerReport, SiteReport, SiteStatus};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::{Metrics, PeerFigures};
-use roadstead_util::{Supervisor, system_clock};
+use roadstead_util::{Problems, Supervisor, system_clock};
 
 /// As often as an idle leader saves the status.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -35,7 +35,9 @@ async fn watch(settings: ReplicationSettings, store: Arc<dyn Driver>, metrics: M
             status = loaded;
         }
         let now = Timestamp::from(system_clock()());
-        for peer in SiteReport::new(&settings, &status, now).peers {
+        let report = SiteReport::new(&settings, &status, now);
+        Problems::current().set_stored("replication", report.problems());
+        for peer in report.peers {
             metrics.set_peer(&peer.status.name, &figures(&peer, started.elapsed()));
         }
         tokio::time::sleep(INTERVAL).await;

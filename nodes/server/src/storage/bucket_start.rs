@@ -159,7 +159,9 @@ impl BucketStart {
                     )));
                 }
                 match claim().await {
-                    Err(error) if store_error(&error).is_some_and(|it| !it.is_full()) => Err(error),
+                    Err(error) if store_error(&error).is_some_and(|it| !it.is_write_refused()) => {
+                        Err(error)
+                    }
                     decided => Ok(decided),
                 }
             });
@@ -170,7 +172,7 @@ impl BucketStart {
             match outcome {
                 Ok(Ok(claimed)) => return Ok(claimed),
                 // That is no outage: the caller lets operators free it.
-                Ok(Err(error)) if full::is_full(&error) => {
+                Ok(Err(error)) if full::is_refusal(&error) => {
                     self.health.complete_start();
                     return Err(error);
                 }
@@ -200,7 +202,7 @@ impl BucketStart {
                 {
                     true
                 }
-                Some(StoreError::Io { .. } | StoreError::ReadOnly(_)) => self.has_record,
+                Some(StoreError::Io { .. }) => self.has_record,
                 _ => false,
             }
     }

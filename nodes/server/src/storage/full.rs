@@ -1,4 +1,4 @@
-//! Storage that has no room even for a claim or a command: a bucket at its quota, or a directory without a reserve.
+//! Storage that refuses even a claim or a command: a bucket at its quota or under a policy, or a full or read-only directory.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -15,26 +15,36 @@ use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::scaled;
 use tokio::time::{sleep, timeout};
 
-use super::{PostponedClaim, log_directory, store_error};
+use super::{BucketLocation, PostponedClaim, log_directory, store_error};
 
 /// Each attempt costs a few requests.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
-pub(crate) const NO_ROOM: &str =
-    "the storage is full: serving pulls, and refusing pushes until it has room";
-
 pub(super) const WAS_FULL: &str = "the storage was full when it was last used: serving pulls, and refusing pushes until it has room and is claimed";
 
-pub fn is_full(error: &anyhow::Error) -> bool {
-    store_error(error).is_some_and(StoreError::is_full)
+pub fn is_refusal(error: &anyhow::Error) -> bool {
+    store_error(error).is_some_and(StoreError::is_write_refused)
 }
 
-/// Repeats a claim while the storage is full, or fails: the server serves pulls meanwhile.
+/// For a server that starts all the same.
+pub(crate) fn log_refusal(error: &anyhow::Error) {
+    if store_error(error).is_some_and(StoreError::is_full) {
+        tracing::warn!("the storage is full: serving pulls, and refusing pushes until it has room");
+    } else {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "the storage refuses writes: serving pulls, and refusing pushes until it takes them. `roadstead check --connect` names the remedy"
+        );
+    }
+}
+
+/// Repeats a claim while the storage refuses it, or fails: the server serves pulls meanwhile.
 pub(crate) async fn until_room<T, F>(claim: impl Fn() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let passes = |it: &StoreError| matches!(it, StoreError::Full(_) | StoreError::Io { .. });
+    let passes =
+        |error: &StoreError| error.is_write_refused() || matches!(error, StoreError::Io { .. });
     loop {
         match claim().await {
             Err(error) if store_error(&error).is_some_and(passes) => sleep(RETRY_PAUSE).await,
@@ -52,7 +62,7 @@ pub(super) async fn is_being_freed(driver: &dyn Driver) -> bool {
 /// For a command that can neither claim a full bucket, nor leave a message for the registry that has.
 pub(super) fn where_to_run(holder: &str) -> String {
     format!(
-        "the bucket has no room for a message to its registry ({holder}). Run this command on the machine or in the container of that registry, \
+        "the bucket takes no message to its registry ({holder}). Run this command on the machine or in the container of that registry, \
          in a cluster of any node, with the server's user and configuration: it then uses a socket in metadata.dir. \
          If no server runs any more, remove roadstead/server from the bucket, and run it again"
     )
@@ -87,7 +97,7 @@ pub(super) async fn claim_later(
 
 /// The local directory for pulls that a bucket has refused.
 fn pulls_directory(config: &Config) -> Option<PathBuf> {
-    let is_bucket = matches!(config.storage.driver, DriverKind::S3(_));
+    let is_bucket = BucketLocation::of(&config.storage.driver).is_some();
     let socket = socket(config).filter(|_| is_bucket)?;
     Some(socket.with_extension("pulls"))
 }
@@ -119,17 +129,21 @@ fn unreadable(directory: &Path) -> String {
 
 /// The socket for commands that the storage cannot carry. Its name tells the storage, since registries may share its directory.
 pub fn socket(config: &Config) -> Option<PathBuf> {
-    match &config.storage.driver {
+    let place: [&str; 3] = match &config.storage.driver {
         DriverKind::Filesystem { root, .. } => {
             let root = root.metadata().ok()?;
-            Some(format!("/dev/shm/roadstead-{}-{}.sock", root.dev(), root.ino()).into())
+            return Some(format!("/dev/shm/roadstead-{}-{}.sock", root.dev(), root.ino()).into());
         }
-        DriverKind::S3(s3) => {
-            let endpoint = s3.endpoint.as_deref().unwrap_or_default();
-            let place = [endpoint, &s3.bucket, &s3.root].join(" ");
-            let hash = Digest::of(Algorithm::Sha256, place.as_bytes());
-            Some(log_directory(config)?.join(format!("{:.8}.sock", hash.hex())))
-        }
-        _without_quotas => None,
-    }
+        DriverKind::S3(s3) => [
+            s3.endpoint.as_deref().unwrap_or_default(),
+            &s3.bucket,
+            &s3.root,
+        ],
+        DriverKind::Azure(azure) => [&azure.account, &azure.container, &azure.root],
+        DriverKind::Gcs(gcs) => ["gcs", &gcs.bucket, &gcs.root],
+        DriverKind::InMemory | DriverKind::Unnamed => return None,
+    };
+
+    let hash = Digest::of(Algorithm::Sha256, place.join(" ").as_bytes());
+    Some(log_directory(config)?.join(format!("{:.8}.sock", hash.hex())))
 }

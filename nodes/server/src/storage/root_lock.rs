@@ -11,6 +11,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use roadstead_util::{FailureStreak, Reserve, is_disk_full};
 
+use super::InUse;
+
 /// In the storage root, outside the CNCF registry's layout.
 const FILE: &str = "lock";
 
@@ -20,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Held until dropped.
 #[derive(Debug)]
 pub struct RootLock {
-    /// Absent if the disk has no room for it.
+    /// Absent if the disk has no room for it, or refuses writes.
     _file: Option<File>,
     /// The root itself, if directories can be locked: the lock file disappears if the root is emptied while it is
     /// served.
@@ -40,7 +42,7 @@ impl RootLock {
         let failures = FailureStreak::default();
         loop {
             match Self::take(root, File::try_lock_shared, taken) {
-                Err(error) if waits && error.to_string().ends_with(taken) => {}
+                Err(error) if waits && error.is::<InUse>() => {}
                 locked => return locked,
             }
             if failures.begin() {
@@ -69,16 +71,17 @@ impl RootLock {
         );
         let file = match reserve.lend(0, is_disk_full, || options.open(&path)) {
             Err(it) if has_root && (is_disk_full(&it) || it.kind() == ErrorKind::NotFound) => None,
+            Err(_) if has_root && refuses_new_files(&path) => None,
             opened => Some(opened.with_context(location)?),
         };
         let is_taken =
             |locked: &Result<(), TryLockError>| matches!(locked, Err(TryLockError::WouldBlock));
         let locked = file.as_ref().map_or(Ok(()), &lock);
         if is_taken(&locked) || locked_root.as_ref().is_some_and(|(it, _)| is_taken(it)) {
-            bail!(
+            bail!(InUse(format!(
                 "storage.filesystem.rootdirectory: {} {taken}",
                 root.display()
-            )
+            )))
         }
         match locked {
             Ok(()) | Err(TryLockError::WouldBlock) => {}
@@ -96,4 +99,10 @@ impl RootLock {
             _root: locked_root.map(|(_, root)| root),
         })
     }
+}
+
+/// In a writable directory, a lock file that cannot be opened belongs to another user's registry.
+fn refuses_new_files(lock: &Path) -> bool {
+    let is_refused = |home| rustix::fs::access(home, rustix::fs::Access::WRITE_OK).is_err();
+    lock.parent().is_some_and(is_refused)
 }

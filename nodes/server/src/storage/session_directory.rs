@@ -7,7 +7,7 @@ use roadstead_config::Config;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, LogOpenError};
 use roadstead_util::system_clock;
 
-use super::{SESSIONS, local_directory};
+use super::{InUse, SESSIONS, local_directory};
 
 /// The file with the id of the server that owns the directory. The lock on the log beside it proves ownership.
 const OWNER: &str = "owner";
@@ -27,10 +27,12 @@ impl SessionDirectory {
         let opened = Self::open_at(path.clone());
         match (opened, &config.metadata_dir) {
             (Ok(directory), _) => Ok(Some(directory)),
-            (Err(error), _) if error.downcast_ref().is_some_and(LogOpenError::is_in_use) => bail!(
-                "metadata.dir: {} is in use by another roadstead; give each its own directory",
-                path.display()
-            ),
+            (Err(error), _) if error.downcast_ref().is_some_and(LogOpenError::is_in_use) => {
+                bail!(InUse(format!(
+                    "metadata.dir: {} is in use by another roadstead; give each its own directory",
+                    path.display()
+                )))
+            }
             (Err(error), Some(_)) => {
                 Err(error).with_context(|| format!("metadata.dir: {}", path.display()))
             }

@@ -15,6 +15,8 @@ use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::ClaimError;
 
+use crate::storage::InUse;
+
 /// The error of commands that need storage, if the file names none.
 pub const NO_DRIVER: &str =
     "storage is missing from the configuration; name a driver, for example storage: filesystem";
@@ -159,19 +161,19 @@ impl<'a> BucketLocation<'a> {
         } = self;
         let root = if root.is_empty() { "/" } else { &**root };
         match error {
-            ClaimError::InUse { .. } => anyhow::anyhow!(
+            ClaimError::InUse { .. } => InUse(format!(
                 "{section}.rootdirectory: {root:?} of the {kind} {name} {error}; give each its own rootdirectory or {kind}"
-            ),
+            )).into(),
             ClaimError::Unreadable { .. } => {
                 anyhow::anyhow!("{section}.rootdirectory: {root:?} of the {kind} {name}: {error}")
             }
             ClaimError::Store(error) if error.is_full() => {
                 anyhow::Error::new(error).context(format!("{section}.{kind}: {name}"))
             }
-            ClaimError::Store(error) if error.is_write_refused() => anyhow::anyhow!(
-                "{section}.{kind}: the {kind} {name} may not be written to with these credentials ({error}); \
+            ClaimError::Store(error) if error.is_write_refused() => anyhow::Error::new(error).context(format!(
+                "{section}.{kind}: the {kind} {name} may not be written to with these credentials; \
                  for pulls alone write storage.maintenance.readonly.enabled: true"
-            ),
+            )),
             ClaimError::Store(error) => anyhow::anyhow!("{section}.{kind}: {name}: {error}"),
         }
     }

@@ -18,17 +18,36 @@ use uuid::Uuid;
 use crate::storage::OpenStorage;
 
 /// `None` if the storage cannot keep events.
-fn handover(config: &Config, store: &OpenStorage) -> Option<HandoverOptions> {
-    let (node, driver) = (store.node.as_ref(), &config.storage.driver);
-    let roster = |_| -> Arc<dyn Roster> { Arc::new(Leases(Arc::clone(&store.metadata))) };
+fn handover(config: &Config, store: &OpenStorage, is_offline: bool) -> Option<HandoverOptions> {
+    let node = store.node.as_ref();
+    let driver = &config.storage.driver;
+    let roster: Option<Arc<dyn Roster>> = match node {
+        Some(_) => Some(Arc::new(Leases(Arc::clone(&store.metadata)))),
+        None if is_offline && store.events.is_none() => Some(Arc::new(NoServer)),
+        None => None,
+    };
+
     let is_lasting = !config.storage.read_only && !matches!(driver, DriverKind::InMemory);
+    let has_queue_in_storage =
+        node.is_none() && store.events.is_some() && matches!(driver, DriverKind::Filesystem { .. });
     is_lasting.then(|| HandoverOptions {
         store: Arc::clone(&store.driver),
         node: node.map_or_else(Uuid::new_v4, |node| node.id),
-        roster: node.map(roster),
-        copies: node.is_some() || !matches!(driver, DriverKind::Filesystem { .. }),
+        roster,
+        copies: !has_queue_in_storage,
         clock: system_clock(),
     })
+}
+
+/// Only a node that serves takes over events. A command's queue in memory could overflow with those of a stopped cluster.
+#[derive(Debug)]
+struct NoServer;
+
+#[async_trait]
+impl Roster for NoServer {
+    async fn nodes(&self) -> Option<LiveNodes> {
+        Some(LiveNodes::default())
+    }
 }
 
 /// The nodes that the metadata service knows.
@@ -55,14 +74,14 @@ impl Roster for Leases {
 /// Opens the queues. The path of the configuration decides the media type of envelopes. Blocks.
 pub(crate) async fn build(
     config: &Config,
-    configuration: Option<&Path>,
     store: &OpenStorage,
+    is_offline: bool,
 ) -> Result<(NotificationService, Events)> {
     let file = store.events.clone();
     let home = file.map_or(QueueLocation::Memory, QueueLocation::File);
     let options = NotificationOptions {
         settings: config.notifications.clone(),
-        envelope_type: envelope_type(configuration),
+        envelope_type: envelope_type(config.file.as_deref()),
         home,
         limits: EventQueueLimits::default(),
     };
@@ -72,7 +91,7 @@ pub(crate) async fn build(
         ),
         built => built?,
     };
-    if let Some(handover) = handover(config, store) {
+    if let Some(handover) = handover(config, store, is_offline) {
         service.hand_over_through(handover).await;
     }
     Ok((service, events))

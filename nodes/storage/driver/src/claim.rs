@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use roadstead_util::scaled;
+use roadstead_util::{Worker, scaled};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use guard::{ClaimGuard, ClaimedDriver};
@@ -216,18 +216,18 @@ impl Claim {
         Ok(())
     }
 
-    /// As [`Self::take`]. In a full bucket, it continues the claim of the same owner, which needs no write.
+    /// As [`Self::take`]. In a bucket that refuses writes, it continues the claim of the same owner, which needs no write.
     pub async fn take_or_resume(
         store: Arc<dyn Driver>,
         claimant: Claimant,
     ) -> Result<Self, ClaimError> {
         let owner = claimant.owner.clone();
-        let full = match Self::take(Arc::clone(&store), claimant).await {
-            Err(full @ ClaimError::Store(StoreError::Full(_))) => full,
+        let refusal = match Self::take(Arc::clone(&store), claimant).await {
+            Err(ClaimError::Store(error)) if error.is_write_refused() => error,
             taken => return taken,
         };
         let is_own = |it: &ClaimRecord| it.answers && Some(&it.owner) == owner.as_ref();
-        let record = record::read(&*store).await?.filter(is_own).ok_or(full)?;
+        let record = record::read(&*store).await?.filter(is_own).ok_or(refusal)?;
         let lease = ClaimLease::begun(Instant::now());
         let claim = Self {
             store,
@@ -249,12 +249,18 @@ impl Claim {
     pub fn with_lease(self, lease: ClaimLease) -> Self {
         lease.set(self.lease.renewed());
         *lease.0.unclaimed.lock() = None;
+        *lease.0.refusal.lock() = None;
         Self { lease, ..self }
     }
 
     /// Keeps the claim while it is polled. Ends only when another server has taken the store.
     pub async fn keep(&self) -> ClaimError {
-        let (mut beat, mut wait, mut failing) = (self.record.beat, scaled(BEAT), false);
+        let worker = Worker::new(
+            "storage claim",
+            "the claim on the storage cannot be renewed",
+        );
+        let mut beat = self.record.beat;
+        let mut wait = scaled(BEAT);
         let (state, mut named) = (&*self.lease.0, None);
         state.answers.store(self.record.answers, Ordering::Relaxed);
         loop {
@@ -266,20 +272,18 @@ impl Claim {
             let beaten = timeout(ANSWERED_WITHIN, self.beat(beat + 1, &mut named)).await;
             match beaten.unwrap_or_else(|_elapsed| Err(no_answer())) {
                 Ok(()) => {
-                    if failing {
+                    if worker.succeeded() {
                         tracing::info!("the claim on the storage is renewed again");
                     }
                     self.lease.set(Some(begun));
                     // The lease counts from the begin of the beat, and so does the time until the next.
                     let period = if self.record.answers { IDLE_BEAT } else { BEAT };
-                    let left = scaled(period).saturating_sub(begun.elapsed());
-                    (beat, wait, failing) = (beat + 1, left, false);
+                    wait = scaled(period).saturating_sub(begun.elapsed());
+                    beat += 1;
                 }
                 Err(ClaimError::Store(error)) => {
-                    if !failing {
-                        tracing::warn!(%error, "the claim on the storage cannot be renewed");
-                    }
-                    (wait, failing) = (AGAIN, true);
+                    worker.record(&Err::<(), _>(error));
+                    wait = AGAIN;
                 }
                 Err(lost) => {
                     self.lease.set(None);

@@ -92,9 +92,9 @@ impl StoreError {
         matches!(self, Self::Full(_))
     }
 
-    /// Whether writes fail until an operator acts.
+    /// Whether the store works, but takes no writes until an operator acts. The reason decides only the words of messages.
     pub fn is_write_refused(&self) -> bool {
-        matches!(self, Self::Full(_) | Self::ReadOnly(_) | Self::Vanished)
+        matches!(self, Self::Full(_) | Self::ReadOnly(_))
     }
 }
 

@@ -16,14 +16,24 @@ pub trait Optional<T> {
     /// `None` in place of [`StoreError::NotFound`].
     fn optional(self) -> Result<Option<T>, StoreError>;
 
-    /// `None` in place of [`StoreError::Full`], for a write without which space can still be freed.
+    /// `None` in place of [`StoreError::Full`].
     fn unless_full(self) -> Result<Option<T>, StoreError>;
+
+    /// `None` in place of any refusal, for a write without which a server can still start and free space.
+    fn unless_refused(self) -> Result<Option<T>, StoreError>;
 }
 
 impl<T> Optional<T> for Result<T, StoreError> {
     fn unless_full(self) -> Result<Option<T>, StoreError> {
         match self {
             Err(StoreError::Full(_)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    fn unless_refused(self) -> Result<Option<T>, StoreError> {
+        match self {
+            Err(error) if error.is_write_refused() => Ok(None),
             result => result.map(Some),
         }
     }
@@ -98,6 +108,13 @@ impl dyn Driver + '_ {
             }
             path = below;
         }
+        Ok(())
+    }
+
+    /// Uploads a few bytes, and removes them. A record would prove less: a full disk lends it the reserve.
+    pub async fn check_writes(&self) -> Result<(), StoreError> {
+        let staged = self.stage_whole("trial", vec!["trial".into()]).await?;
+        let _or_purged = self.discard(&[staged.staging_key]).await;
         Ok(())
     }
 

@@ -127,8 +127,8 @@ pub async fn prove(store: &dyn ExpiringRemovals, key: &str) -> Result<(), StoreE
     let sent = send_for_proof(store, key, Failure::is_transient, put).await;
     let contents: &[_] = match sent {
         Ok(()) => &[Some("too late"), None],
-        // A full bucket can show only on removals that signatures expire.
-        Err(failure) if failure.cause == FailureCause::Full => &[None],
+        // A bucket that takes no writes can show only on removals that signatures expire.
+        Err(_) if Box::pin(refuses_writes(store, key)).await => &[None],
         Err(failure) => return Err(store.explain_refusal(failure).await),
     };
     // From now on a collection may run, beside which no link may be written without an expiry.
@@ -143,5 +143,16 @@ pub async fn prove(store: &dyn ExpiringRemovals, key: &str) -> Result<(), StoreE
     match send_for_proof(store, key, Failure::is_transient, delete).await {
         Ok(()) => Ok(()),
         Err(failure) => Err(store.explain_refusal(failure).await),
+    }
+}
+
+/// Tells a store that refuses all writes from one whose policy refuses only signed ones.
+async fn refuses_writes(store: &dyn ExpiringRemovals, key: &str) -> bool {
+    match store.put(key, "unsigned".into(), &PutCondition::None).await {
+        Ok(_) => {
+            let _or_left = store.delete(key, None).await;
+            false
+        }
+        Err(failure) => failure.is_write_refusal(),
     }
 }

@@ -35,11 +35,8 @@ pub struct Failure {
 pub enum FailureCause {
     /// There is no such object. A missing bucket is another cause, where the store tells the difference.
     Absent,
-    /// These credentials may never send the request, or the store refuses it until an operator acts.
-    ReadOnly,
     /// A retention policy or a hold forbids to overwrite or delete the object.
     Retained,
-    Full,
     /// The store throttles requests, and its documents ask for long pauses.
     Busy,
     /// There are no usable credentials.
@@ -124,7 +121,7 @@ impl Failure {
             Some(status) => {
                 matches!(status, 408 | 429 | 500..600)
                     && !self.is_not_implemented()
-                    && self.cause != FailureCause::Full
+                    && !self.names_lack_of_space()
             }
         }
     }
@@ -136,6 +133,32 @@ impl Failure {
         let is_expected =
             self.is_gone() || self.is_conflict() || is_beyond_the_end || self.is_not_implemented();
         is_expected && !self.is_transient()
+    }
+
+    /// The store has rejected a write for a reason that no retry ends: a quota, a policy, an unpaid bill, a disabled key. Vendors
+    /// have no common code for these, and the registry does the same for all: it serves pulls, and lets operators free space.
+    pub fn is_write_refusal(&self) -> bool {
+        match self.status {
+            None | Some(200..400 | 404) => false,
+            Some(_) if self.names_lack_of_space() => true,
+            // Gateways in read-only mode answer so.
+            Some(405) => true,
+            Some(_) => {
+                self.cause == FailureCause::Retained || !(self.is_transient() || self.is_answer())
+            }
+        }
+    }
+
+    /// Whether messages may call the store full, and need not just repeat its words.
+    pub fn names_lack_of_space(&self) -> bool {
+        let is_in_code = ["Quota", "Full"]
+            .iter()
+            .any(|word| self.code.contains(word));
+        let is_in_message = ["quota is reached", "storage cap"]
+            .iter()
+            .any(|words| self.message.contains(words));
+        // With 429, a quota is one of requests.
+        self.status == Some(507) || (self.status != Some(429) && (is_in_code || is_in_message))
     }
 
     /// The login lacks a permission. Stores also answer 403 for a disabled account, an unpaid bill or a network rule. An
@@ -207,10 +230,12 @@ impl Failure {
     /// As the error of a write.
     pub fn writing(self) -> StoreError {
         let source = || io::Error::new(self.kind, format!("{}: {}", self.what, self.details()));
-        match self.cause {
-            FailureCause::ReadOnly | FailureCause::Retained => StoreError::ReadOnly(source()),
-            FailureCause::Full => StoreError::Full(source()),
-            _ => self.into_error(),
+        if !self.is_write_refusal() {
+            self.into_error()
+        } else if self.names_lack_of_space() {
+            StoreError::Full(source())
+        } else {
+            StoreError::ReadOnly(source())
         }
     }
 

@@ -55,11 +55,6 @@ pub(crate) fn invalid(operation: &str, key: &str, message: impl Into<String>) ->
 pub(crate) fn classified(failure: Failure) -> Failure {
     let cause = match (failure.status, failure.code.as_str()) {
         (Some(404), "" | "NoSuchKey" | "NotFound") => FailureCause::Absent,
-        // Garage has no code for it.
-        (Some(403), _) if failure.message.contains("quota is reached") => FailureCause::Full,
-        (_, "AccessDenied" | "AllAccessDisabled" | "MethodNotAllowed") => FailureCause::ReadOnly,
-        (_, "QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded")
-        | (Some(507), _) => FailureCause::Full,
         _ => FailureCause::Other,
     };
     failure.with_cause(cause)

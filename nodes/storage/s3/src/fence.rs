@@ -14,9 +14,7 @@ use roadstead_objects::fence::{
     EXPIRY, LIFETIME, TIMEOUT, TOO_SKEWED, is_required, may_retry, validity,
 };
 use roadstead_objects::signing::unsigned;
-use roadstead_objects::{
-    Failure, FailureCause, SignatureValidity, SignedRequest, probe_key, xml_element,
-};
+use roadstead_objects::{Failure, SignatureValidity, SignedRequest, probe_key, xml_element};
 use roadstead_storage_driver::StoreError;
 use roadstead_util::error_chain;
 
@@ -35,7 +33,7 @@ pub(crate) async fn send(
     request: SignedRequest,
 ) -> Result<(), Failure> {
     let is_denied =
-        |it: &Failure| it.lacks_permission() && it.cause != FailureCause::Full && !may_retry(it);
+        |it: &Failure| it.lacks_permission() && !it.names_lack_of_space() && !may_retry(it);
     let in_header = store.signs_in_header.load(Ordering::Relaxed);
     let denial = match Box::pin(send_once(store, key, request.clone(), in_header)).await {
         Err(failure) if is_denied(&failure) => failure,

@@ -165,7 +165,7 @@ impl Refusal {
             Self::Absent => refused("NoSuchKey", "").with_cause(FailureCause::Absent),
             Self::Changed => refused("PreconditionFailed", ""),
             Self::Expired => refused("AccessDenied", "Request has expired"),
-            Self::Full => refused("QuotaExceeded", "").with_cause(FailureCause::Full),
+            Self::Full => refused("QuotaExceeded", ""),
             Self::InternalError => refused("InternalError", ""),
         }
     }

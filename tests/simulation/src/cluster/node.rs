@@ -44,6 +44,7 @@ pub(super) async fn run(
     let environment = Environment {
         platform: Arc::new(machine),
         role: ServerRole::Node,
+        offline: None,
         instance: format!("{:016x}", chance::next()),
         listening: Box::pin(async { Ok(Vec::new()) }),
         drain: drain.clone(),

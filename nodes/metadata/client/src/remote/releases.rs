@@ -1,10 +1,10 @@
-//! Keeps a process from starting in a running cluster of a release before 1.0.0.
+//! Keeps a process from starting in a running cluster of a release before 1.1.0.
 
 use std::time::Duration;
 
 use roadstead_machine::{Nodes, decode_nodes};
 use roadstead_proto::metadata::v1::StatusResponse;
-use roadstead_util::{OutdatedProcess, is_outdated, release_number};
+use roadstead_util::{OutdatedProcess, is_outdated};
 use tokio::time::{sleep, timeout};
 
 use super::RemoteMetadata;
@@ -12,7 +12,7 @@ use super::last_known::{ANSWER_WITHIN, prompt_answers};
 use crate::Metadata as _;
 use crate::address::LATE_BY;
 
-/// Two renewals of a node from before 1.0.0.
+/// Two renewals of a node from before 1.1.0.
 const RENEWS_WITHIN: Duration = Duration::from_secs(3);
 
 impl RemoteMetadata {
@@ -35,7 +35,7 @@ impl RemoteMetadata {
         self.outdated_node().await.map_or(Ok(()), Err)
     }
 
-    /// A node from before 1.0.0 whose lease the leader has just renewed, as one of 1.0.0 does.
+    /// A node from before 1.1.0 whose lease the leader has just renewed, as one of 1.1.0 does.
     async fn outdated_node(&self) -> Option<OutdatedProcess> {
         let view = self.cluster_view().await.ok()?;
         let renewed = view.last_renewed.iter().filter(|it| *it.1 < RENEWS_WITHIN);
@@ -47,8 +47,7 @@ impl RemoteMetadata {
 
 /// An outdated member that takes part in the group. A member that newer members keep out must not stop their restarts.
 fn outdated_member(members: &[StatusResponse]) -> Option<u64> {
-    let refuses = |version: &str| !is_outdated(version) && release_number(version) != "1.0.0";
-    let is_kept_out = members.iter().any(|member| refuses(&member.version));
+    let is_kept_out = members.iter().any(|member| !is_outdated(&member.version));
     let mut outdated = members.iter().filter(|member| is_outdated(&member.version));
     let found = outdated.find(|member| !is_kept_out || member.leader == Some(member.id));
     found.map(|member| member.id)
@@ -62,11 +61,12 @@ mod tests {
     fn an_outdated_member_stops_a_start_unless_newer_members_keep_it_out() {
         for (versions, leader, expected) in [
             (["0.1.0", "0.1.0"], None, Some(1)),
-            (["1.0.0+8705e3d", "0.1.0+1bcae64"], Some(1), Some(2)),
+            (["1.0.0+8705e3d", "0.1.0+1bcae64"], Some(1), Some(1)),
             (["1.1.0", "0.1.0"], Some(2), Some(2)),
             (["1.1.0", "0.1.0"], Some(1), None),
             (["1.1.0", "0.1.0"], None, None),
-            (["1.0.0", "1.1.0"], Some(1), None),
+            (["1.0.0", "1.1.0"], Some(1), Some(1)),
+            (["1.1.0+8bb8d02", "1.1.0"], Some(1), None),
         ] {
             let status = |(id, version): (u64, &str)| StatusResponse {
                 id,

@@ -31,7 +31,7 @@ pub fn incoming(
     let acceptor = TlsAcceptor::from(Arc::clone(&identity.server));
     let auth = identity.auth();
     let (authenticated, mut incoming) = mpsc::channel(1);
-    tokio::spawn(async move {
+    roadstead_util::spawn_worker("cluster connections", async move {
         let permits = Arc::new(Semaphore::new(HANDSHAKES));
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let accepted = tokio::select! {

@@ -88,7 +88,7 @@ impl RaftMember {
     }
 }
 
-/// The last builds before 1.0.0 relay tags already.
+/// Release 1.0.0 relays tags already, so only its version gives it away.
 fn joins_outdated(command: &Command) -> bool {
     use ClusterCommand::{Join, JoinChanging, JoinOver};
     match command {

@@ -7,17 +7,17 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::layout::own::{
-    COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES, MIRROR_REQUESTS,
+    COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REQUESTS,
 };
 use roadstead_storage_driver::{Driver, Expected, StoreError, StorePath};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use super::legacy::IMPORT;
 use super::schedule::CheckSchedule;
 use super::{CommandFile, HEARTBEAT, PAGE_LIMIT, PAGE_PREFIX, POLL_INTERVAL, PREFIX, is_posted};
-use crate::codec::Codec;
-use crate::codec::legacy::files::IMPORT;
+use crate::codec;
 use crate::replies::{AdminError, beside};
 use crate::scheduler::StopReason;
 use crate::{AdminCommand, AdminReply, Handler, PostedCommand, Replies};
@@ -126,7 +126,7 @@ async fn take(
         file.envelope.command = AdminCommand::Unknown;
     }
     // Another node may have written some pages.
-    let pages = store.list_or_empty(&file.pages(Codec::Json)?).await?;
+    let pages = store.list_or_empty(&file.pages()?).await?;
     let numbers = pages.iter().map(|it| it.name.replace(PAGE_PREFIX, ""));
     let last = numbers.filter_map(|it| it.parse::<u32>().ok()).max();
     let now = handler.backend().metadata.now_for_ages().await?;
@@ -183,26 +183,26 @@ async fn respond(
     mut number: u64,
 ) -> Result<(), AdminError> {
     // The first page shows the client soon that a node works.
-    let (mut wait, mut is_last) = (PAGE_TIME, false);
+    let mut wait = PAGE_TIME;
+    let mut is_last = false;
+
     while !is_last {
-        let (mut began, mut pages) = (Instant::now(), vec![Vec::new(); file.codecs().len()]);
-        while !is_last && pages[0].len() < PAGE_LIMIT {
+        let mut began = Instant::now();
+        let mut page = Vec::new();
+        while !is_last && page.len() < PAGE_LIMIT {
             let reply = match timeout(wait.saturating_sub(began.elapsed()), replies.recv()).await {
                 Err(_elapsed) => break,
                 Ok(None) => return Ok(()),
                 Ok(Some(reply)) => reply,
             };
-            if pages[0].is_empty() {
+            if page.is_empty() {
                 (began, wait) = (Instant::now(), PAGE_TIME);
             }
             is_last = matches!(reply, AdminReply::End(_));
-            for (page, codec) in pages.iter_mut().zip(file.codecs()) {
-                page.extend(codec.write_reply(file.command(), &reply)?);
-            }
+            page.extend(codec::line(&reply)?);
         }
-        for (page, &codec) in pages.into_iter().zip(file.codecs()) {
-            write_page(store, &file.page(codec, number)?, page.into()).await?;
-        }
+
+        write_page(store, &file.page(number)?, page.into()).await?;
         number += 1;
         wait = if file.needs_heartbeat() {
             HEARTBEAT
@@ -228,9 +228,7 @@ async fn write_page(store: &dyn Driver, path: &StorePath, page: Bytes) -> Result
 
 /// A collection that waits has no new page for days.
 async fn remove_old_replies(store: &dyn Driver, now: Timestamp) -> Result<(), StoreError> {
-    let mut responses = store.list_paths(&COLLECT_RESPONSES).await?;
-    responses.extend(store.list_paths(&MIRROR_REPLIES).await?);
-    for response in responses {
+    for response in store.list_paths(&COLLECT_RESPONSES).await? {
         if let Some(last) = store.list_paths(&response).await?.pop()
             && let Some(written) = store.modified(&last).await?
             && Timestamp::from(written).plus(REPLY_LIFETIME) < now

@@ -87,15 +87,13 @@ async fn post(debug: &Debug, command: AdminCommand, accepted: &str) -> Response<
     let backend = debug.commands.backend();
     let (status, text) = match post_command(&*backend.store, command.clone()).await {
         Err(AdminError::Store(error))
-            if error.is_full() && backend.collection.is_leader(&backend.lease).await =>
+            if error.is_write_refused() && backend.collection.is_leader(&backend.lease).await =>
         {
             drop(debug.commands.start(command.into(), None));
             (StatusCode::ACCEPTED, accepted.to_owned())
         }
         Ok(()) => (StatusCode::ACCEPTED, accepted.to_owned()),
-        Err(AdminError::Conflict | AdminError::Occupied) => {
-            (StatusCode::CONFLICT, AdminError::Conflict.to_string())
-        }
+        Err(AdminError::Conflict) => (StatusCode::CONFLICT, AdminError::Conflict.to_string()),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     };
     collection_response(status, &text)

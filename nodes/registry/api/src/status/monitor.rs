@@ -1,6 +1,6 @@
 //! Puts a server's problems into the metric `roadstead_problems` and the log: its own, and those of its cluster.
 //!
-//! It reads no storage, since an idle bucket would charge for that. The problems that are stored there have metrics of their own.
+//! It reads no storage, since an idle bucket would charge for that. For stored problems, it takes the copies that workers keep.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,6 +101,8 @@ impl Monitor {
             self.of_cluster.lock().clone()
         };
         problems.extend(node_reports::own_problems(api));
+        problems.extend(super::observe::damage_problem(&api.backend().damage));
+        problems.extend(api.backend().problems.stored());
 
         let mirrors = MirrorStatus::all(api.registry.config(), &own.nodes);
         problems.extend(mirrors.iter().filter_map(MirrorStatus::problem));

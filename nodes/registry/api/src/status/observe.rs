@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use roadstead_config::Config;
-use roadstead_content::DamageRecords;
+use roadstead_content::{DamageRecords, PushRefusal};
 use roadstead_metadata_client::{CollectionState, Metadata, Timestamp, Unavailable};
 use roadstead_replication::{SiteReport, SiteStatus};
 use roadstead_retention::{Retention, retention_differences};
@@ -47,6 +47,7 @@ impl Status {
         let own = async {
             let refreshing = async {
                 tokio::join!(
+                    backend.test_writes(),
                     node_reports::check_logins(api),
                     api.registry.content.quotas.status(CALL_WITHIN),
                     api.registry.logins.access_tokens.look_for_review(),
@@ -101,13 +102,21 @@ async fn observe(
         Some(_) => None,
         None => cluster.state.nodes.iter().find_map(NodeStatus::setup),
     };
+    let is_outside = own.is_none();
     if let Some(own) = own {
         cluster.state.insert_own(own);
     }
+
+    let mut refusal = None;
     if let Some(store) = stored.store.filter(|_| is_cluster && cluster.has_quorum) {
         let comparing = Box::pin(retention_differences(&*store, &cluster.nodes));
         let compared = timeout_at(deadline, comparing).await;
         cluster.retention = compared.ok().and_then(Result::ok).unwrap_or_default();
+
+        if is_outside && !config.storage.read_only {
+            let trying = Box::pin(unnoticed_refusal(&*store, &cluster.state.nodes));
+            refusal = timeout_at(deadline, trying).await.unwrap_or_default();
+        }
     }
 
     let nodes = &cluster.state.nodes;
@@ -118,6 +127,7 @@ async fn observe(
         node_problems::of_service(&cluster.state, true)
     };
     problems.extend(unreadable_storage(unread.as_deref(), nodes));
+    problems.extend(refusal.clone());
     problems.extend(low_space(stored.disk, nodes));
     problems.extend(node_problems::reported(nodes));
     problems.extend(mirrors.iter().filter_map(MirrorStatus::problem));
@@ -134,8 +144,9 @@ async fn observe(
 
     let storage = match stored.disk {
         _ if unread.is_some() => ObservedStorage::Unreadable,
+        _ if refusal.is_some() => ObservedStorage::Unwritable,
         Some(disk) if disk.free_bytes == 0 || (disk.inodes > 0 && disk.free_inodes == 0) => {
-            ObservedStorage::Full
+            ObservedStorage::Unwritable
         }
         _ => ObservedStorage::Usable,
     };
@@ -234,20 +245,9 @@ async fn stored_facts(
         store.check_image_reads(),
     )?;
 
-    let mut problems = Vec::new();
-    if damage.count() + damage.broken_references() > 0 {
-        let sentence = "The storage has damaged or missing content, which `roadstead verify` names";
-        problems.push(Problem::warning("damage", sentence));
-    }
-    for sentence in retention {
-        problems.push(Problem::warning("retention", sentence));
-    }
-    for peer in replication.iter().flat_map(|site| &site.peers) {
-        for problem in &peer.problems {
-            let sentence = format!("Replication from {}: {problem}", peer.status.name);
-            problems.push(Problem::warning("replication", sentence));
-        }
-    }
+    let mut problems = Vec::from_iter(damage_problem(&damage));
+    problems.extend(retention);
+    problems.extend(replication.iter().flat_map(SiteReport::problems));
 
     Ok(StoredFacts {
         disk: store.disk_space().await,
@@ -256,6 +256,11 @@ async fn stored_facts(
         problems,
         replication,
     })
+}
+
+pub(super) fn damage_problem(damage: &DamageRecords) -> Option<Problem> {
+    let sentence = "The storage has damaged or missing content, which `roadstead verify` names";
+    (damage.count() + damage.broken_references() > 0).then(|| Problem::warning("damage", sentence))
 }
 
 /// Idle nodes may not have noticed the failure yet. If one has, it names the problem, unless it is draining.
@@ -268,6 +273,23 @@ fn unreadable_storage(error: Option<&str>, nodes: &[NodeStatus]) -> Option<Probl
         .iter()
         .any(|node| node.lacks_storage() && !node.is_draining());
     (!is_named).then(|| Problem::outage("storage", sentence))
+}
+
+/// Idle nodes write nothing to a bucket. In a directory they renew their claim, and this process may be another user's.
+async fn unnoticed_refusal(store: &dyn Driver, nodes: &[NodeStatus]) -> Option<Problem> {
+    let serving = || nodes.iter().filter(|node| node.takes_requests());
+    let expects_writes = serving().any(|node| !node.announced.details.is_read_only);
+    let is_named = serving().any(|node| node.announced.report.refuses_pushes);
+    if !store.health().has_breaker() || !expects_writes || is_named {
+        return None;
+    }
+
+    let refusal = PushRefusal::of(&store.check_writes().await.err()?)?;
+    let sentence = format!(
+        "{} (tried with this command's credentials)",
+        refusal.sentence()
+    );
+    Some(Problem::outage("storage", sentence))
 }
 
 fn low_space(disk: Option<DiskSpace>, nodes: &[NodeStatus]) -> Option<Problem> {

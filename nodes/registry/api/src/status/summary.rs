@@ -27,7 +27,7 @@ pub enum PushService {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ObservedStorage {
     Usable,
-    Full,
+    Unwritable,
     Unreadable,
 }
 
@@ -53,7 +53,7 @@ impl Summary {
             PushService::Accepted if storage == ObservedStorage::Unreadable => {
                 PushService::NoStorage
             }
-            PushService::Accepted if storage == ObservedStorage::Full => PushService::Refused,
+            PushService::Accepted if storage == ObservedStorage::Unwritable => PushService::Refused,
             observed => observed,
         };
 

@@ -129,7 +129,8 @@ impl BatchImport<'_> {
     }
 
     fn origin(&self, cause: Cause) -> Origin {
-        let mut origin = Origin::of(cause).quiet_if(!self.audits);
+        let mut origin = Origin::of(cause);
+        origin.has_own_audit = !self.audits;
         origin.actor.request.user_agent = USER_AGENT.into();
         origin
     }

@@ -228,7 +228,7 @@ pub(crate) async fn record_fetched(
     let records: Vec<_> = records.into_iter().map(|it| (it, linked)).collect();
     match FetchRecord::write(store, name, &records).await {
         // If only the store's `docker` directory is writable, a mirror still caches, without these records.
-        Err(StoreError::ReadOnly(_)) => Ok(()),
+        Err(StoreError::ReadOnly(_)) if !store.health().has_breaker() => Ok(()),
         written => written,
     }
 }

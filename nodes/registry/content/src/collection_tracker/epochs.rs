@@ -26,7 +26,7 @@ impl CollectionTracker {
     pub(super) async fn begin_in_store(&self, epoch: u64) -> Result<(), Unavailable> {
         let begun = self.0.store.begin_epoch(self.store_epoch(epoch)).await;
         // A full disk is no error here: the first push that has room begins the epoch again, or leads to a new one.
-        begun.unless_full().map_err(Unavailable::because)?;
+        begun.unless_refused().map_err(Unavailable::because)?;
         if epoch == SINGLE_NODE_EPOCH {
             return Ok(());
         }

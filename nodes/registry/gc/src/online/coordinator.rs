@@ -324,7 +324,7 @@ impl Coordinator {
                 .put_fenced(token, vec![repair.clone().into()])
                 .await
             {
-                Err(StoreError::Full(_)) => break,
+                Err(error) if error.is_write_refused() => break,
                 written => written?,
             }
             tracing::warn!(link = %repair.path, "garbage collection: repaired a torn link");

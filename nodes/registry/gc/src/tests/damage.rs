@@ -38,6 +38,7 @@ async fn keeps_all(store: &mut TestStore, warning: &str) {
             &store.mirrors,
             HoldPeriods::default(),
             &[],
+            None,
             &mut |_| {},
         )
         .await;
@@ -151,6 +152,7 @@ async fn no_wrong_byte_in_a_name_costs_a_blob() {
             &store.mirrors,
             HoldPeriods::default(),
             &[],
+            None,
             &mut |_| {},
         )
         .await;

@@ -84,6 +84,7 @@ async fn missing_content_of_a_mirror_ends_no_collection() {
             &store.mirrors,
             HoldPeriods::default(),
             &[],
+            None,
             &mut |_| {},
         )
         .await;

@@ -103,6 +103,7 @@ impl TestStore {
             mirrors,
             HoldPeriods::default(),
             &[],
+            None,
             &mut print,
         );
         collected.await.unwrap()

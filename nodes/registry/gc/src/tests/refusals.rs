@@ -136,6 +136,7 @@ impl Store {
             &MirrorScope::None,
             HoldPeriods::default(),
             &[],
+            None,
             &mut |_| {},
         )
         .await

@@ -69,6 +69,7 @@ impl TestStore {
             &self.mirrors,
             HoldPeriods::default(),
             &[],
+            None,
             &mut print,
         );
         collected.await.unwrap()

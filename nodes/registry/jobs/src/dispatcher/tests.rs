@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_admin::{
-    AdminClient, AdminCommand, AdminError, AdminReply, Handler as _, Replies, RetentionCommand,
-    post_command,
+    AdminClient, AdminCommand, AdminError, AdminReply, Handler as _, Mailbox, Replies,
+    RetentionCommand, post_command,
 };
 use roadstead_config::{Config, GcSettings};
 use roadstead_content::Content;
@@ -160,7 +160,7 @@ async fn send_through(
     store: Arc<dyn Driver>,
     command: AdminCommand,
 ) -> Result<Vec<String>, AdminError> {
-    let (client, mut lines) = (AdminClient::Store(store), Vec::new());
+    let (client, mut lines) = (AdminClient::Mailbox(Mailbox::in_store(store)), Vec::new());
     let mut on_reply = |reply| {
         lines.extend(text(&reply));
         Ok(())
@@ -262,7 +262,7 @@ async fn commands_for_mirrors_come_through_the_store() {
         "version: 0.1\nstorage: inmemory\nmirrors: {hub: {remoteurl: 'https://upstream.example'}}";
     let config = Config::load(text, []).unwrap().config;
     let registry = Box::pin(TestRegistry::with(config, Duration::ZERO)).await;
-    let client = AdminClient::Store(Arc::clone(&registry.store));
+    let client = AdminClient::Mailbox(Mailbox::in_store(Arc::clone(&registry.store)));
     let images = vec!["hub/a/b:v1".parse().unwrap()];
     for command in [
         MirrorCommand::Status,
@@ -302,8 +302,6 @@ async fn requests_without_a_response_are_removed() {
         );
     }
     assert!(has_no_requests(&*store).await);
-    let waiting = store.list_or_empty(&layout::own::MIRROR_REQUESTS).await;
-    assert!(waiting.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -330,7 +328,7 @@ async fn the_web_ui_gets_the_replies_to_a_command_beside_a_collection() {
 async fn the_mailbox_takes_no_commands_for_tokens() {
     let registry = TestRegistry::new(Duration::ZERO).await;
     let sent = send_through(Arc::clone(&registry.store), AdminCommand::ReadTokens).await;
-    assert_eq!(sent.unwrap_err().to_string(), super::UNKNOWN);
+    assert!(matches!(sent, Err(AdminError::Unsupported)), "{sent:?}");
     registry.end().await;
 }
 

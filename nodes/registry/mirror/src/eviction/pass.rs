@@ -99,7 +99,7 @@ impl Evictor {
         let unlinked = pass.plans.iter().flat_map(|plan| &plan.unlinked);
         let unlinked: Vec<_> = unlinked.map(|id| inventory.digest(*id)).collect();
         let listed = evicted_data::write(store, &unlinked).await;
-        if listed.unless_full()?.is_none() {
+        if listed.unless_refused()?.is_none() {
             self.unlisted.lock().extend(unlinked);
         }
         for (mirror, plan) in self.caches.mirrors.iter().zip(&pass.plans) {

@@ -227,7 +227,7 @@ impl Evictor {
         }?;
         let unlinked: Vec<_> = unlinked.iter().map(|id| inventory.digest(*id)).collect();
         let listed = evicted_data::write(store, &unlinked).await;
-        if listed.unless_full()?.is_none() {
+        if listed.unless_refused()?.is_none() {
             self.unlisted.lock().extend(unlinked);
         }
         self.remove_links(&links, &inventory).await?;

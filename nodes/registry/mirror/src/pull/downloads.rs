@@ -117,7 +117,8 @@ impl Downloads {
     pub(super) fn record_failure(&self, error: &RegistryError) {
         tracing::warn!(%error, "{} content could not be stored: clients get it directly", self.kind);
         self.content.backend.write_failed(error);
-        if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
+        if matches!(error, RegistryError::Store(error) if error.is_write_refused() || matches!(error, roadstead_storage_driver::StoreError::Vanished))
+        {
             let until = Instant::now() + PAUSE;
             *self.paused_until.lock() = Some(until);
         }

@@ -12,9 +12,9 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Difference, StoredImages, repository};
+use crate::commands::Request;
 use crate::listing::{ListedImage, Listing};
 use crate::peer::Peer;
-use crate::pending::{Request, answer_to, request};
 use crate::record::Key;
 use crate::rules::TagChoice;
 use crate::status::PeerStatus;
@@ -39,12 +39,15 @@ pub struct Fetched {
     pub blocked: BTreeSet<String>,
 }
 
+/// `send` carries a command to the leader.
+///
 /// Without a `deadline` it only starts the copies. `None` if the peer's rules do not select the image, or the peer lacks it.
 pub async fn fetch(
     peer: &Peer,
     store: &Arc<dyn Driver>,
     image: &ImageName,
     deadline: Option<Instant>,
+    send: impl AsyncFn(Request) -> Result<(), String>,
 ) -> Result<Option<Fetched>, String> {
     let Some(selection) = peer.rules.of_local(&image.repository) else {
         return Ok(None);
@@ -54,7 +57,7 @@ pub async fn fetch(
     let starting = Box::pin(async {
         let finding = Box::pin(lacking(&stored, image, &mut fetched.failures));
         let lacking = peer.unless_frozen(finding).await??;
-        ask_leader(&stored, lacking.as_deref().unwrap_or_default()).await?;
+        ask_leader(&stored, lacking.as_deref().unwrap_or_default(), send).await?;
         Ok::<_, String>(lacking)
     });
     let limit = deadline.map_or(Duration::MAX, |it| GRACE.max(it - Instant::now()));
@@ -95,12 +98,10 @@ impl Fetched {
                 self.failures.push(format!("{}: {}", it.image, it.error));
             }
         }
-        let trial = async {
-            let record = answer_to("trial")?;
-            record.save(store, &Ok(String::new())).await?;
-            store.remove_if_exists(&record.path).await
-        };
-        trial.await.map_err(|it| it.to_string())
+        store
+            .check_writes()
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -143,7 +144,11 @@ async fn check(
 
 /// The feed or the next listing brings the tags. Digests, and the images of stored tags, need a file, as after a read-through.
 /// A tag with another image stays as it is.
-async fn ask_leader(stored: &StoredImages<'_>, all: &[Difference]) -> Result<(), String> {
+async fn ask_leader(
+    stored: &StoredImages<'_>,
+    all: &[Difference],
+    send: impl AsyncFn(Request) -> Result<(), String>,
+) -> Result<(), String> {
     let lacking = || all.iter().filter(|it| !it.is_other_image());
     if lacking().next().is_none() {
         return Ok(());
@@ -155,7 +160,7 @@ async fn ask_leader(stored: &StoredImages<'_>, all: &[Difference]) -> Result<(),
         repository: name.clone(),
         references: references.collect(),
     };
-    request(store, fetch).await.map_err(|it| it.to_string())?;
+    send(fetch).await?;
     let by_digest = lacking().filter(|it| it.key.tag().is_none_or(|tag| here.contains_key(tag)));
     let files = by_digest.map(|it| wanted::file(peer, name, &it.digest));
     let files: Result<Vec<_>, StoreError> = files.collect();

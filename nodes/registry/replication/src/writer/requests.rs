@@ -7,20 +7,50 @@ use std::sync::atomic::Ordering;
 use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError, hold_periods};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::{ListKind, removed_tags};
-use roadstead_util::counted;
 
 use super::ReplicationWriter;
+use crate::commands::{Answer, Request, RequestOutcome};
 use crate::inbox::{Inbox, Offer};
-use crate::pending::{Answer, Request, answer_to};
+use crate::pending::answer_to;
 use crate::record::{ImageKey, Key, Record, now};
 
 impl ReplicationWriter {
+    /// Carries out the commands of the dispatcher, one at a time.
+    pub(crate) async fn answer_commands(self: Arc<Self>) {
+        while let Some(queued) = self.site.commands.next().await {
+            // A command must see the pushes and deletions that were acknowledged before it.
+            let recorded = Box::pin(self.record_pending()).await;
+            let _recording = self.recording.lock().await;
+            if queued.answer.is_closed() {
+                continue;
+            }
+
+            let answer = match recorded {
+                Ok(_) => Box::pin(self.carry_out(&queued.request)).await,
+                Err(error) => Err(error),
+            };
+            let _client_gone = queued
+                .answer
+                .send(answer.unwrap_or_else(|error| Err(error.to_string())));
+        }
+    }
+
+    /// Carries out a command in the journal's batch `file`.
     pub(super) async fn answer(&self, file: &str, request: &Request) -> Result<(), RegistryError> {
+        let store = &*self.backend().store;
+        let saved = answer_to(file)?;
         // A command is read again if its removal has failed. A second `restore` would undo the first.
-        let (store, saved) = (&*self.backend().store, answer_to(file)?);
         if saved.load_lenient(store).await?.is_some() {
             return Ok(());
         }
+
+        let answer = Box::pin(self.carry_out(request)).await?;
+        Ok(saved
+            .save(store, &answer.map(|outcome| outcome.to_string()))
+            .await?)
+    }
+
+    async fn carry_out(&self, request: &Request) -> Result<Answer, RegistryError> {
         let mut previous = None;
         let answer = match request {
             Request::Compare { peer } => self.compare_now(peer.as_deref()),
@@ -48,7 +78,7 @@ impl ReplicationWriter {
                 "replication: an operator's command: {done}"
             );
         }
-        Ok(saved.save(store, &answer).await?)
+        Ok(answer)
     }
 
     fn inbox(&self, peer: &str) -> Result<&Arc<Inbox>, String> {
@@ -65,13 +95,14 @@ impl ReplicationWriter {
         for inbox in inboxes {
             inbox.compare_now();
         }
-        Ok(
-            "a full comparison has begun; `roadstead replication status` shows its results"
-                .to_owned(),
-        )
+        Ok(RequestOutcome::Comparing)
     }
 
-    async fn fetch(&self, name: &Name, references: &[String]) -> Result<String, RegistryError> {
+    async fn fetch(
+        &self,
+        name: &Name,
+        references: &[String],
+    ) -> Result<RequestOutcome, RegistryError> {
         let keys = references.iter().filter_map(|it| it.parse().ok());
         let images: Vec<ImageKey> = keys.map(|key| (name.clone(), key)).collect();
         self.want_again(&images, |it| *it != Record::blank())
@@ -80,7 +111,9 @@ impl ReplicationWriter {
         for inbox in &self.inboxes {
             inbox.compare_now();
         }
-        Ok(format!("this site fetches images of {name} again"))
+        Ok(RequestOutcome::Fetching {
+            repository: name.clone(),
+        })
     }
 
     fn confirm(&self, peer: &str) -> Answer {
@@ -90,10 +123,10 @@ impl ReplicationWriter {
             return Err(format!("no deletions of {peer} wait for a confirmation"));
         }
         inbox.confirmed.store(waiting, Ordering::Relaxed);
-        Ok(format!(
-            "this site follows {} of {peer} now; `roadstead retention restore` undoes that",
-            counted(waiting, "deletion", "deletions")
-        ))
+        Ok(RequestOutcome::Confirmed {
+            peer: peer.to_owned(),
+            deletions: waiting,
+        })
     }
 
     fn accept(&self, name: &Name, tag: &Tag) -> Answer {
@@ -108,10 +141,11 @@ impl ReplicationWriter {
             let mut accepted = inbox.accepted.lock();
             if (is_immutable || is_reverted) && inbox.reconsider(&image) {
                 accepted.insert(image);
-                return Ok(format!(
-                    "{name}:{tag} takes the change of {} now",
-                    inbox.peer.name
-                ));
+                return Ok(RequestOutcome::Accepted {
+                    repository: name.clone(),
+                    tag: tag.clone(),
+                    peer: inbox.peer.name.clone(),
+                });
             }
         }
         Err(format!(
@@ -166,6 +200,10 @@ impl ReplicationWriter {
         for inbox in &self.inboxes {
             inbox.report(|status| status.remove_conflict(name, tag));
         }
-        Ok(Ok(format!("{name}:{tag} is {loser} again")))
+        Ok(Ok(RequestOutcome::Restored {
+            repository: name.clone(),
+            tag: tag.clone(),
+            digest: loser,
+        }))
     }
 }

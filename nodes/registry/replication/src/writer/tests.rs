@@ -15,11 +15,11 @@ use roadstead_tokens::Logins;
 use roadstead_util::system_clock;
 
 use super::*;
+use crate::commands::Request;
 use crate::copy::CopiedImage;
 use crate::feed::{FeedChange, FeedPage};
 use crate::inbox::{Offer, Offered, Stage};
 use crate::peer::Peer;
-use crate::pending::Request;
 use crate::records::{Leading, LogFile, Records};
 
 /// No test sends a request to the peer.

@@ -127,6 +127,7 @@ async fn check(images: Vec<RandomImage>, has_undo: bool, delete_untagged: bool) 
         &MirrorScope::None,
         HoldPeriods::default(),
         &[],
+        None,
         &mut |_line| {},
     )
     .await

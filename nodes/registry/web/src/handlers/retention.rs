@@ -200,6 +200,7 @@ fn command_error(error: AdminError) -> RegistryError {
         AdminError::Failed(StopReason::Registry(error)) => error,
         // Of a failure at another node, only the text arrives.
         AdminError::Failed(StopReason::Other(reason)) => RegistryError::SwitchedOff(reason),
+        AdminError::Unsupported => RegistryError::SwitchedOff(AdminError::Unsupported.to_string()),
         AdminError::Store(error) => error.into(),
         AdminError::Disconnected => RegistryError::Busy("the registry is stopping"),
         error => Unavailable::because(error).into(),

@@ -17,15 +17,6 @@ use serde_json::Value;
 /// The limit of an error's body.
 const ERROR: usize = 64 << 10;
 
-/// Codes of requests that these credentials may never send, or that the store refuses until an operator acts.
-const READ_ONLY: [&str; 5] = [
-    "AuthorizationPermissionMismatch",
-    "AuthorizationFailure",
-    "InsufficientAccountPermissions",
-    "AccountIsDisabled",
-    // Google's.
-    "forbidden",
-];
 /// Codes of objects under a retention policy or a hold.
 const RETAINED: [&str; 7] = [
     "BlobImmutableDueToPolicy",
@@ -157,7 +148,6 @@ pub(crate) fn refusal(what: &str, status: u16, code: &str, message: &str) -> Fai
     let cause = match code {
         _ if status == 404 && !is_about_bucket => FailureCause::Absent,
         _ if is_retained => FailureCause::Retained,
-        _ if READ_ONLY.contains(&code) => FailureCause::ReadOnly,
         _ if matches!(status, 429 | 500 | 503) => FailureCause::Busy,
         "InvalidBlobType" => FailureCause::OtherKind,
         // The blocks have ids of another length.
@@ -232,7 +222,7 @@ mod tests {
         let denied = "a@b does not have storage.objects.delete access to b/retention-policy.";
         let cause = |message| cause(403, &json("forbidden", message));
         assert_eq!(cause(retained), FailureCause::Retained);
-        assert_eq!(cause(denied), FailureCause::ReadOnly);
+        assert_eq!(cause(denied), FailureCause::Other);
     }
 
     #[test]

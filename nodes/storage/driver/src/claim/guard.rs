@@ -38,27 +38,32 @@ impl ClaimGuard {
     /// Any number of processes may remove while none takes pushes. A process that has written its name may also keep records.
     async fn admit_unclaimed(&self, instance: &str, call: Operation) -> Result<(), StoreError> {
         use Operation as Op;
-        let refusal = match (call, Box::pin(record::read(&*self.store)).await) {
-            (_, Err(error)) => {
-                return Err(StoreError::other("reading the claim".to_owned(), error));
-            }
-            (_, Ok(Some(other))) if other.instance != instance => {
-                format!("the roadstead on {} has claimed it", other.host)
-            }
+        let refused = |reason: &str| StoreError::Full(io::Error::other(reason));
+        let cause = self
+            .lease
+            .refusal()
+            .unwrap_or_else(|| refused("it had no room for the claim of this process"));
+
+        match (call, Box::pin(record::read(&*self.store)).await) {
+            (_, Err(error)) => Err(StoreError::other("reading the claim".to_owned(), error)),
+            (_, Ok(Some(other))) if other.instance != instance && !cause.is_full() => Err(cause),
+            (_, Ok(Some(other))) if other.instance != instance => Err(refused(&format!(
+                "the roadstead on {} has claimed it",
+                other.host
+            ))),
             (Op::PutFenced | Op::Ensure | Op::Stage | Op::StageWhole | Op::Publish, _)
-            | (Op::Put | Op::PutNew, Ok(None)) => {
-                "it had no room for the claim of this process".to_owned()
-            }
-            (_, Ok(Some(_own))) => return Ok(()),
-            (_, Ok(None)) => {
-                if Box::pin(UnclaimedRemovals::read(&*self.store)).await? != UnclaimedRemovals::None
-                {
-                    return Ok(());
-                }
-                "another roadstead has used it since this process began; start it again".to_owned()
-            }
-        };
-        Err(StoreError::Full(io::Error::other(refusal)))
+            | (Op::Put | Op::PutNew, Ok(None)) => Err(cause),
+            (_, Ok(Some(_own))) => Ok(()),
+            (_, Ok(None)) => match Box::pin(UnclaimedRemovals::read(&*self.store)).await? {
+                UnclaimedRemovals::Begun => Ok(()),
+                // This process could warn no writer. A full store has none, but another refusal may concern only these keys.
+                _ if !cause.is_full() => Err(cause),
+                UnclaimedRemovals::Unknown => Ok(()),
+                UnclaimedRemovals::None => Err(refused(
+                    "another roadstead has used it since this process began; start it again",
+                )),
+            },
+        }
     }
 
     /// A server stays idle while only its jobs write their records, as replication does every few seconds, or test fences.
@@ -128,6 +133,10 @@ impl Interceptor for ClaimGuard {
         if let Some(instance) = unclaimed {
             return self.admit_unclaimed(&instance, call.operation).await;
         }
+        if let Some(refusal) = self.lease.refusal() {
+            return Err(refusal);
+        }
+
         // The next beat has to read the name.
         self.lease.0.is_used.store(true, Ordering::Relaxed);
         self.lease.want();

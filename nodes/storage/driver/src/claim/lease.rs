@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{HELD_FOR, SOON, UnclaimedRemovals};
-use crate::{Driver, StoreError};
+use crate::{Driver, Optional as _, StoreError};
 
 /// Whether the claim is still valid.
 #[derive(Debug, Clone)]
@@ -20,8 +20,10 @@ pub struct ClaimLease(pub(super) Arc<LeaseState>);
 pub(super) struct LeaseState {
     /// When the last successful beat began.
     renewed: Mutex<Option<Instant>>,
-    /// The instance of a process that found the store too full for its name.
+    /// The instance of a process whose name the store has refused.
     pub(super) unclaimed: Mutex<Option<String>>,
+    /// Why the store has refused the claim.
+    pub(super) refusal: Mutex<Option<StoreError>>,
     /// Set while beats leave out the name.
     pub(super) unread_name: Mutex<Option<UnreadName>>,
     /// Whether a write or a cache has relied on the claim since its name was read.
@@ -53,15 +55,25 @@ impl ClaimLease {
         Self(Arc::default())
     }
 
-    /// For a store that is too full for a claim: admits removals while no other process has one.
+    /// For a store that refuses a claim: admits removals while no other process has one.
     pub async fn admit_removals(
         &self,
         store: &dyn Driver,
         instance: &str,
     ) -> Result<(), StoreError> {
-        UnclaimedRemovals::begin(store).await?;
+        // If the store refuses this removal, too, its flag stays, and the guard admits none.
+        UnclaimedRemovals::begin(store).await.unless_refused()?;
         *self.0.unclaimed.lock() = Some(instance.to_owned());
         Ok(())
+    }
+
+    /// Until the claim is made, refused writes name this cause.
+    pub fn set_refusal(&self, error: &StoreError) {
+        *self.0.refusal.lock() = Some(error.duplicate());
+    }
+
+    pub(super) fn refusal(&self) -> Option<StoreError> {
+        self.0.refusal.lock().as_ref().map(StoreError::duplicate)
     }
 
     pub(super) fn begun(renewed: Instant) -> Self {

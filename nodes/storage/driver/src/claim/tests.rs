@@ -383,6 +383,25 @@ async fn a_process_without_room_for_a_claim_removes_until_another_has_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_process_that_may_not_write_removes_only_if_it_can_warn_other_writers() {
+    for has_flags in [false, true] {
+        let store = store();
+        store.put(put("a")).await.unwrap();
+        if has_flags {
+            UnclaimedRemovals::end(&*store).await.unwrap();
+        }
+
+        let lease = ClaimLease::pending();
+        lease.set_refusal(&StoreError::ReadOnly(std::io::Error::other("denied")));
+        lease.admit_removals(&*store, "1").await.unwrap();
+        let removed = ClaimedDriver::new(store, lease)
+            .remove(&"/x".parse().unwrap())
+            .await;
+        assert_eq!(removed.is_ok(), has_flags);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_claim_outlasts_and_ends_removals_without_one() {
     let (store, lease) = (store(), ClaimLease::pending());
     let serve = async |instance| {

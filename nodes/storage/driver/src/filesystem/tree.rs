@@ -52,6 +52,14 @@ pub struct OpenRootError {
     cause: io::Error,
 }
 
+impl OpenRootError {
+    /// The refused write, if the root can be read, but is mounted read-only or belongs to another user.
+    pub fn refusal(&self) -> Option<StoreError> {
+        let cause: &StoreError = self.cause.get_ref()?.downcast_ref()?;
+        cause.is_write_refused().then(|| cause.duplicate())
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Tree {
     root: OwnedFd,

@@ -6,8 +6,6 @@ use crate::StorePath;
 
 // Servers and clusters
 
-/// The problems that each node of a cluster sees, for the web UI.
-pub const NODE_REPORTS: StorePath = StorePath::literal("/roadstead/status");
 /// The addresses of the nodes with a lease, for a node that reaches no member.
 pub const NODE_ADDRESSES: StorePath = StorePath::literal("/roadstead/nodes");
 /// The reports of nodes that reach no member of the metadata service.
@@ -132,10 +130,8 @@ pub const MIRROR_EVICTED: StorePath = StorePath::literal("/roadstead/mirror/evic
 pub const MIRROR_SIZES: StorePath = StorePath::literal("/roadstead/mirror/sizes");
 /// Each node's report of last pulls.
 pub const MIRROR_USES: StorePath = StorePath::literal("/roadstead/mirror/uses");
-/// Commands, until a node takes them.
+/// Commands for mirrors that a client of 1.1.0 has moved here.
 pub const MIRROR_REQUESTS: StorePath = StorePath::literal("/roadstead/mirror/requests");
-/// The pages of their replies.
-pub const MIRROR_REPLIES: StorePath = StorePath::literal("/roadstead/mirror/replies");
 
 // Replication
 
