@@ -29,7 +29,7 @@ lose_machine() {
     rm --recursive "/srv/member-$1"
 }
 
-all_serve() { follow top && [ "$(grep --count --extended-regexp '(voter|leader) .* serving' /guide/out)" = 3 ]; }
+all_serve() { follow top && [ "$(grep --count --extended-regexp 'serving +(voter|leader)' /guide/out)" = 3 ]; }
 
 for n in 1 2 3; do start_machine $n; done
 eventually all_serve

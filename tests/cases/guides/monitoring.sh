@@ -13,10 +13,12 @@ HTTPServer(("127.0.0.1", 4318), Collector).serve_forever()
 END
 eventually curl --silent http://localhost:4318/
 
-cat - <(yaml top) >config.yml <<<$'version: 0.1\nstorage: inmemory'
+cat - <(yaml top.2) >config.yml <<<$'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}'
 follow_serving traces
 image=$(push team/app:v1 localhost:5000)
 eventually grep "POST /v1/traces" /guide/traces
+follow top
+printed "Pulls and pushes work"
 follow health-checks
 
 # shellcheck disable=SC2317 # The block calls it; this machine has no systemd.

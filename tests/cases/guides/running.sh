@@ -13,6 +13,9 @@ configure rate-limits
 trust_in_docker
 follow_typing commands-from-another-machine
 printed "${image:7:12}"
+ROADSTEAD_SERVER=$registry follow administrators
+roadstead --server "$registry" token list >/guide/out
+printed "terraform.*admin"
 
 settings=$(grep --invert-match ^storage: <<<"$settings")
 REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY=/var/lib/registry configure read-only-mode
