@@ -92,7 +92,7 @@ impl StoreError {
         matches!(self, Self::Full(_))
     }
 
-    /// Whether the store works, but takes no writes until an operator acts. The reason decides only the words of messages.
+    /// Whether the store works, but takes no writes until an operator acts.
     pub fn is_write_refused(&self) -> bool {
         matches!(self, Self::Full(_) | Self::ReadOnly(_))
     }

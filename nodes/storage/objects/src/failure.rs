@@ -149,7 +149,7 @@ impl Failure {
         }
     }
 
-    /// Whether messages may call the store full, and need not just repeat its words.
+    /// Whether the answer says that the store is full, so that it refuses the writes of other processes, too.
     pub fn names_lack_of_space(&self) -> bool {
         let is_in_code = ["Quota", "Full"]
             .iter()

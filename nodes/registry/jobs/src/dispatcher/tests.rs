@@ -160,7 +160,8 @@ async fn send_through(
     store: Arc<dyn Driver>,
     command: AdminCommand,
 ) -> Result<Vec<String>, AdminError> {
-    let (client, mut lines) = (AdminClient::Mailbox(Mailbox::in_store(store)), Vec::new());
+    let client = AdminClient::Mailbox(Mailbox::in_store(store));
+    let mut lines = Vec::new();
     let mut on_reply = |reply| {
         lines.extend(text(&reply));
         Ok(())
