@@ -80,10 +80,12 @@ pub async fn serve(
     let identity = settings.tls.as_ref().zip(tls.as_ref());
     let certificates = metrics.certificates.clone();
     let challenges = acme::start(ACME, identity, cluster, certificates, &workers).await?;
+
+    // Scripts use all ports as soon as the log says that the gateway listens.
+    start_side_servers(settings, &gateway, &listeners, challenges, &drain).await?;
     for listener in &listeners {
         startup::listening(listener, tls.is_some());
     }
-    start_side_servers(settings, &gateway, &listeners, challenges, &drain).await?;
     reload_periodically(tls.as_ref(), signals);
     let options = server_options(config, settings, readiness)?;
     let drained = http_server::serve(listeners, tls, gateway.service(), options, drain).await;

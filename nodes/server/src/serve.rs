@@ -159,13 +159,6 @@ impl Front {
         let content = &parts.registry.content;
         access_reload::start(rules, content, role, accepts, metrics, &mut signals)?;
 
-        // Scripts send commands as soon as the log says that the registry listens.
-        let sockets = open_sockets(config, role);
-        startup_report::log(config, role, &parts.listeners);
-
-        let cluster = outages::start(&parts.membership, &parts.registry, &signals.workers)?;
-        certificates::keep(config, tls, cluster, metrics, signals).await?;
-
         let handles = parts.membership.node.as_ref();
         let has_member_port = config
             .machines()
@@ -188,6 +181,13 @@ impl Front {
             gateway: of_machine.map(|relay| Arc::clone(relay.gateway())),
         };
         debug::serve(config.http.debug.as_ref(), sources, drain).await?;
+
+        // Scripts send commands and read metrics as soon as the log says that the registry listens.
+        let sockets = open_sockets(config, role);
+        startup_report::log(config, role, &parts.listeners);
+
+        let cluster = outages::start(&parts.membership, &parts.registry, &signals.workers)?;
+        certificates::keep(config, tls, cluster, metrics, signals).await?;
         Ok(Self { relay, sockets })
     }
 }

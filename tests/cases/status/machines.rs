@@ -112,6 +112,10 @@ fn a_machine_has_one_debug_port_one_name_and_a_quiet_log() {
     );
     machines.run([0]);
 
+    let log = machines.process(0).log();
+    let (before_ready, _) = log.split_once("listening on").expect("a start");
+    assert!(before_ready.contains("debug server listening"), "{log}");
+
     let debug = Client::new(&format!("http://{debug}"));
     let is_up = |line: &str| line.starts_with("roadstead_gateway_node_up{") && line.ends_with(" 1");
     wait_until("the machine has checked itself", DEADLINE, || {
