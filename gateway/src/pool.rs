@@ -101,8 +101,10 @@ impl NodePool {
     }
 
     /// The state of this gateway for the nodes, if it shares a secret with them.
+    ///
+    /// A gateway inside a node sends none. The nodes would miss its reports after its machine was removed on purpose.
     pub(crate) fn report(&self) -> Option<HeaderValue> {
-        if self.options.name.is_empty() {
+        if self.options.node.is_some() {
             return None;
         }
         let (key, nodes) = (self.options.receipts.as_ref()?, self.all());

@@ -6,7 +6,7 @@ mod mirrors;
 mod permissions;
 mod servers;
 mod start;
-mod storage;
+pub(crate) mod storage;
 mod verdict;
 
 use std::path::Path;

@@ -83,7 +83,7 @@ fn a_directory_is_left_as_it_was_before_the_first_start_and_beside_a_registry() 
 }
 
 /// Runs the program as root without the right to override permissions.
-pub(super) const UNPRIVILEGED: [&str; 2] =
+pub(crate) const UNPRIVILEGED: [&str; 2] =
     ["--inh-caps=-dac_override", "--bounding-set=-dac_override"];
 
 pub(super) fn protect(directory: &Path) {

@@ -1,15 +1,21 @@
 //! A storage that refuses writes: servers start on it, and status names it before a push does.
 
 use std::path::Path;
+use std::process::Command;
 
 use roadstead_tests::gateway::unused_address;
+use roadstead_tests::process::Process;
+use roadstead_tests::registry::{announced, program};
 use roadstead_tests::{
-    Client, FaultProxy, Image, Options, ProxyFault, Registry, Seaweed, seaweed, wait_until,
+    Client, FaultProxy, Image, Options, ProxyFault, Registry, Run, Seaweed, scratch, seaweed,
+    wait_until,
 };
 
 use super::{wait_for_problem, wait_until_well};
+use crate::check::storage::UNPRIVILEGED;
 use crate::cluster::nodes::{Cluster, DEADLINE};
 use crate::collecting::full::{SmallDisk, push};
+use crate::retention::runs::retention;
 
 const HTTP: &str = "http: {addr: '127.0.0.1:0'}\n";
 
@@ -59,6 +65,46 @@ fn a_registry_starts_on_a_read_only_disk_and_recovers() {
         );
         registry.stop();
     }
+}
+
+#[test]
+fn a_registry_starts_on_the_files_of_another_user_and_keeps_its_pulls() {
+    let rules = "retention: {interval: 0, rules: [{repositories: [app], tags: ['*'], keep: {pulledwithin: 1h}}]}\n";
+    let mut first = Registry::roadstead(Options::default().yaml(rules));
+    push(&first.client(), 1..2);
+    first.stop();
+
+    let config = first.config();
+    let tag = first
+        .root()
+        .join("docker/registry/v2/repositories/app/_manifests/tags/v1/current/link");
+    Run::new("touch").args(["-d", "yesterday"]).arg(tag).ok();
+    let give_to = |owner| Run::new("chown").args(["-R", owner]).arg(first.root()).ok();
+    give_to("4321");
+
+    let logs = scratch();
+    let mut command = Command::new("setpriv");
+    command
+        .args(UNPRIVILEGED)
+        .arg(program())
+        .arg("serve")
+        .arg(&config);
+    command
+        .env_clear()
+        .env("REGISTRY_HTTP_ADDR", unused_address().to_string());
+    let mut process = Process::start(command, &logs.path().join("log"));
+    let address = process.wait_for_log("the registry listens", DEADLINE, announced);
+    let client = Client::new(&format!("http://{address}"));
+    assert_only_pulls_work(&client);
+
+    give_to("0");
+    wait_until("the registry starts again", DEADLINE, || {
+        process.log().matches("listening on").count() == 2
+    });
+    assert_recovers(&config, &client);
+    wait_until("the pull from before the restart counts", DEADLINE, || {
+        retention(&config, &["preview"]).contains("rule 1: pulled ")
+    });
 }
 
 #[test]

@@ -28,12 +28,7 @@ const ORPHANED_AFTER: Duration = Duration::from_hours(24);
 /// The interval at which free space and open uploads are measured. Metrics are scraped less often.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// A storage that was full is tried again after this time, unless its free space shows a change sooner. Until then,
-/// the status page reports a full storage, even if only a single large blob did not fit.
-const TRY_FULL_AFTER: Duration = Duration::from_mins(1);
-const TRIAL_BYTES: usize = 1 << 20;
-
-/// While the storage refuses writes, each node sends it one request in this time.
+/// While the storage refuses writes, each node tests it once in this time.
 const TEST_WRITES_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,20 +198,14 @@ impl Maintenance {
 
     /// Keeps the metrics of free space and open uploads current. Without an answer, a metric keeps its value.
     pub async fn keep_measuring(self, metrics: Metrics) {
-        let mut was_low = false;
         loop {
-            let space = self.backend.store.disk_space().await;
-            if let Some(it) = space {
-                metrics.set_disk_space((it.free_bytes, it.size_bytes), (it.free_inodes, it.inodes));
+            if let Some(space) = self.backend.store.disk_space().await {
+                metrics.set_disk_space(
+                    (space.free_bytes, space.size_bytes),
+                    (space.free_inodes, space.inodes),
+                );
             }
-            let (is_low, full_for) = (
-                space.is_some_and(|it| it.is_low()),
-                self.backend.refusals.full_for(),
-            );
-            if !is_low && full_for.is_some_and(|it| was_low || it >= TRY_FULL_AFTER) {
-                self.try_upload().await;
-            }
-            was_low = is_low;
+
             tokio::time::sleep(COUNT_EVERY).await;
             if let Ok(open) = self.backend.metadata.open_sessions().await {
                 metrics.upload_sessions(open);
@@ -230,15 +219,6 @@ impl Maintenance {
             self.backend.refusals.until_test_is_due().await;
             self.backend.test_writes().await;
             tokio::time::sleep(TEST_WRITES_EVERY).await;
-        }
-    }
-
-    /// Clears the problem "full" if a trial write succeeds. Its bytes belong to no session, so a purge removes leftovers.
-    async fn try_upload(&self) {
-        let (store, bytes) = (&self.backend.store, vec![1; TRIAL_BYTES].into());
-        if let Ok(staged) = store.stage_whole("trial", vec![bytes]).await {
-            self.backend.refusals.write_succeeded();
-            let _or_purged = store.discard(&[staged.staging_key]).await;
         }
     }
 

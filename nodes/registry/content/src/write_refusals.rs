@@ -21,6 +21,11 @@ const FULL: &str = "full";
 /// Records that are written regularly are tried again within this time.
 const RETRIED_WITHIN: Duration = Duration::from_mins(10);
 
+/// A storage that takes small writes but had no room for a layer gets a larger test after this time, or as soon as its free
+/// space has grown. Until then it counts as full.
+const TEST_ROOM_AFTER: Duration = Duration::from_mins(1);
+const ROOM_FOR_A_LAYER: usize = 1 << 20;
+
 /// Why the storage takes no push. Pulls work, so the node stays in service.
 #[derive(Debug, Clone)]
 pub struct PushRefusal {
@@ -66,6 +71,8 @@ pub struct WriteRefusals {
     records: Mutex<BTreeMap<String, (PushRefusal, Instant)>>,
     /// The last [test](Self::test) has failed, so the refusals are not about certain paths or sizes.
     refuses_all: AtomicBool,
+    /// The disk was nearly full at the last test.
+    was_low: AtomicBool,
     refused: Notify,
 }
 
@@ -87,7 +94,7 @@ impl WriteRefusals {
     }
 
     /// The time since the storage last refused a write for lack of space, unless one has succeeded since.
-    pub(crate) fn full_for(&self) -> Option<Duration> {
+    fn full_for(&self) -> Option<Duration> {
         let last_write = self.last_write.lock().clone();
         let records = self.records.lock();
 
@@ -104,6 +111,11 @@ impl WriteRefusals {
             return;
         }
 
+        if self.may_have_room_again(store).await && store.check_room(ROOM_FOR_A_LAYER).await.is_ok()
+        {
+            self.write_succeeded();
+        }
+
         // A permission, a mount or the free space may differ by path or size. A bucket's other reasons concern the account.
         let is_bucket = store.health().has_breaker();
         let is_over =
@@ -116,9 +128,19 @@ impl WriteRefusals {
             .retain(|_, (refusal, _at)| !is_over(refusal));
     }
 
-    /// Ends after a refusal, or at once if a failed test has left one standing.
+    async fn may_have_room_again(&self, store: &dyn Driver) -> bool {
+        let is_low = store.disk_space().await.is_some_and(|space| space.is_low());
+        let was_low = self.was_low.swap(is_low, Ordering::Relaxed);
+        !is_low
+            && self
+                .full_for()
+                .is_some_and(|time| was_low || time >= TEST_ROOM_AFTER)
+    }
+
+    /// Ends after a refusal, or at once while one stands that a test can disprove.
     pub(crate) async fn until_test_is_due(&self) {
-        if !self.refuses_all.load(Ordering::Relaxed) || self.push_refusal().is_none() {
+        let refuses_all = self.refuses_all.load(Ordering::Relaxed) && self.push_refusal().is_some();
+        if !refuses_all && self.full_for().is_none() {
             self.refused.notified().await;
         }
     }

@@ -1,4 +1,4 @@
-//! Keeps pull records on the server's own disk while the bucket refuses to store them.
+//! Keeps pull records on the server's own disk while the storage refuses to store them.
 //!
 //! ```text
 //! <directory>/<id>.pulls

@@ -95,14 +95,18 @@ pub(super) async fn claim_later(
     }))))
 }
 
-/// The local directory for pulls that a bucket has refused.
+/// The local directory for pulls that the storage has refused.
+///
+/// A registry that has started on a read-only disk has no claim, so it cannot save its pulls even when the disk has recovered.
+/// It leaves them here for its next start.
 fn pulls_directory(config: &Config) -> Option<PathBuf> {
-    let is_bucket = BucketLocation::of(&config.storage.driver).is_some();
-    let socket = socket(config).filter(|_| is_bucket)?;
-    Some(socket.with_extension("pulls"))
+    match BucketLocation::of(&config.storage.driver) {
+        Some(_bucket) => Some(socket(config)?.with_extension("pulls")),
+        None => Some(log_directory(config)?.join("unsaved-pulls")),
+    }
 }
 
-/// Lets the pulls that a bucket refuses outlast this process, and adopts those of earlier ones.
+/// Lets the pulls that the storage refuses outlast this process, and adopts those of earlier ones.
 pub(crate) fn keep_unsaved_pulls(content: &Content) -> Result<()> {
     let Some(directory) = pulls_directory(&content.backend.config) else {
         return Ok(());

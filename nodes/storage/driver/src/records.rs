@@ -113,7 +113,14 @@ impl dyn Driver + '_ {
 
     /// Uploads a few bytes, and removes them. A record would prove less: a full disk lends it the reserve.
     pub async fn check_writes(&self) -> Result<(), StoreError> {
-        let staged = self.stage_whole("trial", vec!["trial".into()]).await?;
+        self.check_room(5).await
+    }
+
+    /// Uploads so many bytes, and removes them.
+    pub async fn check_room(&self, bytes: usize) -> Result<(), StoreError> {
+        let staged = self
+            .stage_whole("trial", vec![vec![1; bytes].into()])
+            .await?;
         let _or_purged = self.discard(&[staged.staging_key]).await;
         Ok(())
     }
