@@ -902,7 +902,11 @@ pub struct RenewResponse {
     pub superseded: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NodesRequest {}
+pub struct NodesRequest {
+    /// Asks only for the node with this epoch, and for the one with the oldest lease. A member of 1.1.0 sends all.
+    #[prost(uint64, optional, tag = "1")]
+    pub oldest_and: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heard {
     #[prost(bytes = "vec", tag = "1")]
@@ -986,6 +990,12 @@ pub struct InvalidationsRequest {
     /// Milliseconds to wait for a change.
     #[prost(uint64, tag = "2")]
     pub wait: u64,
+    /// The caller's lease. It waits only for changes on which it has to act. A member of 1.1.0 answers at any change.
+    #[prost(uint64, optional, tag = "3")]
+    pub epoch: ::core::option::Option<u64>,
+    /// The caller acknowledges nothing, and waits only for settled removals.
+    #[prost(bool, tag = "4")]
+    pub observes: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InvalidationsPiece {

@@ -28,10 +28,10 @@ pub use roadstead_machine::{
     CertificateCommand, CertificateOutcome, CertificateStatus, ClusterCommand, ClusterId,
     ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
     CollectionState, Command, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
-    InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationUpdate, MAX_CONDEMNED,
-    MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, Revocation, SET_BACK_FROM,
-    SINGLE_NODE_EPOCH, Segment, SessionId, SessionOrigin, SessionStatus, StoredAccessToken,
-    Timestamp,
+    InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationReader,
+    InvalidationUpdate, MAX_CONDEMNED, MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId,
+    Revocation, SET_BACK_FROM, SINGLE_NODE_EPOCH, Segment, SessionId, SessionOrigin, SessionStatus,
+    StoredAccessToken, Timestamp,
 };
 use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
@@ -107,6 +107,12 @@ pub trait Metadata: Send + Sync + fmt::Debug {
     /// The nodes that hold leases.
     async fn cluster_view(&self) -> Result<ClusterView, Unavailable>;
 
+    /// At least the node with the oldest lease, and the one with this epoch while it holds its lease. All nodes ask often which
+    /// one leads, so this answer does not grow with their number.
+    async fn oldest_node_and(&self, _epoch: u64) -> Result<Nodes, Unavailable> {
+        Ok(self.cluster_view().await?.nodes)
+    }
+
     /// The status of each member of the service; none if it runs in this process.
     async fn members(&self) -> Vec<MemberAnswer>;
 
@@ -121,10 +127,11 @@ pub trait Metadata: Send + Sync + fmt::Debug {
         wait: Duration,
     ) -> Result<Option<CollectionState>, Unavailable>;
 
-    /// Cache invalidations since the version `known`, never older than any earlier answer to this client. If there are
-    /// none, waits for one for up to `wait`, and then returns `None`.
+    /// Cache invalidations since the version `known`, never older than any earlier answer to this client; `None` if there
+    /// are none. First waits for up to `wait` for one that concerns the reader.
     async fn invalidations(
         &self,
+        reader: InvalidationReader,
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable>;

@@ -10,8 +10,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use roadstead_machine::{
-    AccessTokens, CollectionStamp, CollectionState, Command, InvalidationUpdate, Machine, NodeId,
-    Outcome, Segment, Session, SessionId, SessionStatus, Timestamp,
+    AccessTokens, CollectionStamp, CollectionState, Command, InvalidationReader,
+    InvalidationUpdate, Machine, NodeId, Outcome, Segment, Session, SessionId, SessionStatus,
+    Timestamp,
 };
 use roadstead_util::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -268,10 +269,11 @@ impl Metadata for LocalMetadata {
 
     async fn invalidations(
         &self,
+        reader: InvalidationReader,
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-        let read = |machine: &Machine| machine.invalidations().since(known);
+        let read = |machine: &Machine| machine.invalidations().update_for(reader, known);
         Ok(self.changed(known, wait, |it| it.invalidated, read).await)
     }
 

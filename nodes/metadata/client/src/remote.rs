@@ -18,8 +18,8 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use roadstead_machine::{
     AccessTokens, ClusterId, CollectionStamp, CollectionState, Command, EMPTY_SESSION_LIFETIME,
-    InvalidationUpdate, NodeId, Outcome, Segment, SessionId, SessionStatus, Timestamp,
-    decode_nodes, decode_outcome, decode_session_status, encode_command,
+    InvalidationReader, InvalidationUpdate, NodeId, Nodes, Outcome, Segment, SessionId,
+    SessionStatus, Timestamp, decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
@@ -310,7 +310,7 @@ impl Metadata for RemoteMetadata {
     }
 
     async fn cluster_view(&self) -> Result<ClusterView, Unavailable> {
-        let ask = unary!(nodes, wire::NodesRequest {});
+        let ask = unary!(nodes, wire::NodesRequest::default());
         let answer = self.call(ask).await?;
         self.clock.set(answer.present);
         self.group.set_members(answer.members);
@@ -324,6 +324,15 @@ impl Metadata for RemoteMetadata {
             storage: answer.storage,
             last_renewed: renewed.collect(),
         })
+    }
+
+    async fn oldest_node_and(&self, epoch: u64) -> Result<Nodes, Unavailable> {
+        let oldest_and = Some(epoch);
+        let answer = self
+            .call(unary!(nodes, wire::NodesRequest { oldest_and }))
+            .await?;
+        self.clock.set(answer.present);
+        decode_nodes(&answer.nodes).map_err(Unavailable::because)
     }
 
     async fn members(&self) -> Vec<MemberAnswer> {
@@ -356,10 +365,11 @@ impl Metadata for RemoteMetadata {
 
     async fn invalidations(
         &self,
+        reader: InvalidationReader,
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-        let ask = |member| calls::invalidations(member, known, wait);
+        let ask = |member| calls::invalidations(member, reader, known, wait);
         self.leader()?.call(self.budget, wait, ask).await
     }
 

@@ -8,6 +8,7 @@
 //! can be cached again. One counter numbers all changes, so a node that knows a version knows all before it.
 
 mod command;
+mod reader;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Nodes, holds_lease};
 use crate::collection::{GcObject, MAX_GC_OBJECTS};
 pub use command::{InvalidationCommand, InvalidationOutcome};
+pub use reader::InvalidationReader;
 
 /// Settled invalidations that are kept. A node that has missed more drops its whole cache.
 const KEPT: usize = 1024;
@@ -72,7 +74,7 @@ pub struct InvalidationUpdate {
     pub pending: BTreeMap<InvalidationId, Vec<GcObject>>,
     /// The latest version that nodes have to acknowledge.
     pub last_invalidated: u64,
-    /// By epoch: the version that each awaited node has acknowledged.
+    /// By epoch: the version that each awaited node has acknowledged, or [some of them](Invalidations::update_for).
     pub acknowledged: BTreeMap<u64, u64>,
     /// A node holds a lease and does not log its removals.
     pub has_unannounced_node: bool,

@@ -38,7 +38,8 @@ pub use collection::{
 };
 pub use command::{Command, LogEntry, Outcome};
 pub use invalidation::{
-    InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationUpdate, Invalidations,
+    InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationReader,
+    InvalidationUpdate, Invalidations,
 };
 pub use machine::{EMPTY_SESSION_LIFETIME, MAX_SEGMENTS, Machine, REMEMBER_FOR, SET_BACK_FROM};
 pub use session::{Segment, Session, SessionId, SessionOrigin, SessionStatus, UploadProgress};

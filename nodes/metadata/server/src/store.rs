@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use roadstead_machine::{FormatError, Machine};
+use roadstead_machine::{FormatError, InvalidationReader, Machine};
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinError;
@@ -193,19 +193,24 @@ impl MemberStore {
         read(&self.0.state.read().machine)
     }
 
-    /// Waits until the version of the invalidations differs from `known`, for up to `wait`.
-    pub(crate) async fn invalidated_since(&self, known: Option<u64>, wait: Duration) {
-        let is_other = async {
+    /// Waits until the invalidations have a change after `known` that concerns the reader, for up to `wait`.
+    pub(crate) async fn invalidated_since(
+        &self,
+        reader: InvalidationReader,
+        known: Option<u64>,
+        wait: Duration,
+    ) {
+        let has_news = async {
             loop {
                 // Subscribes before the comparison, so that no change is missed.
                 let changed = self.0.invalidates.notified();
-                if Some(self.0.invalidated.load(Ordering::SeqCst)) != known {
+                if self.read(|machine| machine.invalidations().has_news_for(reader, known)) {
                     return;
                 }
                 changed.await;
             }
         };
-        let _waited_long_enough = timeout(wait, is_other).await;
+        let _waited_long_enough = timeout(wait, has_news).await;
     }
 
     /// Addresses of the members, after the entries applied so far.

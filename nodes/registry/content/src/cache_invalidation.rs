@@ -17,7 +17,8 @@ use futures::future::join_all;
 use roadstead_cache::{Cache, CacheKey, CacheRemoval, TagChange};
 use roadstead_metadata_client::{
     Command, GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome,
-    InvalidationUpdate, Lease, Metadata, Outcome, TagUpdate, Unavailable, follow_tags,
+    InvalidationReader, InvalidationUpdate, Lease, Metadata, Outcome, TagUpdate, Unavailable,
+    follow_tags,
 };
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
@@ -94,7 +95,11 @@ impl CacheInvalidation {
         if announced.await? != InvalidationOutcome::Announced {
             return Err(Unavailable::because("the lease has expired already"));
         }
-        let state = self.0.metadata.invalidations(None, Duration::ZERO).await?;
+        let state = self
+            .0
+            .metadata
+            .invalidations(InvalidationReader::Node(epoch), None, Duration::ZERO)
+            .await?;
         let state = state.unwrap_or_default();
         for (id, objects) in &state.pending {
             progress.pending.insert(*id, self.uncache(objects).await);
@@ -113,10 +118,15 @@ impl CacheInvalidation {
     }
 
     /// Waits for a change, and applies it to the cache.
-    async fn refresh(&self, wait: Duration) -> Result<(), Unavailable> {
+    async fn refresh(&self, lease: &Lease, wait: Duration) -> Result<(), Unavailable> {
         let lease_count = self.0.progress.lock().await.lease_count;
         let known = Some(self.applied().version);
-        if let Some(state) = self.0.metadata.invalidations(known, wait).await? {
+
+        // After the count: an answer for an earlier lease would not show that the present one has to acknowledge.
+        let reader = lease
+            .epoch()
+            .map_or(InvalidationReader::Any, InvalidationReader::Node);
+        if let Some(state) = self.0.metadata.invalidations(reader, known, wait).await? {
             self.apply(lease_count, state).await;
         }
         Ok(())
@@ -184,7 +194,7 @@ impl CacheInvalidation {
                 if let Some(epoch) = lease.epoch() {
                     self.acknowledge(epoch).await?;
                 }
-                self.refresh(POLL_TIMEOUT).await
+                self.refresh(&lease, POLL_TIMEOUT).await
             };
             if let Err(error) = turn.await {
                 tracing::debug!(%error, "could not read the deletions of other nodes");

@@ -122,10 +122,16 @@ impl CollectionTracker {
         if epoch == SINGLE_NODE_EPOCH {
             return Ok(true);
         }
-        let nodes = self.0.metadata.cluster_view().await?.nodes;
+
+        let view = self.view();
+        let nodes = self
+            .0
+            .metadata
+            .oldest_node_and(view.holder.unwrap_or(epoch))
+            .await?;
         let is_live = |holder: &u64| nodes.values().any(|node| node.epoch == *holder);
-        let leader = self.view().holder.filter(is_live);
-        let is_running = !self.view().stamp.is_over;
+        let leader = view.holder.filter(is_live);
+        let is_running = !view.stamp.is_over;
         Ok(match leader {
             Some(leader) => leader == epoch,
             None => is_running || nodes.values().all(|node| node.epoch >= epoch),

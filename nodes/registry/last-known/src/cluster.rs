@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use roadstead_content::Tags;
-use roadstead_metadata_client::{GcObject, InvalidationUpdate, Unavailable};
+use roadstead_metadata_client::{GcObject, InvalidationReader, InvalidationUpdate, Unavailable};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::link::Link;
@@ -70,7 +70,11 @@ impl LastKnownState {
     /// Returns false if entries from further back were restored meanwhile.
     async fn read_deletions(&self, wait: Duration) -> Result<bool, Unavailable> {
         let asked = self.follower.position.lock().deletions;
-        let update = self.backend().metadata.invalidations(asked, wait).await?;
+        let update = self
+            .backend()
+            .metadata
+            .invalidations(InvalidationReader::Observer, asked, wait)
+            .await?;
         let mut position = self.follower.position.lock();
         if position.deletions < asked {
             return Ok(false);

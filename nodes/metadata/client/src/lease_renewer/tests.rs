@@ -104,10 +104,11 @@ impl Metadata for Service {
     }
     async fn invalidations(
         &self,
+        reader: crate::InvalidationReader,
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-        self.there()?.invalidations(known, wait).await
+        self.there()?.invalidations(reader, known, wait).await
     }
     async fn access_tokens(
         &self,

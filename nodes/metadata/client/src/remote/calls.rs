@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures::{TryStreamExt as _, stream};
 use roadstead_machine::{
-    AccessTokens, CollectionStamp, CollectionState, FormatError, InvalidationUpdate, Segment,
-    SessionId, decode_access_tokens, decode_collection, decode_invalidated,
+    AccessTokens, CollectionStamp, CollectionState, FormatError, InvalidationReader,
+    InvalidationUpdate, Segment, SessionId, decode_access_tokens, decode_collection,
+    decode_invalidated,
 };
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_util::millis;
@@ -81,11 +82,19 @@ pub(super) async fn collection(
 
 pub(super) async fn invalidations(
     mut member: MemberClient,
+    reader: InvalidationReader,
     known: Option<u64>,
     wait: Duration,
 ) -> Result<Option<InvalidationUpdate>, Status> {
-    let wait = millis(wait);
-    let request = wire::InvalidationsRequest { known, wait };
+    let request = wire::InvalidationsRequest {
+        known,
+        wait: millis(wait),
+        epoch: match reader {
+            InvalidationReader::Node(epoch) => Some(epoch),
+            InvalidationReader::Any | InvalidationReader::Observer => None,
+        },
+        observes: reader == InvalidationReader::Observer,
+    };
     let response = member.invalidations(request).await?;
     decoded(response, |piece| piece.content, decode_invalidated).await
 }

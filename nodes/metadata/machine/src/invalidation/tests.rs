@@ -97,6 +97,58 @@ fn removals_wait_for_each_node_with_a_cache() {
 }
 
 #[test]
+fn a_change_wakes_only_the_readers_that_it_concerns() {
+    use InvalidationReader::{Any, Node, Observer};
+    let mut log = TestLog::of_two();
+    log.join(3);
+    log.announce(3, None);
+
+    let mut known = log.update(None).version;
+    let mut woken = |log: &TestLog| {
+        let all = log.machine.invalidations();
+        let known = std::mem::replace(&mut known, all.version());
+        let mut readers = vec![Node(1), Node(2), Node(3), Observer, Any];
+        readers.retain(|reader| all.has_news_for(*reader, Some(known)));
+        readers
+    };
+    assert_eq!(woken(&log), []);
+
+    let version = log.invalidate(1, 7);
+    assert_eq!(woken(&log), [Node(1), Node(2), Node(3), Any]);
+    log.acknowledge_invalidation(1, version);
+    log.acknowledge_invalidation(2, version);
+    assert_eq!(woken(&log), [Node(1), Node(3), Any]);
+    log.acknowledge_invalidation(3, version);
+    assert_eq!(woken(&log), [Node(1), Any]);
+    log.settle(7);
+    assert_eq!(woken(&log), [Node(1), Node(2), Node(3), Observer, Any]);
+    log.leave(2, 2);
+    assert_eq!(woken(&log), [Node(2), Any]);
+}
+
+#[test]
+fn two_acknowledgements_tell_a_node_as_much_as_all() {
+    let mut log = TestLog::of_two();
+    log.join(3);
+    log.announce(3, None);
+    let version = log.invalidate(1, 7);
+
+    for acknowledging in [2, 1, 3] {
+        log.acknowledge_invalidation(acknowledging, version);
+        let all = log.update(None);
+        for epoch in 1..=3 {
+            let own = log
+                .machine
+                .invalidations()
+                .update_for(InvalidationReader::Node(epoch), None);
+            assert!(own.acknowledged.len() <= 2);
+            assert_eq!(own.awaits(epoch), all.awaits(epoch));
+            assert_eq!(own.is_acknowledged(version), all.is_acknowledged(version));
+        }
+    }
+}
+
+#[test]
 fn removals_wait_for_neither_ended_leases_nor_new_nodes() {
     let mut log = TestLog::of_two();
     let version = log.invalidate(1, 7);

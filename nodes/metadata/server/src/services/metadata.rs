@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{Stream, stream};
 use roadstead_machine::{
-    ClusterCommand, ClusterOutcome, CollectionStamp, Command, FormatError, Machine, NodeId,
-    Outcome, Session, SessionId, Timestamp, decode_command, encode_access_tokens,
-    encode_collection, encode_invalidated, encode_nodes, encode_outcome, encode_session_status,
+    ClusterCommand, ClusterOutcome, CollectionStamp, Command, FormatError, InvalidationReader,
+    Machine, NodeId, Nodes, Outcome, Session, SessionId, Timestamp, decode_command,
+    encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
+    encode_session_status,
 };
 use roadstead_metadata_client::{MAX_DEFERRED, SealedRecords, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
@@ -108,6 +109,14 @@ fn refuse_outdated(command: &Command) -> Result<Vec<u8>, Status> {
     tracing::warn!("{refusal}");
     let settings = vec![refusal.to_string()];
     encode_outcome(&Outcome::Cluster(ClusterOutcome::Refused { settings })).map_err(internal)
+}
+
+/// The nodes that a [`wire::NodesRequest`] asks for.
+fn selected(nodes: &Nodes, oldest_and: Option<u64>) -> Nodes {
+    let oldest = nodes.values().map(|node| node.epoch).min();
+    let is_wanted = |epoch| oldest_and.is_none() || [oldest, oldest_and].contains(&Some(epoch));
+    let wanted = nodes.iter().filter(|(_, node)| is_wanted(node.epoch));
+    wanted.map(|(id, node)| (*id, node.clone())).collect()
 }
 
 fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
@@ -282,12 +291,17 @@ impl Metadata for RaftMember {
 
     async fn nodes(
         &self,
-        _request: Request<wire::NodesRequest>,
+        request: Request<wire::NodesRequest>,
     ) -> Result<Response<wire::NodesResponse>, Status> {
+        let wire::NodesRequest { oldest_and } = request.into_inner();
         let known = |machine: &Machine| {
             let authentication = machine.authentication().map(ToOwned::to_owned);
             let storage = machine.storage_id().map(ToOwned::to_owned);
-            (machine.nodes().clone(), authentication, storage)
+            (
+                selected(machine.nodes(), oldest_and),
+                authentication,
+                storage,
+            )
         };
         let (nodes, authentication, storage) = self.read(known).await?;
         let renewed = self.leases.last_renewals(&nodes).into_iter();
@@ -331,14 +345,27 @@ impl Metadata for RaftMember {
         &self,
         request: Request<wire::InvalidationsRequest>,
     ) -> Result<Response<Self::InvalidationsStream>, Status> {
-        let wire::InvalidationsRequest { known, wait } = request.into_inner();
+        let wire::InvalidationsRequest {
+            known,
+            wait,
+            epoch,
+            observes,
+        } = request.into_inner();
+        let reader = match epoch {
+            Some(epoch) => InvalidationReader::Node(epoch),
+            None if observes => InvalidationReader::Observer,
+            None => InvalidationReader::Any,
+        };
+
         // A follower refuses at once.
         self.read(|_machine| ()).await?;
         let wait = Duration::from_millis(wait).min(WAIT);
-        self.store.invalidated_since(known, wait).await;
+        self.store.invalidated_since(reader, known, wait).await;
+
         let query = |machine: &Machine| {
             let all = machine.invalidations();
-            (Some(all.version()) != known).then(|| encode_invalidated(&all.since(known)))
+            (Some(all.version()) != known)
+                .then(|| encode_invalidated(&all.update_for(reader, known)))
         };
         let encoded = self.read(query).await?.transpose();
         let content = encoded.map_err(internal)?;

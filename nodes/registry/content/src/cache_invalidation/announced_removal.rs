@@ -114,8 +114,8 @@ impl AnnouncedRemoval {
         move || {
             let metadata = Arc::clone(&metadata);
             Box::pin(async move {
-                let view = metadata.cluster_view().await;
-                view.is_ok_and(|view| view.nodes.values().any(|node| node.epoch == epoch))
+                let nodes = metadata.oldest_node_and(epoch).await;
+                nodes.is_ok_and(|nodes| nodes.values().any(|node| node.epoch == epoch))
             })
         }
     }

@@ -127,9 +127,15 @@ async fn a_deletion_waits_for_earlier_writes() {
         guard.epoch().unwrap(),
     );
     let acknowledges = async || {
-        invalidation.refresh(Duration::ZERO).await.unwrap();
+        invalidation
+            .refresh(&other.registry.backend.lease, Duration::ZERO)
+            .await
+            .unwrap();
         invalidation.acknowledge(epoch).await.unwrap();
-        let state = cluster.metadata.invalidations(None, Duration::ZERO).await;
+        let state = cluster
+            .metadata
+            .invalidations(InvalidationReader::Any, None, Duration::ZERO)
+            .await;
         !state.unwrap().unwrap().awaits(epoch)
     };
     assert!(!acknowledges().await && one.has("blob").await);

@@ -173,10 +173,11 @@ mod tests {
         }
         async fn invalidations(
             &self,
+            reader: roadstead_metadata_client::InvalidationReader,
             known: Option<u64>,
             wait: Duration,
         ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-            self.local.invalidations(known, wait).await
+            self.local.invalidations(reader, known, wait).await
         }
         async fn access_tokens(
             &self,

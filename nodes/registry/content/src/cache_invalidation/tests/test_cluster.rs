@@ -138,7 +138,14 @@ impl TestCluster {
     }
 
     pub(crate) async fn pending_deletions(&self) -> usize {
-        let state = self.metadata.invalidations(None, Duration::ZERO).await;
+        let state = self
+            .metadata
+            .invalidations(
+                roadstead_metadata_client::InvalidationReader::Any,
+                None,
+                Duration::ZERO,
+            )
+            .await;
         state.unwrap().unwrap().pending.len()
     }
 

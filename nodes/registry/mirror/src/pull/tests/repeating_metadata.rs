@@ -62,10 +62,11 @@ impl Metadata for RepeatingMetadata {
     }
     async fn invalidations(
         &self,
+        reader: roadstead_metadata_client::InvalidationReader,
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-        self.0.invalidations(known, wait).await
+        self.0.invalidations(reader, known, wait).await
     }
     async fn now(&self) -> Result<Timestamp, Unavailable> {
         self.0.now().await
