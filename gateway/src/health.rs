@@ -29,6 +29,10 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// can only use its old connections must not stay.
 const EXCUSED: u32 = 5;
 
+/// The gateway of a separate node checks about so many others in each round. An outage starts it at all nodes, and one node
+/// that takes pushes is all that it needs.
+const SAMPLE: usize = 5;
+
 /// `Via` in the checks of this process, by which it recognizes an address that leads back to it.
 pub(crate) static OWN_VIA: LazyLock<String> =
     LazyLock::new(|| format!("1.1 {}", uuid::Uuid::new_v4()));
@@ -46,7 +50,13 @@ pub(crate) enum CheckResult {
 
 /// Checks a node until it is removed and has no requests left: those still depend on its state.
 pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options: &GatewayOptions) {
+    let closed = pool.closed.clone();
+    let is_of_other_node = options
+        .node
+        .as_ref()
+        .is_some_and(|own| own.address() != node.name());
     let check = NodeCheck {
+        is_sampled: is_of_other_node && options.config.machine().is_none(),
         path: format!("{}v2/", options.config.http.prefix),
         settings: options.settings.health,
         good: 0,
@@ -57,7 +67,7 @@ pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options
         pool,
         node,
     };
-    spawn_worker("node check", check.run());
+    spawn_worker("node check", closed.run_until_cancelled_owned(check.run()));
 }
 
 struct NodeCheck {
@@ -65,6 +75,8 @@ struct NodeCheck {
     node: Arc<UpstreamNode>,
     path: String,
     settings: GatewayHealth,
+    /// See [`SAMPLE`].
+    is_sampled: bool,
     good: u32,
     bad: u32,
     excused: u32,
@@ -76,17 +88,15 @@ struct NodeCheck {
 impl NodeCheck {
     async fn run(mut self) {
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, self.settings.interval);
+        let mut is_requested = false;
         loop {
-            let was_protected = self.node.is_protected();
-            let Some(result) = self.check().await else {
-                continue;
-            };
-            let result = self.beside_others(result).await;
-            if result == CheckResult::Healthy {
-                let (connector, timeout) = (&self.pool.connector, self.settings.timeout);
-                self.readiness.run(connector, &self.node, timeout).await;
+            if is_requested || self.is_in_this_round() {
+                self.update_node().await;
+            } else {
+                // Its own node admits the same clients, so this gateway need not first rule out a node with `auth`.
+                self.node.set_checked();
             }
-            self.apply(result, was_protected);
+
             self.node.idle.prune();
             if self.node.removed.is_cancelled() && self.node.in_flight() == 0 {
                 self.pool.metrics.forget_node(self.node.name());
@@ -100,11 +110,38 @@ impl NodeCheck {
             };
             // Random, so that several gateways do not check in step.
             let pause = jitter(pause, 0.8..1.2);
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = self.node.check_now.notified() => {}
-            }
+            is_requested = tokio::select! {
+                () = tokio::time::sleep(pause) => false,
+                () = self.node.check_now.notified() => true,
+            };
         }
+    }
+
+    /// A node that has requests, or whose state is about to change, is never left out.
+    fn is_in_this_round(&self) -> bool {
+        let is_settled = match self.node.state() {
+            NodeState::Up => self.bad == 0,
+            NodeState::Suspect => false,
+            NodeState::Down => self.good == 0,
+        };
+        let may_wait = self.is_sampled && is_settled && self.node.in_flight() == 0;
+        !may_wait || fastrand::usize(..self.pool.all().len().max(1)) < SAMPLE
+    }
+
+    async fn update_node(&mut self) {
+        let was_protected = self.node.is_protected();
+        let result = loop {
+            if let Some(result) = self.check().await {
+                break self.beside_others(result).await;
+            }
+        };
+
+        if result == CheckResult::Healthy {
+            self.readiness
+                .run(&self.pool.connector, &self.node, self.settings.timeout)
+                .await;
+        }
+        self.apply(result, was_protected);
     }
 
     /// `None` if the node is only busy.

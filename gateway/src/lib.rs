@@ -36,7 +36,7 @@ use std::sync::Arc;
 use roadstead_admission::{Admission, KnownCredentials};
 use roadstead_http_server::HttpService;
 use roadstead_util::{Clock, system_clock};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use access_record::GatewayTelemetry;
 pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError, proof_key};
@@ -63,10 +63,13 @@ pub struct Gateway {
     credentials: KnownCredentials,
     telemetry: GatewayTelemetry,
     clock: Clock,
+    _discovery: DropGuard,
+    _health_checks: DropGuard,
 }
 
 impl Gateway {
-    /// Creates a gateway to the configured nodes and those of the cluster, and checks them until the drain.
+    /// Creates a gateway to the configured nodes and those of the cluster, and checks them until it is dropped. It finds
+    /// new ones until the drain.
     pub fn build(
         options: GatewayOptions,
         connector: UpstreamConnector,
@@ -76,8 +79,12 @@ impl Gateway {
     ) -> Arc<Self> {
         let cluster = nodes.as_ref().map(|nodes| Arc::clone(&nodes.knowledge));
         let pool = NodePool::build(&options, connector, cluster, telemetry.metrics.clone());
-        pool.follow(nodes, drain);
+        let discovery = drain.child_token();
+        pool.follow(nodes, &discovery);
+
         Arc::new(Self {
+            _discovery: discovery.drop_guard(),
+            _health_checks: pool.closed.clone().drop_guard(),
             retries: RetryBudget::new(options.settings.retries),
             admission: Admission::new(
                 &options.config.limits.clients,

@@ -15,6 +15,7 @@ use roadstead_telemetry::metrics::GatewayMetrics;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::connector::UpstreamConnector;
 use crate::discovery::ClusterKnowledge;
@@ -64,6 +65,8 @@ pub(crate) struct NodePool {
     ups: watch::Sender<u64>,
     last_healthy: Mutex<Instant>,
     pub(crate) metrics: GatewayMetrics,
+    /// Ends the health checks.
+    pub(crate) closed: CancellationToken,
 }
 
 impl NodePool {
@@ -84,6 +87,7 @@ impl NodePool {
             // The first health checks are running: early requests wait for them.
             last_healthy: Mutex::new(Instant::now()),
             metrics,
+            closed: CancellationToken::new(),
         })
     }
 

@@ -5,7 +5,7 @@
 mod kept_body;
 mod local_download;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,6 +13,7 @@ use futures::future::ready;
 use futures::{FutureExt as _, TryFutureExt as _};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use parking_lot::RwLock;
 use roadstead_http_server::{
     ATTEMPT_BUDGET, Answer, HttpService, RequestHandle, STORAGE_FAILURE, StorageFailure,
 };
@@ -33,6 +34,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The interval at which a node looks whether it will need its gateway.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+/// A separate node ends its gateway after this time without a use. Failures come in series, and a new start delays a request.
+const UNUSED_FOR: Duration = Duration::from_secs(20);
 
 /// Whether a node can take a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,40 +82,72 @@ struct LocalAttempt {
     may_hand_over: bool,
 }
 
-type StartedGateway = (Arc<Gateway>, Instant);
+#[derive(Clone)]
+struct RunningGateway {
+    gateway: Arc<Gateway>,
+    started: Instant,
+    last_used: Instant,
+}
 
 /// Decides which node answers a request.
 #[derive(derive_more::Debug)]
 #[debug("Relay")]
 pub struct Relay {
     node: LocalNode,
-    /// Starts at its first use: with many separate nodes, each would otherwise check all others.
-    gateway: LazyLock<StartedGateway, Box<dyn FnOnce() -> StartedGateway + Send>>,
+    start: Box<dyn Fn() -> Arc<Gateway> + Send + Sync>,
+    /// A separate node has a gateway only while it needs one, so that a healthy cluster is quiet.
+    running: RwLock<Option<RunningGateway>>,
 }
 
 impl Relay {
     pub fn new(
         node: LocalNode,
-        start: impl FnOnce() -> Arc<Gateway> + Send + 'static,
+        start: impl Fn() -> Arc<Gateway> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let start: Box<dyn FnOnce() -> StartedGateway + Send> =
-            Box::new(|| (start(), Instant::now()));
-        let gateway = LazyLock::new(start);
-        Arc::new(Self { node, gateway })
+        Arc::new(Self {
+            node,
+            start: Box::new(start),
+            running: RwLock::default(),
+        })
     }
 
-    /// Starts the gateway if it does not run yet.
-    pub fn gateway(&self) -> &Arc<Gateway> {
-        &self.gateway.0
+    /// Starts the gateway if it does not run.
+    pub fn gateway(&self) -> Arc<Gateway> {
+        self.use_gateway().gateway
     }
 
-    /// Starts the gateway as soon as pushes would fail, so that the first one need not wait for it.
+    fn use_gateway(&self) -> RunningGateway {
+        let now = Instant::now();
+        let mut running = self.running.write();
+        let running = running.get_or_insert_with(|| RunningGateway {
+            gateway: (self.start)(),
+            started: now,
+            last_used: now,
+        });
+        running.last_used = now;
+        running.clone()
+    }
+
+    /// Starts the gateway as soon as pushes would fail, so that the first one need not wait for it, and ends it afterwards.
     pub async fn watch(self: Arc<Self>) {
-        use PushAbility::{Able, SwitchedOff};
-        while !self.node.is_machine && matches!((self.node.ability)(), Able | SwitchedOff) {
+        // The metrics of a machine include its checks of the others.
+        if self.node.is_machine {
+            self.use_gateway();
+            return;
+        }
+
+        loop {
+            match (self.node.ability)() {
+                PushAbility::Doubtful | PushAbility::Unable => drop(self.use_gateway()),
+                // A relayed request keeps the gateway alive until its own end.
+                PushAbility::Able | PushAbility::SwitchedOff => {
+                    self.running
+                        .write()
+                        .take_if(|running| running.last_used.elapsed() > UNUSED_FOR);
+                }
+            }
             sleep(WATCH_EVERY).await;
         }
-        self.gateway();
     }
 
     /// The node's service, with the relay in front of it. A single registry has none.
@@ -154,7 +190,7 @@ impl Relay {
             if self.finds(UpstreamNode::takes_pushes).await
                 && !self.is_outdated(request.method(), request.uri().path())
             {
-                return forward::answer(self.gateway(), request, handle).await;
+                return forward::answer(&self.gateway(), request, handle).await;
             }
             self.try_here(&*local, request, handle).await
         })
@@ -174,7 +210,7 @@ impl Relay {
             handle: handle.clone(),
             began: Instant::now(),
             deadline: CallDeadline::default(),
-            may_hand_over: KeptBody::has_room(&body) && self.pool().is_some_and(has_other),
+            may_hand_over: KeptBody::has_room(&body) && self.pool_has(has_other),
         };
         let share = attempt.deadline.share(attempt.may_hand_over);
         share.write(&mut head.headers);
@@ -223,13 +259,16 @@ impl Relay {
         sleep(deadline.take_pause()).await;
         head.extensions.insert(deadline);
         let request = Request::from_parts(head, body);
-        let Ok(response) = forward::answer(self.gateway(), request, attempt.handle).await;
+        let Ok(response) = forward::answer(&self.gateway(), request, attempt.handle).await;
         response
     }
 
-    /// The nodes, if the gateway runs.
-    fn pool(&self) -> Option<&NodePool> {
-        LazyLock::get(&self.gateway).map(|(gateway, _)| &*gateway.pool)
+    /// Whether the gateway runs, and its nodes meet the condition.
+    fn pool_has(&self, condition: impl Fn(&NodePool) -> bool) -> bool {
+        let running = self.running.read();
+        running
+            .as_ref()
+            .is_some_and(|running| condition(&running.gateway.pool))
     }
 
     /// Starts the gateway after a failure of the storage, since more may follow.
@@ -248,8 +287,10 @@ impl Relay {
 
     /// Whether this node should not even try.
     fn would_fail(&self, request: &Request<Body>) -> bool {
-        let own = self.pool().and_then(NodePool::own);
-        let is_unready = own.is_some_and(|it| it.penalties.readiness() == NodeReadiness::Unready);
+        let is_unready = self.pool_has(|pool| {
+            pool.own()
+                .is_some_and(|own| own.penalties.readiness() == NodeReadiness::Unready)
+        });
         if request.method().is_safe() {
             return is_unready;
         }
@@ -276,7 +317,9 @@ impl Relay {
 
     /// Whether another node meets the condition.
     async fn finds(&self, condition: impl Fn(&UpstreamNode) -> bool) -> bool {
-        let (gateway, started) = &*self.gateway;
+        let RunningGateway {
+            gateway, started, ..
+        } = self.use_gateway();
         while !gateway.pool.has_other(&condition) {
             if started.elapsed() > FINDS_NODES_WITHIN {
                 return false;

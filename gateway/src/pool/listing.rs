@@ -53,6 +53,7 @@ impl NodePool {
             );
             return;
         }
+        let mut added = Vec::new();
         let mut after = Vec::with_capacity(listed.len());
         for info in listed {
             if let Some(known) = before.iter().find(|node| node.name() == info.name) {
@@ -61,7 +62,7 @@ impl NodePool {
             } else {
                 tracing::info!(node = info.name, "node added");
                 let node = UpstreamNode::new(info.clone());
-                health::spawn_checks(Arc::clone(self), Arc::clone(&node), &self.options);
+                added.push(Arc::clone(&node));
                 after.push(node);
             }
         }
@@ -75,6 +76,11 @@ impl NodePool {
             }
         }
         *self.nodes.write() = after.into();
+
+        // Last, since the checks depend on the number of nodes.
+        for node in added {
+            health::spawn_checks(Arc::clone(self), node, &self.options);
+        }
     }
 
     /// Waits until a starting gateway has found and checked all nodes of its cluster: any of them may have `auth`.

@@ -61,7 +61,7 @@ impl LocalDownload {
     fn rest(&self, attempt: LocalAttempt, plan: ResumePlan) -> Body {
         let relay = Arc::clone(&self.relay);
         let request = Request::from_parts(attempt.head, Body::empty());
-        let (mut call, _no_body) = GatewayCall::parse(relay.gateway(), request, attempt.handle);
+        let (mut call, _no_body) = GatewayCall::parse(&relay.gateway(), request, attempt.handle);
         // The client's token may have expired since.
         call.received_at -= attempt.began.elapsed();
         let call = Arc::new(call);

@@ -178,7 +178,7 @@ impl Front {
             events: parts.events.clone(),
             remote: handles.map(|handles| Arc::clone(&handles.remote)),
             member: member.filter(|_| !has_member_port),
-            gateway: of_machine.map(|relay| Arc::clone(relay.gateway())),
+            gateway: of_machine.map(|relay| relay.gateway()),
         };
         debug::serve(config.http.debug.as_ref(), sources, drain).await?;
 

@@ -48,9 +48,7 @@ pub(super) async fn start(
     connector.as_node = Some((node.credentials.clone(), Arc::clone(&node.identity)));
     connector.own_socket = parts.listeners.iter().find_map(Listener::local_addr);
     let remote = Arc::new(metadata::client(config, BUDGET)?);
-    let mut nodes = ClusterNodes::new(remote, metadata::members(config)?, &settings, None);
-    let store = Arc::clone(&backend.store);
-    nodes.stored = Some(Box::new(move || Box::pin(stored_nodes(Arc::clone(&store)))));
+    let members = metadata::members(config)?;
     let debug = settings.debug.clone().filter(|_| is_machine);
     let options = GatewayOptions {
         name: config.machine().unwrap_or_default().to_owned(),
@@ -76,12 +74,30 @@ pub(super) async fn start(
     };
 
     let drain = workers.stop.clone();
-    let build = move || Gateway::build(options, connector, Some(nodes), telemetry, &drain);
+    let store = Arc::clone(&backend.store);
+    let build = move || {
+        let mut nodes = ClusterNodes::new(
+            Arc::clone(&remote),
+            members.clone(),
+            &options.settings,
+            None,
+        );
+        let store = Arc::clone(&store);
+        nodes.stored = Some(Box::new(move || Box::pin(stored_nodes(Arc::clone(&store)))));
+        Gateway::build(
+            options.clone(),
+            connector.clone(),
+            Some(nodes),
+            telemetry.clone(),
+            &drain,
+        )
+    };
+
     let relay = Relay::new(local, build);
     workers.spawn("relay", Arc::clone(&relay).watch());
     workers.spawn("node address", keep_address(backend.clone(), address));
     if let Some(address) = &debug {
-        let router = debug_router(Arc::clone(relay.gateway()));
+        let router = debug_router(relay.gateway());
         side_server::serve("gateway.debug.addr", address, router, &workers.stop).await?;
     }
     Ok(Some(relay))
