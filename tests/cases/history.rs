@@ -78,18 +78,23 @@ fn nodes_compact_the_history_to_its_bound() {
         cluster.add_with(keys, None);
         cluster.node(node).repository(APP).push("latest", image);
     }
-    // The last one is the 128th batch of its node, and starts a compaction.
     for turn in 0..127 {
         let app = cluster.node(0).repository(APP);
         app.push_manifest("latest", images[turn % 2].root())
             .expect_status(201);
     }
     let config = cluster.node_with(keys, None);
-    wait_until("the history is short", DEADLINE, || {
-        let changes = history(&config, APP);
-        assert!(changes.len() >= 100 && changes.iter().all(|it| it["cause"] == "push"));
-        changes.len() == 100
-    });
+
+    // The leader compacts the last batches up to a minute later.
+    wait_until(
+        "the history is short",
+        DEADLINE + std::time::Duration::from_mins(1),
+        || {
+            let changes = history(&config, APP);
+            assert!(changes.len() >= 100 && changes.iter().all(|it| it["cause"] == "push"));
+            changes.len() == 100
+        },
+    );
 }
 
 #[test]

@@ -54,6 +54,10 @@ fn wait_for_failure(site: &Site, words: &str) {
     });
 }
 
+/// Of a file with pull times.
+const HEADER_BYTES: u64 = 39;
+const ENTRY_BYTES: u64 = 32;
+
 #[test]
 fn nested_indexes_arrive_whole_within_the_bandwidth() {
     let (source, receiver) = Site::one_way(&format!("bandwidth: 500KB\n{EVERYTHING}"));
@@ -246,11 +250,13 @@ fn a_copy_is_no_pull_for_the_retention_of_the_source() {
         source.stop();
         let files = std::fs::read_dir(source.root().join("roadstead/retention/pulls"));
         let files = files.expect("the record of pulls").flatten();
-        let size = files.map(|it| it.metadata().expect("a file").len()).max();
+        let entries =
+            files.map(|file| (file.metadata().expect("a file").len() - HEADER_BYTES) / ENTRY_BYTES);
+        let entries: u64 = entries.sum();
         source.restart();
-        size.expect("a record")
+        entries
     });
-    assert!(sizes[0] < sizes[1], "{sizes:?}");
+    assert_eq!(sizes, [1, 2]);
 }
 
 #[test]

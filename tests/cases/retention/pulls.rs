@@ -70,6 +70,46 @@ fn pulls_at_each_node_count_for_the_tag_and_its_index_and_survive_a_kill() {
 }
 
 #[test]
+fn a_pull_is_saved_without_rewriting_a_large_record() {
+    let mut registry = Registry::roadstead(Options::default().yaml(PULLED));
+    push(&registry.client(), &["pulled", "unused"]);
+    age_tags(registry.root());
+
+    let directory = registry.root().join("roadstead/retention/pulls");
+    let files = || -> Vec<_> {
+        let entries = std::fs::read_dir(&directory)
+            .into_iter()
+            .flatten()
+            .flatten();
+        entries.map(|entry| entry.path()).collect()
+    };
+    wait_until("the record has begun", DEADLINE, || files().len() == 1);
+    registry.stop();
+
+    let record = files().remove(0);
+    let mut content = std::fs::read(&record).expect("a record");
+    let entries = (0..200_000_u64).flat_map(|key| [key, 1_700_000_000_000, 0, 0]);
+    content.extend(entries.flat_map(u64::to_be_bytes));
+    std::fs::write(&record, content).expect("a record");
+
+    registry.restart();
+    registry
+        .repository("team/app")
+        .manifest("pulled")
+        .expect_status(200);
+    let config = registry.config();
+    wait_until("the pull is saved", DEADLINE, || {
+        assert!(record.is_file(), "the record was rewritten");
+        with_reason(&config, "rule 1: pulled ") == ["pulled"]
+    });
+
+    registry.kill();
+    retention(&config, &["run"]);
+    assert_eq!(files().len(), 1);
+    assert_eq!(with_reason(&config, "rule 1: pulled "), ["pulled"]);
+}
+
+#[test]
 fn pulls_of_a_scanner_do_not_count() {
     let (home, root) = (scratch(), scratch());
     let options = || Options::default().root(root.path());

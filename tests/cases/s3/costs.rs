@@ -42,7 +42,7 @@ impl Bench {
     fn seen(&self) -> Vec<String> {
         let mut seen = self.proxy.seen();
         // The periodic checks of the bucket's owner and of collection requests do not count, nor probes beside a slow write, nor
-        // the trial of a push after the start.
+        // the trial of a push after the start, nor the looks of the compaction.
         let goes_on = [
             "/costs/roadstead/server",
             "/costs/roadstead/collect/",
@@ -52,6 +52,8 @@ impl Bench {
             "/costs/docker/registry/v2/probe",
             "prefix=costs%2Froadstead%2Fcollect%2F",
             "prefix=costs%2Froadstead%2Fquestions%2F",
+            "prefix=costs%2Froadstead%2Freplication%2Fnotes%2F",
+            "prefix=costs%2Froadstead%2Fretention%2Fpulls%2F",
         ];
         seen.retain(|asked| !goes_on.iter().any(|key| asked.contains(key)));
         seen

@@ -2,17 +2,22 @@
 //!
 //! Every node schedules every job. Two nodes may both believe to lead, so a job must be safe to run twice at a time.
 
+mod stored;
+
 use std::convert::Infallible;
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_content::{Backend, CollectionTracker, RegistryError};
 use roadstead_metadata_client::{Lease, Unavailable};
 use roadstead_repository::CollectError;
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::{Alarm, Problem, Problems, Severity, Worker};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use stored::StoredSchedule;
 
 /// Interval of the check whether a job is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,6 +64,8 @@ pub struct Schedule {
     /// `None`: only on request.
     pub interval: Option<Duration>,
     pub first_delay: Duration,
+    /// The file in which a cluster keeps the time of the last run. Without one, each new leader runs the job.
+    pub stored_as: Option<&'static str>,
     /// The delay if another node leads when the job is due.
     pub standby_delay: Duration,
     pub retry_delay: Duration,
@@ -80,6 +87,7 @@ impl Schedule {
         Self {
             interval,
             first_delay: minute,
+            stored_as: None,
             standby_delay: minute,
             // So that Status is well within a minute after the cause has ended.
             retry_delay: minute / 2,
@@ -154,6 +162,7 @@ pub trait Job: Send {
 
 #[derive(Debug, Clone)]
 pub struct Scheduler {
+    pub store: Arc<dyn Driver>,
     pub lease: Lease,
     pub collection: CollectionTracker,
     pub drain: CancellationToken,
@@ -163,6 +172,7 @@ pub struct Scheduler {
 impl Scheduler {
     pub fn of(backend: &Backend, drain: CancellationToken) -> Self {
         Self {
+            store: Arc::clone(&backend.store),
             lease: backend.lease.clone(),
             collection: backend.collection.clone(),
             drain,
@@ -173,7 +183,12 @@ impl Scheduler {
     /// Runs the job whenever it is due, until the server shuts down.
     pub async fn run<J: Job>(self, mut job: J) {
         let schedule = job.schedule();
-        let mut due = schedule.due_after(schedule.first_delay);
+        let stored = self.stored_schedule(&schedule);
+        let mut due = schedule.due_after(match stored {
+            Some(_) => schedule.first_delay.min(schedule.standby_delay),
+            None => schedule.first_delay,
+        });
+
         let progress = JobProgress {
             worker: Worker::new(J::NAME, "").overdue_after(schedule.overdue_after),
             failure: Alarm::default(),
@@ -195,7 +210,7 @@ impl Scheduler {
                 continue;
             }
 
-            let turn = Box::pin(self.take_turn(&mut job, is_due, &progress));
+            let turn = Box::pin(self.take_turn(&mut job, is_due, stored.as_ref(), &progress));
             match progress.worker.timed(turn).await {
                 Ok(None) => progress.report(),
                 Ok(Some(delay)) => {
@@ -233,10 +248,23 @@ impl Scheduler {
         }
     }
 
+    /// `None` for a single registry, whose intervals begin with its start, and for a job that each leader soon runs anyway.
+    fn stored_schedule(&self, schedule: &Schedule) -> Option<StoredSchedule> {
+        Some(StoredSchedule {
+            store: Arc::clone(&self.store),
+            file: schedule.stored_as.filter(|_| !self.lease.is_unlimited())?,
+            interval: schedule
+                .interval
+                .filter(|interval| *interval > schedule.standby_delay)?,
+            first_run: schedule.due_after(schedule.first_delay)?,
+        })
+    }
+
     async fn take_turn<J: Job>(
         &self,
         job: &mut J,
         is_due: bool,
+        stored: Option<&StoredSchedule>,
         progress: &JobProgress,
     ) -> NextRun {
         let (schedule, stop) = (job.schedule(), self.drain.child_token());
@@ -249,12 +277,14 @@ impl Scheduler {
             job.stand_by();
             return Ok(is_due.then_some(schedule.standby_delay));
         }
-        let running = job.run(Turn {
+
+        let turn = Turn {
             is_due,
             epoch,
             stop: &stop,
             progress,
-        });
+        };
+        let running = run_unless_early(job, turn, stored);
         tokio::select! {
             next = running => next,
             () = stop.cancelled(), if !schedule.stops_itself => Err(StopReason::Stopping),
@@ -270,6 +300,31 @@ impl Scheduler {
             }
         }
     }
+}
+
+/// The timer of a process only says when to look at the stored schedule: another leader may have run the job since.
+async fn run_unless_early(
+    job: &mut impl Job,
+    turn: Turn<'_>,
+    stored: Option<&StoredSchedule>,
+) -> NextRun {
+    if let Some(stored) = stored.filter(|_| turn.is_due) {
+        let left = stored.time_left().await;
+        if !left.is_zero() {
+            return Ok(Some(left));
+        }
+    }
+
+    let next = job.run(turn).await;
+    if let Some(stored) = stored
+        && matches!(
+            next,
+            Ok(Some(Schedule::INTERVAL)) | Err(StopReason::Cancelled)
+        )
+    {
+        stored.record_run().await;
+    }
+    next
 }
 
 #[cfg(test)]

@@ -228,7 +228,7 @@ impl Backend {
     pub async fn quiesce(&self) {
         self.background.close();
         self.background.wait().await;
-        self.journal.close().await;
+        self.journal.close(self.lease.is_unlimited()).await;
     }
 
     /// Looks content up in the cache, and confirms that its link and bytes still exist if the store can check that

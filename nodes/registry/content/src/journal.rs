@@ -25,12 +25,13 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_repository::StoreCopy;
 use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::FailureStreak;
 
 use activity::Activity;
 use batches::{PendingChange, changes_in};
 use history::History;
 
-/// Files that are read or removed at a time.
+/// Files that are read, or repositories that are merged, at a time.
 const AT_ONCE: usize = 16;
 
 /// Reads and writes the journal. It sends no request before its first use.
@@ -44,6 +45,8 @@ pub struct Journal {
     undo: Duration,
     refuses_writes: Arc<AtomicBool>,
     queue: writer::Queue,
+    /// Failed compactions of single repositories are no problem, since their history stays complete.
+    failures: FailureStreak,
     pub activity: Activity,
     /// A cache of the batches that were read, by file name. A batch never changes.
     known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
@@ -61,6 +64,7 @@ impl Journal {
             undo: Duration::ZERO,
             refuses_writes: Arc::default(),
             queue: writer::Queue::default(),
+            failures: FailureStreak::default(),
             activity: Activity::default(),
             known: Mutex::default(),
         }

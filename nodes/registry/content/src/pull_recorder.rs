@@ -1,10 +1,13 @@
 //! Records pulls: in memory at once, in the store now and then.
 
+mod saving;
+
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::num::NonZeroUsize;
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -15,8 +18,7 @@ use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::{
-    CollectError, HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls,
-    has_had_retention, store_time,
+    HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls, has_had_retention,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
@@ -33,8 +35,8 @@ const SAVE_INTERVAL: Duration = Duration::from_mins(5);
 /// The interval of saves without pulls. They show readers that pulls are still being recorded.
 const IDLE_INTERVAL: Duration = Duration::from_hours(24);
 
-/// A save rewrites all pull times, so the pause after it is one second, plus one for every this many manifests.
-const MANIFESTS_A_SECOND: usize = 2000;
+/// The pause between two saves. A pull that matters protects its image after this time, however many are recorded.
+const SAVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The web UI shows the pulls of other nodes this much later.
 const RELOAD_AFTER: Duration = Duration::from_secs(10);
@@ -74,9 +76,12 @@ pub struct PullRecorder {
     unsaved: Mutex<HashMap<ManifestKey, RecentPull, lru::DefaultHasher>>,
     /// A copy of `unsaved` while the store refuses it.
     local: OnceLock<Arc<Mutex<UnsavedPulls>>>,
-    /// The times in the store, and when they were read.
+    /// The times that are known to be in the store, and when all were read.
     saved: Mutex<(Arc<PullTimes>, Option<Instant>)>,
-    /// Held during a save or merge, which would otherwise undo another one in `saved`.
+    /// The period in force by the names of the files, and when they were listed.
+    listed_period: Mutex<Option<(HoldPeriod, Instant)>>,
+    appended_files: AtomicU64,
+    /// Held during a merge, which would otherwise undo another one in `saved`. Appending does not wait for it.
     saving: tokio::sync::Mutex<()>,
 }
 
@@ -106,6 +111,8 @@ impl PullRecorder {
             unsaved: Mutex::default(),
             local: OnceLock::new(),
             saved: Mutex::new((Arc::new(PullTimes::new(format)), None)),
+            listed_period: Mutex::default(),
+            appended_files: AtomicU64::new(0),
             saving: tokio::sync::Mutex::default(),
         }
     }
@@ -208,91 +215,6 @@ impl PullRecorder {
         }
     }
 
-    /// Saves the recent pulls, and marks these manifests as in use.
-    pub async fn save(&self, marked: &[ManifestKey]) -> Result<(), CollectError> {
-        let _saving = self.saving.lock().await;
-        let recent = self.unsaved.lock().clone();
-        let at_peers = self.at_peers.lock().clone();
-        // Taken before the clock is read, so that a pause of the process between the two makes no pull look older.
-        let taken = Instant::now();
-        let store = &*self.store;
-        let (now, mut times) = match self.format {
-            PullFormat::Manifests => (
-                store_time(store).await?,
-                PullTimes::load(store, self.period).await?,
-            ),
-            PullFormat::Mirror => ((self.clock)(), PullTimes::clone(&self.saved())),
-        };
-        let now = Timestamp::from(now);
-        let in_use = times.period();
-        let pulls = recent.iter().map(|(key, pull)| {
-            let pulled = now.minus(taken - pull.at);
-            let used = ManifestUse {
-                pulled: Some(pulled),
-                pinned_until: pull.pins.then(|| pulled.plus(in_use)),
-                marked_until: None,
-            };
-            (*key, used)
-        });
-        let mark = ManifestUse {
-            marked_until: Some(now.plus(in_use)),
-            ..ManifestUse::default()
-        };
-        let marks = marked.iter().map(|key| (*key, mark));
-        times.add(pulls.chain(marks).chain(at_peers.clone()));
-        match times.save(store, now).await {
-            // A mirror ignores a full store: eviction uses the times in memory, and the next save writes them all.
-            Err(error) if error.is_write_refused() && matches!(self.format, PullFormat::Mirror) => {
-            }
-            saved => saved?,
-        }
-        *self.saved.lock() = (Arc::new(times), Some(taken));
-        self.unsaved
-            .lock()
-            .retain(|key, pull| recent.get(key) != Some(pull));
-        self.at_peers
-            .lock()
-            .retain(|key, it| at_peers.get(key) != Some(it));
-        self.update_local(true).await;
-        if let Some(activity) = &self.activity {
-            activity.announce(store).await;
-        }
-        Ok(())
-    }
-
-    /// Rewrites the pull records for this server's `inuse`. Release 1.0.0 and processes without that setting rely on
-    /// them.
-    pub async fn apply_period(&self) -> Result<(), CollectError> {
-        let stored = PullTimes::stored_periods(&*self.store).await?;
-        // A save also tells this process of a longer period that stays in force.
-        if stored
-            .iter()
-            .any(|period| *period != self.period.duration())
-        {
-            self.save(&[]).await?;
-        }
-        Ok(())
-    }
-
-    /// Merges the files of all nodes and `imported` pulls, and saves the result. `store` may limit the rate of reads.
-    pub async fn merge(
-        &self,
-        store: &dyn Driver,
-        imported: HashMap<ManifestKey, Timestamp>,
-    ) -> Result<(), CollectError> {
-        let saving = self.saving.lock().await;
-        let mut times = PullTimes::clone(&self.saved());
-        let is_changed = times.merge(store).await? || !imported.is_empty() || self.has_unsaved();
-        let imported = imported.into_iter();
-        times.add(imported.map(|(key, at)| (key, ManifestUse::pulled_at(at))));
-        self.saved.lock().0 = Arc::new(times);
-        drop(saving);
-        if is_changed {
-            self.save(&[]).await?;
-        }
-        Ok(())
-    }
-
     /// Forgets saved pulls before `since`, except those of `kept`. The next save in [`PullFormat::Mirror`] omits them.
     pub fn forget_before(&self, since: Timestamp, kept: &HashSet<ManifestKey>) {
         let is_kept = |key, it: ManifestUse| it.pulled >= Some(since) || kept.contains(&key);
@@ -315,7 +237,7 @@ impl PullRecorder {
             let worker = Worker::new("pull times", "could not save when images were last pulled");
             loop {
                 if last.is_none_or(|last| self.is_due(last.elapsed())) {
-                    let saved = worker.timed(Box::pin(self.save(&[]))).await;
+                    let saved = worker.timed(Box::pin(self.save_recent())).await;
                     if saved.is_err() {
                         self.update_local(false).await;
                     }
@@ -331,7 +253,7 @@ impl PullRecorder {
                     // Another caller has saved the pulls.
                     worker.succeeded();
                 }
-                sleep(self.pause()).await;
+                sleep(SAVE_PAUSE).await;
             }
         };
         cancelled.run_until_cancelled(saving).await;
@@ -340,7 +262,7 @@ impl PullRecorder {
                 PullFormat::Manifests => LAST_SAVE_WITHIN,
                 PullFormat::Mirror => Duration::MAX,
             };
-            match timeout(within, self.save(&[])).await {
+            match timeout(within, Box::pin(self.save_recent())).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => self.report(&error),
                 Err(_elapsed) => self.report(&"the storage does not answer"),
@@ -401,11 +323,6 @@ impl PullRecorder {
         Arc::clone(&self.saved.lock().0)
     }
 
-    fn pause(&self) -> Duration {
-        let manifests = self.saved.lock().0.manifests();
-        Duration::from_secs(1 + (manifests / MANIFESTS_A_SECOND) as u64)
-    }
-
     /// Whether to save now. A pull that may affect retention is saved at once: the first after half of a retention period.
     fn is_due(&self, since_last: Duration) -> bool {
         let in_use = self.in_use();
@@ -442,12 +359,14 @@ impl PullRecorder {
     /// Reads the pulls of other nodes for [`last_pull`](Self::last_pull), unless that happened moments ago.
     pub async fn reload(&self) {
         let read = self.saved.lock().1;
-        if read.is_some_and(|read| read.elapsed() < RELOAD_AFTER + self.pause()) {
+        if read.is_some_and(|read| read.elapsed() < RELOAD_AFTER) {
             return;
         }
         self.saved.lock().1 = Some(Instant::now());
-        match PullTimes::load(&*self.store, self.period).await {
-            Ok(times) => self.saved.lock().0 = Arc::new(times),
+
+        let mut times = PullTimes::clone(&self.saved());
+        match times.refresh(&*self.store, self.period).await {
+            Ok(_has_changed) => self.saved.lock().0 = Arc::new(times),
             Err(error) => tracing::warn!(%error, "could not read when images were last pulled"),
         }
     }

@@ -1,7 +1,8 @@
-//! The jobs of a server: garbage collection, eviction, retention, replication, verification and repair.
+//! The jobs of a server: garbage collection, eviction, retention, replication, compaction, verification and repair.
 //!
 //! [`Jobs`] starts them, and the [`Dispatcher`] passes each command of an operator to its job or feature.
 
+mod compaction;
 mod dispatcher;
 mod repair;
 mod replication;

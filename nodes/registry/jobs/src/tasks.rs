@@ -15,6 +15,7 @@ use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
 
+use crate::compaction::{Compaction, HistorySweep};
 use crate::dispatcher::{Dispatcher, OfflineStorage};
 use crate::repair::Repairer;
 use crate::replication::ReplicationJob;
@@ -71,10 +72,15 @@ impl Jobs {
         self
     }
 
-    /// Starts no job, and returns the dispatcher for the command of a process that has the storage to itself.
+    /// Returns the dispatcher for the command of a process that has the storage to itself. Its only job is the compaction, which
+    /// a long import needs; that ends with `tasks`.
     ///
     /// `unsaved_uses` are the images in use that a server could note only on this machine.
-    pub async fn offline(self, unsaved_uses: Vec<ManifestKey>) -> Result<Dispatcher, Unavailable> {
+    pub async fn offline(
+        self,
+        unsaved_uses: Vec<ManifestKey>,
+        tasks: &Supervisor,
+    ) -> Result<Dispatcher, Unavailable> {
         let mut dispatcher = self.dispatcher;
         dispatcher.offline = Some(OfflineStorage {
             unsaved_uses: unsaved_uses.into(),
@@ -84,6 +90,9 @@ impl Jobs {
         let backend = dispatcher.backend();
         if !backend.config.storage.read_only {
             backend.collection.begin_alone().await?;
+            let compaction = Compaction::for_command(&dispatcher.repairer.content);
+            let scheduler = Scheduler::of(backend, tasks.stop.clone());
+            tasks.spawn_graceful("history compaction", scheduler.run(compaction));
         }
         Ok(dispatcher)
     }
@@ -138,6 +147,15 @@ impl Jobs {
             });
             return Ok(tasks);
         }
+
+        tasks.spawn_graceful(
+            "history compaction",
+            scheduler.clone().run(Compaction::new(&content)),
+        );
+        tasks.spawn_graceful(
+            "history cleanup",
+            scheduler.clone().run(HistorySweep(backend.clone())),
+        );
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));
         let retention = dispatcher.retention.clone();

@@ -43,7 +43,9 @@ pub use inventory::Inventory;
 pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
 pub use node_files::{Departed, NodeFiles};
 pub use present::PresentManifests;
-pub use pull_times::{ManifestKey, ManifestUse, PullFormat, PullTimes, has_had_retention};
+pub use pull_times::{
+    ManifestKey, ManifestUse, PullFiles, PullFormat, PullTimes, has_had_retention,
+};
 pub use records::HoldRecords;
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};

@@ -1,8 +1,11 @@
 //! When content was last pulled, and until when manifests count as in use. [`PullFormat`] has the two stored forms.
 //!
-//! Files never change, and the latest time of each field counts. A node writes all that it knows to a new file, and then
-//! removes files that it has merged: so nodes need no lock, and a node that was paused loses no time of another one.
+//! Files never change, and the latest time of each field counts. A merge writes a new file, and then removes only those that it
+//! has read: so it needs no lock, and a node that was paused loses no time of another one.
 
+mod files;
+
+use std::collections::HashSet;
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
@@ -15,6 +18,8 @@ use crate::hold_period::HoldPeriod;
 use crate::node_files::{NodeFiles, is_of_earlier_release, is_superseded};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::files_in;
+pub use files::PullFiles;
+use files::{is_appended, period_of};
 
 const HEADER: &[u8] = b"roadstead pull times 1\n";
 const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
@@ -28,13 +33,19 @@ const LONGEST_GAP: Duration = Duration::from_hours(7 * 24);
 /// Listings after which a reader gives up: each time, a node replaced a file before it was read.
 const ATTEMPTS: usize = 16;
 
+/// Appended files that are in memory at a time. Most have a few entries.
+const READ_TOGETHER: usize = 64;
+
+/// `since` and `written` of an appended file, which proves nothing about the pulls of other nodes. Each real time is later.
+const NO_TIME: Timestamp = Timestamp(1);
+
 /// The stored formats of pull times. Fields have eight bytes, big-endian, and entries are ordered by key. Times are
 /// milliseconds since 1970.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PullFormat {
-    /// For retention and the collection, by the clock of the store. Each save merges and replaces all files.
+    /// For retention and the collection, by the clock of the store. Nodes append [files](PullFiles), and the leader merges them.
     /// ```text
-    /// /roadstead/retention/pulls/<id>-<inuse, in milliseconds>
+    /// /roadstead/retention/pulls/<name>
     ///   "roadstead pull times 1\n" <since> <written>
     ///   then for each manifest: <key> <pulled> <pinned until> <marked until>, or 0 for no time
     /// ```
@@ -152,9 +163,56 @@ impl PullTimes {
         Ok(times)
     }
 
-    /// Whether the store has exactly the files that were [loaded](Self::load).
-    pub async fn is_current(&self, store: &dyn Driver) -> Result<bool, StoreError> {
-        Ok(files_in(store, &own::PULL_TIMES).await? == self.files)
+    /// Brings [loaded](Self::load) times up to date, and returns whether the files have changed. Between two merges, it reads only
+    /// those that were appended.
+    pub async fn refresh(
+        &mut self,
+        store: &dyn Driver,
+        in_use: HoldPeriod,
+    ) -> Result<bool, CollectError> {
+        let listed = PullFiles::list(store).await?;
+        let has_all_known = self.files.iter().all(|file| listed.0.contains(file));
+        if has_all_known && listed.0.len() == self.files.len() {
+            return Ok(false);
+        }
+
+        if has_all_known && listed.period(in_use) == self.in_use {
+            self.merge(store).await?;
+        } else {
+            *self = Self::load(store, in_use).await?;
+        }
+        Ok(true)
+    }
+
+    /// Writes these uses to a file of their own, without reading the others.
+    pub async fn append(
+        store: &dyn Driver,
+        in_use: HoldPeriod,
+        uses: Vec<(ManifestKey, ManifestUse)>,
+    ) -> Result<Self, StoreError> {
+        let mut times = Self {
+            in_use,
+            since: NO_TIME,
+            written: NO_TIME,
+            ..Self::default()
+        };
+        times.add(uses);
+        times.forget_beyond(Self::LIMIT);
+
+        store
+            .put_one(&files::new_appended(in_use)?, times.encode().into())
+            .await?;
+        Ok(times)
+    }
+
+    /// Adds what this process has [appended](Self::append). Ends that were computed for another period are forgotten.
+    pub fn add_appended(&mut self, appended: Self) {
+        if self.in_use == appended.in_use {
+            self.add(appended.uses);
+            self.forget_beyond(Self::LIMIT);
+        } else {
+            *self = appended;
+        }
     }
 
     /// Adds the files that are new since the last merge. Returns whether there were any.
@@ -175,36 +233,56 @@ impl PullTimes {
         store: &dyn Driver,
         is_wanted: fn(&StorePath) -> bool,
     ) -> Result<bool, CollectError> {
-        let (directory, limit) = match self.format {
-            PullFormat::Manifests => (own::PULL_TIMES, HEADER.len() + 16 + 32 * Self::LIMIT),
-            PullFormat::Mirror => (own::MIRROR_USES, MIRROR_HEADER.len() + 16 * MIRROR_LIMIT),
+        let directory = match self.format {
+            PullFormat::Manifests => own::PULL_TIMES,
+            PullFormat::Mirror => own::MIRROR_USES,
         };
-        let (mut attempt, mut has_new) = (1, false);
-        'listing: loop {
-            let mut paths = files_in(store, &directory).await?;
-            if let HoldPeriod::AtLeast(period) = &mut self.in_use {
-                // The last written period stays in force.
-                *period = paths
-                    .iter()
-                    .filter_map(period_of)
-                    .fold(*period, Duration::max);
+
+        let mut has_new = false;
+        let mut vanished = None;
+        for _ in 0..ATTEMPTS {
+            let listed = PullFiles(files_in(store, &directory).await?);
+            self.in_use = listed.period(self.in_use);
+            self.node_files.retain(|file| listed.0.contains(file));
+
+            let known: HashSet<_> = self.files.iter().chain(&self.node_files).collect();
+            let mut new = listed.0.clone();
+            new.retain(|file| is_wanted(file) && !known.contains(file));
+            has_new |= !new.is_empty();
+
+            vanished = self.read_files(store, new).await?;
+
+            // A long listing is no snapshot: it can miss both the merged file that goes and the one that comes.
+            let may_lack_merged = listed.appended() > 0 && !listed.has_merged();
+            if vanished.is_none() && !may_lack_merged {
+                break;
             }
-            self.node_files.retain(|it| paths.contains(it));
-            let is_merged =
-                |it: &StorePath| self.files.contains(it) || self.node_files.contains(it);
-            paths.retain(|it| is_wanted(it) && !is_merged(it));
-            for path in paths {
-                match store.get(&path, limit).await {
-                    Err(StoreError::NotFound(_)) if attempt < ATTEMPTS => {
-                        attempt += 1;
-                        continue 'listing;
-                    }
-                    content => self.add_file(path, &content?)?,
-                }
-                has_new = true;
-            }
-            return Ok(has_new);
         }
+        vanished.map_or(Ok(has_new), |file| Err(StoreError::NotFound(file).into()))
+    }
+
+    /// Returns one of the files that a merge has replaced since they were listed.
+    async fn read_files(
+        &mut self,
+        store: &dyn Driver,
+        files: Vec<StorePath>,
+    ) -> Result<Option<StorePath>, CollectError> {
+        let limit = match self.format {
+            PullFormat::Manifests => HEADER.len() + 16 + 32 * Self::LIMIT,
+            PullFormat::Mirror => MIRROR_HEADER.len() + 16 * MIRROR_LIMIT,
+        };
+        let (appended, merged): (Vec<_>, Vec<_>) = files.into_iter().partition(is_appended);
+
+        let mut vanished = None;
+        for files in appended.chunks(READ_TOGETHER).chain(merged.chunks(1)) {
+            for (file, content) in files.iter().zip(store.get_each(files, limit).await?) {
+                match content {
+                    Err(StoreError::NotFound(_)) => vanished = Some(file.clone()),
+                    content => self.add_file(file.clone(), &content?)?,
+                }
+            }
+        }
+        Ok(vanished)
     }
 
     /// An unreadable file stops retention and the collection, but not eviction: evicted content is fetched again.
@@ -226,14 +304,7 @@ impl PullTimes {
     pub async fn save(&mut self, store: &dyn Driver, now: Timestamp) -> Result<(), StoreError> {
         (self.since, self.written) = (self.recorded_since(now), now);
         let (path, limit) = match self.format {
-            PullFormat::Manifests => {
-                let id = uuid::Uuid::new_v4().simple().to_string();
-                let name = self
-                    .in_use
-                    .duration()
-                    .map(|it| format!("{id}-{}", it.as_millis()));
-                (own::PULL_TIMES.join(&name.unwrap_or(id))?, Self::LIMIT)
-            }
+            PullFormat::Manifests => (files::new_merged(self.in_use, now)?, Self::LIMIT),
             PullFormat::Mirror => (
                 own::MIRROR_USES.join(&NodeFiles::timed_name(now))?,
                 MIRROR_LIMIT,
@@ -246,10 +317,12 @@ impl PullTimes {
             |it: &mut StorePath| !is_of_earlier_release(it) && is_superseded(it, &path, now);
         self.files
             .extend(self.node_files.extract_if(.., is_replaced));
-        for merged in std::mem::replace(&mut self.files, vec![path]) {
-            store.remove_if_exists(&merged).await?;
-        }
-        Ok(())
+
+        // The former merged files go first: so a reader that could still read them has listed all appended ones.
+        let replaced = std::mem::replace(&mut self.files, vec![path]);
+        let (appended, merged): (Vec<_>, Vec<_>) = replaced.into_iter().partition(is_appended);
+        store.remove_files(&merged).await?;
+        store.remove_files(&appended).await
     }
 
     /// The time since which all pulls were recorded. Earlier pulls may be unknown.
@@ -365,11 +438,6 @@ impl PullTimes {
         self.forget_beyond(MIRROR_LIMIT);
         Some(())
     }
-}
-
-fn period_of(file: &StorePath) -> Option<Duration> {
-    let (_id, millis) = file.as_str().rsplit_once('-')?;
-    millis.parse().ok().map(Duration::from_millis)
 }
 
 /// Whether a server has had rules for this storage. One with `inuse: 0s` shows only by its runs.

@@ -20,6 +20,10 @@ pub enum CollectError {
 }
 
 impl CollectError {
+    pub fn is_write_refused(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_write_refused())
+    }
+
     /// Turns a refusal into a damaged entry, for a reader that continues after it.
     pub fn into_entry(self) -> Result<DamagedEntry, StoreError> {
         match self {

@@ -39,6 +39,7 @@ pub struct OfflineNode {
 pub(super) struct OfflineParts {
     registry: Arc<Registry>,
     dispatcher: Dispatcher,
+    tasks: Supervisor,
     webhooks: Supervisor,
     local_log: Option<Arc<LocalMetadata>>,
 }
@@ -85,6 +86,7 @@ impl OfflineNode {
         let parts = self.parts;
         let notifier = parts.registry.content.backend.notifier.clone();
         drop(parts.dispatcher);
+        parts.tasks.end().await;
         finish(parts.registry, parts.local_log).await;
 
         if let Some(notifier) = notifier {
@@ -108,13 +110,17 @@ impl OfflineParts {
         local_log: Option<Arc<LocalMetadata>>,
     ) -> Result<Self> {
         registry.content.read_blocked_platforms().await;
-        let dispatcher = jobs.offline(full::unsaved_uses(registry.config())?).await?;
+        let tasks = Supervisor::default();
+        let dispatcher = jobs
+            .offline(full::unsaved_uses(registry.config())?, &tasks)
+            .await?;
 
         let webhooks = Supervisor::default();
         webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
         Ok(Self {
             registry: Arc::new(registry),
             dispatcher,
+            tasks,
             webhooks,
             local_log,
         })

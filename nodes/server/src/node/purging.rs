@@ -47,6 +47,7 @@ impl Job for UploadPurge {
     fn schedule(&self) -> Schedule {
         Schedule {
             first_delay: self.first_delay,
+            stored_as: Some("upload-purge"),
             ..Schedule::every(Some(self.settings.interval))
         }
     }

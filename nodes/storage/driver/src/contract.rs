@@ -90,6 +90,7 @@ pub async fn check_with(make: &(dyn Fn() -> Box<dyn Driver> + Sync), promises: P
     atomicity(make()).await;
     removing::racing_removals(make()).await;
     removing::conditional_removal(&*make()).await;
+    removing::removal_of_files(&*make()).await;
     removing::removal_of_many(&*make()).await;
     bulk::of_directories(&*make()).await;
     fencing::writes(&*make(), promises.fenced).await;

@@ -155,6 +155,18 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
             .await
     }
 
+    async fn remove_files(&self, files: &[StorePath]) -> Result<(), StoreError> {
+        // An interceptor would count or refuse it as a write.
+        if files.is_empty() {
+            return Ok(());
+        }
+        self.run(
+            self.each(Op::Remove, files),
+            self.driver.remove_files(files),
+        )
+        .await
+    }
+
     async fn prune(&self, directory: &StorePath) -> Result<(), StoreError> {
         let pruned = self.driver.prune(directory);
         self.run(self.one(Op::Prune, directory), pruned).await

@@ -188,6 +188,15 @@ impl FileStore for ObjectDriver {
         remove::remove(self.service(), path).await
     }
 
+    async fn remove_files(&self, files: &[StorePath]) -> Result<(), StoreError> {
+        budget::begin_write()?;
+        let keys: Vec<String> = files.iter().map(|file| self.keys().file(file)).collect();
+        self.service()
+            .delete_all(&keys)
+            .await
+            .map_err(Failure::writing)
+    }
+
     /// The store returns only durable content.
     async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         self.get(path, limit).await

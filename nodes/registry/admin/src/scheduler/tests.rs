@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use roadstead_config::Config;
 use roadstead_content::Content;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
@@ -47,12 +45,7 @@ async fn a_job_runs_after_its_delays() {
     let backend = content.await.unwrap().backend.clone();
     tokio::time::pause();
     let drain = CancellationToken::new();
-    let scheduler = Scheduler {
-        lease: backend.lease,
-        problems: backend.problems,
-        collection: backend.collection,
-        drain: drain.clone(),
-    };
+    let scheduler = Scheduler::of(&backend, drain.clone());
     let (runs, mut seconds) = mpsc::unbounded_channel();
     let job = TestJob {
         began: Instant::now(),

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_metadata_client::Timestamp;
@@ -21,6 +22,9 @@ use super::{AT_ONCE, Activity, Journal};
 
 /// The largest batch that is read, in bytes.
 const LIMIT: usize = 64 << 20;
+
+/// For so long, a leader without replication leaves the changes for peers to a node that has it.
+const LEFT_TO_REPLICATION: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -175,6 +179,38 @@ impl Journal {
         Ok(Some((name, changes)))
     }
 
+    /// Compacts the batches of all nodes, unless replication does. Returns their number.
+    pub async fn compact_all(&self) -> Result<usize, StoreError> {
+        let is_local =
+            |change: &PendingChange| change.edit().is_some_and(|edit| edit.keys.is_empty());
+
+        let mut compacted = 0;
+        let mut has_more = !self.replicates;
+        while has_more {
+            let mut batches = self.batches(None).await?;
+            batches.retain(|(name, changes)| {
+                changes
+                    .as_ref()
+                    .is_some_and(|changes| changes.iter().all(is_local))
+                    || time_in(name) < Some(super::now().minus(LEFT_TO_REPLICATION))
+            });
+
+            let found = batches.len();
+            if !self.compact(batches).await? {
+                break;
+            }
+            compacted += found;
+            has_more = found == Self::PAGE;
+        }
+        Ok(compacted)
+    }
+
+    pub(super) fn report_compaction(&self, result: &Result<(), StoreError>) {
+        if let Some(error) = self.failures.first(result) {
+            tracing::warn!(%error, "could not compact the history of tags; it stays complete, and is compacted after a later change");
+        }
+    }
+
     /// Moves the entries into segments, and removes the batches. If a repository fails, its batches stay. Returns
     /// whether all succeeded.
     pub async fn compact(&self, mut batches: Vec<Batch>) -> Result<bool, StoreError> {
@@ -193,8 +229,8 @@ impl Journal {
             !changes_in(std::slice::from_ref(it)).any(|it| failed.contains(&it.repository))
         });
         let paths = batches.iter().map(|it| REPLICATION_PENDING.join(&it.0));
-        let paths = paths.collect::<Result<_, _>>()?;
-        self.remove_all(paths).await?;
+        let paths = paths.collect::<Result<Vec<_>, _>>()?;
+        self.store.remove_files(&paths).await?;
         self.report_compaction(&errors.pop().map_or(Ok(()), Err));
         Ok(failed.is_empty())
     }

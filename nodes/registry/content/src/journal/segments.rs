@@ -5,6 +5,7 @@
 //! ```
 //! A segment never changes. A merge writes a new one, and then removes those that it has read: so it needs no lock.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -134,21 +135,29 @@ impl Journal {
             let path = directory.join(&format!("{}-{}", new_name(), entries.len()))?;
             self.store.put_one(&path, content.into()).await?;
         }
-        self.remove_all(merged).await
+        self.store.remove_files(&merged).await
     }
 
     /// Drops old entries of the repositories that no longer change, and so have no merges.
-    pub(super) async fn sweep(&self) -> Result<(), StoreError> {
-        for directory in self.store.list_paths(&JOURNAL).await? {
+    pub async fn sweep(&self) -> Result<(), StoreError> {
+        let merges = stream::iter(self.directories_to_sweep().await?).map(|directory| async move {
             self.merge(&directory, Vec::new()).await?;
-            self.store.prune(&directory).await?;
-        }
-        Ok(())
+            self.store.prune(&directory).await
+        });
+        merges.buffer_unordered(AT_ONCE).try_collect().await
     }
 
-    pub(super) async fn remove_all(&self, paths: Vec<StorePath>) -> Result<(), StoreError> {
-        let remove = |path| async move { self.store.remove_if_exists(&path).await };
-        let removals = stream::iter(paths).map(remove);
-        removals.buffer_unordered(AT_ONCE).try_collect().await
+    /// One listing of a bucket shows the ages of a thousand segments. On a disk, it is cheap to look into each directory.
+    async fn directories_to_sweep(&self) -> Result<Vec<StorePath>, StoreError> {
+        let Some(files) = self.store.list_tree(&JOURNAL).await? else {
+            return self.store.list_paths(&JOURNAL).await;
+        };
+
+        let due_before = now().minus(MERGED_WITHIN);
+        let due = files.iter().filter_map(|file| {
+            let (directory, segment) = file.split_once('/')?;
+            (time_in(segment)? < due_before).then(|| JOURNAL.join(directory).ok())?
+        });
+        Ok(due.collect::<BTreeSet<_>>().into_iter().collect())
     }
 }

@@ -1,21 +1,19 @@
-//! Saves the changes of this process, and starts compactions. Both tasks run only after a change.
+//! Saves the changes of this process as batches. Its task runs only after a change.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 use roadstead_repository::StoreCopy;
-use roadstead_storage_driver::StoreError;
-use roadstead_util::{FailureStreak, LogContext, Supervisor, Worker, millis};
+use roadstead_util::{LogContext, Supervisor, Worker};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::batches::{PendingAction, PendingChange, PendingEdit};
 use super::entry::JournalEntry;
-use super::segments::time_in;
 use super::{Journal, now};
 use crate::changes::{Cause, LinkChange, TagUpdate};
 
@@ -27,15 +25,8 @@ const EDITS: usize = 1000;
 const SAVED_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Compaction starts after this many batches, or after this time: readers find few batches, and pushes share its cost.
-const BATCHES: u64 = 64;
-const COMPACTED_WITHIN: Duration = Duration::from_mins(1);
-
 /// The timeout of the last save and compaction, which delay the end of the process.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
-
-/// The interval of sweeps, and the time for which a node without replication leaves batches to nodes that have it.
-const DAY: Duration = Duration::from_hours(24);
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -43,14 +34,8 @@ pub(super) struct Queue {
     added: Notify,
     /// The number of edits whose saving has succeeded or failed.
     tried: watch::Sender<u64>,
-    batches: AtomicU64,
-    is_compacting: AtomicBool,
-    compact_now: Notify,
+    saved_batches: AtomicU64,
     workers: Supervisor,
-    /// Of compactions. They are no problem, since the history stays complete.
-    failures: FailureStreak,
-    /// The day of the last compaction. The first one of a later day sweeps.
-    compacted_on: AtomicU64,
 }
 
 #[derive(Default)]
@@ -201,14 +186,8 @@ impl Journal {
             if self.replicates {
                 self.activity.announce(&*self.store).await;
             }
-            if queue.batches.fetch_add(1, Ordering::SeqCst) % BATCHES == BATCHES - 1 {
-                queue.compact_now.notify_one();
-            }
-            if !queue.is_compacting.swap(true, Ordering::SeqCst) {
-                queue
-                    .workers
-                    .spawn("history compaction", Arc::clone(&self).keep_compacting());
-            }
+            queue.saved_batches.fetch_add(1, Ordering::Relaxed);
+
             let mut unsaved = queue.unsaved.lock();
             let links: usize = unsaved
                 .edits
@@ -221,57 +200,19 @@ impl Journal {
         }
     }
 
-    /// Ends after a compaction during which no batch was saved.
-    async fn keep_compacting(self: Arc<Self>) {
-        let queue = &self.queue;
-        loop {
-            let _or_elapsed = timeout(COMPACTED_WITHIN, queue.compact_now.notified()).await;
-            let batches = queue.batches.load(Ordering::SeqCst);
-            if !self.refuses_writes.load(Ordering::Relaxed) {
-                let mut result = self.compact_all().await;
-                let today = now().0 / millis(DAY);
-                if (1..today).contains(&queue.compacted_on.swap(today, Ordering::Relaxed)) {
-                    result = result.and(self.sweep().await);
-                }
-                if result.is_err() {
-                    self.report_compaction(&result);
-                }
-            }
-            if queue.batches.load(Ordering::SeqCst) == batches {
-                return queue.is_compacting.store(false, Ordering::SeqCst);
-            }
-        }
+    /// The number of batches that this process has saved since its start.
+    pub fn saved_batches(&self) -> u64 {
+        self.queue.saved_batches.load(Ordering::Relaxed)
     }
 
-    async fn compact_all(&self) -> Result<(), StoreError> {
-        let is_local = |it: &PendingChange| it.edit().is_some_and(|it| it.keys.is_empty());
-        let mut has_more = !self.replicates;
-        while has_more {
-            let mut batches = self.batches(None).await?;
-            batches.retain(|(name, changes)| {
-                changes.as_ref().is_some_and(|it| it.iter().all(is_local))
-                    || time_in(name) < Some(now().minus(DAY))
-            });
-            has_more = batches.len() == Self::PAGE;
-            has_more &= self.compact(batches).await?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn report_compaction(&self, result: &Result<(), StoreError>) {
-        if let Some(error) = self.queue.failures.first(result) {
-            tracing::warn!(%error, "could not compact the history of tags; it stays complete, and is compacted after a later change");
-        }
-    }
-
-    /// Saves and compacts at the end of a process, so that short-lived processes do not pile up batches.
-    pub(crate) async fn close(self: &Arc<Self>) {
+    /// Saves the rest at the end of a process. One that `is_alone` also compacts, or a series of commands would pile up batches.
+    pub(crate) async fn close(self: &Arc<Self>, is_alone: bool) {
         let closing = async {
             self.flush().await;
-            if self.queue.is_compacting.load(Ordering::SeqCst) {
+            if is_alone && self.saved_batches() > 0 {
                 // After an import, the storage may be copied before any server has seen it.
                 let watched = StoreCopy::record(&*self.store).await;
-                self.report_compaction(&watched.and(self.compact_all().await));
+                self.report_compaction(&watched.and(self.compact_all().await.map(drop)));
             }
         };
         if !self.refuses_writes.load(Ordering::Relaxed) {

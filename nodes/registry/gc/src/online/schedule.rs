@@ -20,6 +20,7 @@ impl Job for Coordinator {
     fn schedule(&self) -> Schedule {
         Schedule {
             first_delay: FIRST_DELAY,
+            stored_as: Some("collection"),
             failure_pause: FAILURE_PAUSE,
             ..Schedule::every(
                 self.settings

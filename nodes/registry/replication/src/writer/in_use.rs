@@ -34,9 +34,9 @@ impl ReplicationWriter {
         let is_node = !backend.lease.is_unlimited();
         let may_differ = !Arc::ptr_eq(&own, &last.own)
             || (is_node && self.is_due(&mut watch, ActivityWatch::ROUTINE).await);
-        if may_differ && !last.pulls.is_current(&*backend.store).await? {
-            let in_use = hold_periods(&backend.config).in_use;
-            (last.pulls, last.serial) = (PullTimes::load(&*backend.store, in_use).await?, 0);
+        let in_use = hold_periods(&backend.config).in_use;
+        if may_differ && last.pulls.refresh(&*backend.store, in_use).await? {
+            last.serial = 0;
         }
         let (names, serial): (BTreeSet<Name>, _) = {
             let table = self.site.records.table();

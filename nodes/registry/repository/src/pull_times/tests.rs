@@ -1,14 +1,18 @@
 //! The files with pull times.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
+use roadstead_storage_driver::{
+    DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, Put, StoreError,
+};
 
 use crate::walk::files_in;
-use crate::{HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes};
+use crate::{HoldPeriod, ManifestKey, ManifestUse, PullFiles, PullFormat, PullTimes};
 
 const HOUR: Duration = Duration::from_hours(1);
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -61,6 +65,102 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
         .unwrap_err()
         .to_string();
     assert!(refused.contains("not a file with pull times"), "{refused}");
+}
+
+async fn append(store: &MemoryDriver, key: u64) {
+    PullTimes::append(store, HoldPeriod::Stored, vec![pulled(key, 1)])
+        .await
+        .unwrap();
+}
+
+async fn merge(store: &MemoryDriver) {
+    let mut times = PullTimes::load(store, HoldPeriod::Stored).await.unwrap();
+    times.save(store, NOW).await.unwrap();
+}
+
+#[tokio::test]
+async fn appended_pulls_count_at_once_and_prove_no_period_of_recording() {
+    let store = MemoryDriver::new();
+    let mut times = PullTimes::default();
+    let later = NOW.plus(HOUR);
+
+    append(&store, 1).await;
+    assert!(times.refresh(&store, HoldPeriod::Stored).await.unwrap());
+    assert_eq!((times.manifests(), times.recorded_since(later)), (1, later));
+
+    merge(&store).await;
+    for key in [2, 3] {
+        append(&store, key).await;
+        assert!(times.refresh(&store, HoldPeriod::Stored).await.unwrap());
+        assert!(!times.refresh(&store, HoldPeriod::Stored).await.unwrap());
+    }
+    assert_eq!((times.manifests(), times.recorded_since(later)), (3, NOW));
+}
+
+#[tokio::test]
+async fn the_leader_merges_long_before_another_node_does() {
+    for (appended, hours, at_leader, at_any_node) in [
+        (0, 2, false, false),
+        (1, 0, false, false),
+        (1, 2, true, false),
+        (32, 0, true, false),
+        (1, 25, true, true),
+        (400, 0, true, true),
+    ] {
+        let store = MemoryDriver::new();
+        merge(&store).await;
+        for key in 0..appended {
+            append(&store, key).await;
+        }
+
+        let files = PullFiles::list(&store).await.unwrap();
+        let now = NOW.plus(hours * HOUR);
+        let found = (
+            files.is_merge_due(now),
+            files.is_merge_overdue(HoldPeriod::Stored, now),
+        );
+        assert_eq!(
+            found,
+            (at_leader, at_any_node),
+            "{appended} files, {hours} hours"
+        );
+        assert!(files.is_merge_overdue(HoldPeriod::Written(HOUR), now));
+    }
+}
+
+/// Merges all files before one call of a reader.
+#[derive(Debug)]
+struct MergeMeanwhile {
+    store: Arc<MemoryDriver>,
+    calls_left: AtomicUsize,
+}
+
+impl Interceptor for MergeMeanwhile {
+    async fn before(&self, _call: &DriverCall<'_>) -> Result<(), StoreError> {
+        if self.calls_left.fetch_sub(1, Ordering::Relaxed) == 0 {
+            merge(&self.store).await;
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_reader_misses_no_pull_during_a_merge() {
+    for calls in 0..4 {
+        let store = Arc::new(MemoryDriver::new());
+        append(&store, 0).await;
+        merge(&store).await;
+        for key in 1..100 {
+            append(&store, key).await;
+        }
+
+        let leader = MergeMeanwhile {
+            store: Arc::clone(&store),
+            calls_left: calls.into(),
+        };
+        let times = PullTimes::load(&Intercepted::with(store, leader), HoldPeriod::Stored).await;
+        assert_eq!(times.unwrap().manifests(), 100, "after {calls} calls");
+    }
 }
 
 #[tokio::test]

@@ -25,6 +25,25 @@ pub(super) async fn conditional_removal(driver: &dyn Driver) {
     is_absent(driver.stat(&file)).await;
 }
 
+pub(super) async fn removal_of_files(driver: &dyn Driver) {
+    for file in ["/files/a", "/files/ab", "/files/b"] {
+        put(driver, file, b"record").await;
+    }
+
+    let files = ["/files/a", "/files/absent", "/files/b"].map(path);
+    for some in [&files[..], &files[..1], &[]] {
+        driver
+            .remove_files(some)
+            .await
+            .expect("an absent file is no error");
+    }
+
+    for file in &files {
+        is_absent(driver.stat(file)).await;
+    }
+    assert_eq!(get(driver, "/files/ab").await, "record");
+}
+
 /// Like the tags of a deleted manifest.
 pub(super) async fn removal_of_many(driver: &dyn Driver) {
     let directory = |name: &str| path(&format!("/many/{name}"));

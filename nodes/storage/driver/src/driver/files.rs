@@ -8,10 +8,14 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::stream::BoxStream;
 use roadstead_oci::Digest;
 
-use crate::{DiskSpace, StoreError, StoreHealth, StorePath};
+use crate::{DiskSpace, Optional as _, StoreError, StoreHealth, StorePath};
+
+/// Each removal waits for the disk.
+const REMOVED_AT_ONCE: usize = 16;
 
 /// Content in pieces, each at most a few hundred KiB.
 pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
@@ -65,6 +69,17 @@ pub trait FileStore: Send + Sync + fmt::Debug {
 
     /// Removes a file, or a directory with all its content. `NotFound` when it is absent.
     async fn remove(&self, path: &StorePath) -> Result<(), StoreError>;
+
+    /// Removes files that are known to be no directories, in no order. Absent ones are no error. A bucket needs at most one
+    /// request for each, where [`remove`](Self::remove) takes three.
+    async fn remove_files(&self, files: &[StorePath]) -> Result<(), StoreError> {
+        for files in files.chunks(REMOVED_AT_ONCE) {
+            for removed in join_all(files.iter().map(|file| self.remove(file))).await {
+                removed.optional()?;
+            }
+        }
+        Ok(())
+    }
 
     /// Removes a directory, and those in it, if there is no file in them. A store without directories has nothing to do.
     async fn prune(&self, _directory: &StorePath) -> Result<(), StoreError> {

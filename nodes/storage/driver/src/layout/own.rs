@@ -10,6 +10,8 @@ use crate::StorePath;
 pub const NODE_ADDRESSES: StorePath = StorePath::literal("/roadstead/nodes");
 /// The reports of nodes that reach no member of the metadata service.
 pub const CUT_OFF_NODES: StorePath = StorePath::literal("/roadstead/cut-off");
+/// When the jobs of a cluster last ran.
+pub const SCHEDULE: StorePath = StorePath::literal("/roadstead/schedule");
 /// The claim of the single server.
 pub const SERVER: StorePath = StorePath::literal("/roadstead/server");
 /// Flags that tell whether a process has removed content without a claim.
