@@ -7,6 +7,7 @@ mod bucket;
 mod damaged;
 pub(crate) mod full;
 mod full_bucket;
+mod litter;
 mod notifications;
 mod now;
 mod read_only;
@@ -154,8 +155,17 @@ fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], store
     let client = &clients[0];
     for name in client.catalog() {
         let repository = client.repository(&name);
-        for tag in repository.tags() {
-            repository.delete_manifest(&tag).expect_status(202);
+
+        // A collection may have removed a repository without tags since the catalog was read.
+        let listed = client.get(&format!("/v2/{name}/tags/list"));
+        if listed.status == 404 {
+            continue;
+        }
+        let listed = listed.expect_status(200).json();
+        for tag in listed["tags"].as_array().expect("tags") {
+            repository
+                .delete_manifest(tag.as_str().expect("a tag"))
+                .expect_status(202);
         }
     }
     let mut left = Vec::new();

@@ -6,6 +6,7 @@
 //!
 //! `roadstead_repository` reads the store and decides which manifests stay.
 
+mod emptied;
 mod extent;
 mod mark;
 mod offline;

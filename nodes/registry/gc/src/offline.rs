@@ -14,6 +14,7 @@ use roadstead_repository::{
 use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 use roadstead_webhooks::{Actor, EventKind, EventTarget};
 
+use crate::emptied::remove_emptied;
 use crate::extent::MarkExtent;
 use crate::online::{end_abandoned_uploads, open_uploads};
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
@@ -207,6 +208,10 @@ impl OfflineCollection<'_> {
                 .zip(Some(it.digest.clone()))
         };
         note_collected(self.store, removed.filter_map(named).collect()).await;
+
+        if !self.options.dry_run {
+            remove_emptied(self.store, &plan.result.emptied).await;
+        }
         Ok(summary)
     }
 
@@ -263,6 +268,12 @@ impl OfflineCollection<'_> {
             let digests = removed.entry(repository.clone()).or_default();
             digests.insert(manifest.digest.clone());
         }
+        for link in &self.plan.layers {
+            removed
+                .entry(self.plan.repositories[link.repository].path.clone())
+                .or_default();
+        }
+
         let entries = TagIndexEntries::read(self.store, &removed).await?;
         self.remove(&entries.into_all()).await?;
         self.remove_links(&self.plan.revisions, &revisions).await

@@ -17,7 +17,7 @@ use roadstead_repository::{
     HoldRecords, Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView,
     holds, keep_moved_since,
 };
-use roadstead_storage_driver::{Driver, layout};
+use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::extent::{MarkExtent, object_key};
 use incomplete::FoundParts;
@@ -62,6 +62,8 @@ pub struct MarkResult {
     pub needed: usize,
     /// Links and manifests whose content was read, since no earlier mark had read it.
     pub read: u64,
+    /// The repositories that have no link left once the unneeded objects are gone.
+    pub emptied: Vec<StorePath>,
     pub damaged: Vec<DamagedEntry>,
     pub held: HeldManifests,
 }

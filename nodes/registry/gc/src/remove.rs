@@ -6,15 +6,17 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{Journal, object_digest};
 use roadstead_machine::GcObject;
 use roadstead_oci::{Digest, Name};
-use roadstead_repository::walk::{self, below, digest_path, revision_link, side_by_side};
-use roadstead_repository::{CollectError, read_index};
-use roadstead_storage_driver::{
-    Driver, RemovalOutcome, StillAllowed, StoreError, StorePath, layout,
+use roadstead_repository::walk::{
+    self, below, digest_path, repository_name, revision_link, side_by_side,
 };
+use roadstead_repository::{CollectError, read_index, read_revisions};
+use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
 
-/// Tags whose entries are checked together, and tags read at a time.
-const CHUNK: usize = 1000;
+/// Tags read at a time.
 const CONCURRENT_READS: usize = 16;
+
+/// Orphaned entries that are checked and removed together.
+const ORPHANS_TOGETHER: usize = 256;
 
 /// Removes these objects. Before each step, the store asks `still` whether the caller may continue. Returns the objects
 /// that remain. After an error, any of them may remain.
@@ -31,8 +33,9 @@ pub async fn remove_objects(
         .iter()
         .partition(|object| matches!(object, GcObject::Data { .. }));
     // An entry that remains does no harm: it only records the tag's history.
-    let entries = entries.take(links.iter().filter_map(|object| manifest(object)));
-    store.remove_fenced(&entries, still).await?;
+    let entries_of_links = entries.take(links.iter().filter_map(|object| manifest(object)));
+    store.remove_fenced(&entries_of_links, still).await?;
+
     let mut remaining = remove(store, &links, still).await?;
     let linked: BTreeSet<Digest> = remaining
         .iter()
@@ -50,14 +53,6 @@ pub async fn remove_objects(
         _ => None,
     });
     note_collected(store, manifests.collect()).await;
-    let repositories = links.iter().filter_map(|object| match object {
-        GcObject::Layer { repository, .. } => Some(layout::repository(repository)),
-        GcObject::Revision { .. } | GcObject::Data { .. } => None,
-    });
-    let repositories: BTreeSet<StorePath> = repositories.collect();
-    for repository in repositories {
-        let _harmless_leftovers = prune_deleted(store, repository).await;
-    }
     Ok(remaining)
 }
 
@@ -66,23 +61,6 @@ pub(crate) async fn note_collected(store: &dyn Driver, manifests: Vec<(Name, Dig
     if let Err(error) = Box::pin(Journal::note_collected(store, manifests)).await {
         tracing::warn!(%error, "could not note the removed manifests for replication, which may copy them again from a peer");
     }
-}
-
-/// Removes the empty directories of a repository without `_manifests`, and those above it. A bucket has none.
-async fn prune_deleted(store: &dyn Driver, mut directory: StorePath) -> Result<(), StoreError> {
-    const LEFTOVERS: [&str; 2] = ["_layers", "_uploads"];
-    while store.name() == "filesystem" && directory != layout::repositories() {
-        let entries = store.list(&directory, None, LEFTOVERS.len() + 1).await?;
-        if !entries
-            .iter()
-            .all(|it| LEFTOVERS.contains(&it.name.as_str()))
-        {
-            break;
-        }
-        store.prune(&directory).await?;
-        directory = directory.parent().unwrap_or_else(layout::repositories);
-    }
-    Ok(())
 }
 
 /// The repository's directory and the digest of a manifest.
@@ -123,19 +101,36 @@ pub(crate) type ManifestsByRepository = BTreeMap<StorePath, BTreeSet<Digest>>;
 #[derive(Debug, Default)]
 pub struct TagIndexEntries {
     by_manifest: BTreeMap<(StorePath, Digest), Vec<StorePath>>,
-    /// Entries without a tag and without a manifest, left by an interrupted or late push.
-    orphaned: Vec<StorePath>,
+    /// Entries without a manifest: a client has deleted it, or a push was interrupted.
+    orphaned: Vec<OrphanedEntry>,
+}
+
+#[derive(Debug)]
+struct OrphanedEntry {
+    path: StorePath,
+    manifest_link: StorePath,
 }
 
 impl TagIndexEntries {
-    /// Reads the entries of the manifests among these objects.
+    /// Reads the entries of the manifests among these objects, and the orphaned ones of each repository that loses a link.
     pub async fn of_objects(
         store: &dyn Driver,
         objects: impl IntoIterator<Item = &GcObject>,
     ) -> Result<Self, CollectError> {
         let mut manifests = ManifestsByRepository::new();
-        for (repository, digest) in objects.into_iter().filter_map(manifest) {
-            manifests.entry(repository).or_default().insert(digest);
+        for object in objects {
+            match object {
+                GcObject::Revision { repository, digest } => {
+                    manifests
+                        .entry(layout::repository(repository))
+                        .or_default()
+                        .insert(digest.clone());
+                }
+                GcObject::Layer { repository, .. } => {
+                    manifests.entry(layout::repository(repository)).or_default();
+                }
+                GcObject::Data { .. } => {}
+            }
         }
         Self::read(store, &manifests).await
     }
@@ -158,54 +153,70 @@ impl TagIndexEntries {
         repository: &StorePath,
         digests: &BTreeSet<Digest>,
     ) -> Result<Self, CollectError> {
-        let mut found = Self::default();
-        for indexes in read_indexes(store, repository, digests)
-            .await?
-            .chunks(CHUNK)
-        {
-            let mut others = Vec::new();
-            for (tag, listed) in indexes {
-                let (removed, staying): (Vec<Digest>, Vec<Digest>) =
-                    listed.iter().cloned().partition(|it| digests.contains(it));
-                for digest in removed {
-                    let entry = index_entry(tag, &digest)?;
-                    let manifest = (repository.clone(), digest);
-                    found.by_manifest.entry(manifest).or_default().push(entry);
-                }
-                if !staying.is_empty() {
-                    others.push((tag.clone(), staying));
-                }
+        let indexes = match read_indexes(store, repository).await {
+            // One damaged directory among the tags must not keep the garbage of all repositories.
+            Err(CollectError::Refused { .. }) if digests.is_empty() => return Ok(Self::default()),
+            read => read?,
+        };
+        let mut found = Self {
+            orphaned: orphaned(store, repository, &indexes).await?,
+            ..Self::default()
+        };
+
+        for (tag, listed) in &indexes {
+            for digest in listed.iter().filter(|digest| digests.contains(digest)) {
+                let manifest = (repository.clone(), digest.clone());
+                found
+                    .by_manifest
+                    .entry(manifest)
+                    .or_default()
+                    .push(index_entry(tag, digest)?);
             }
-            let mut orphaned = orphaned(store, repository, others).await?;
-            found.orphaned.append(&mut orphaned);
         }
         Ok(found)
     }
 
-    /// The entries of these manifests, and, once, the orphaned ones.
+    /// The entries of these manifests.
     fn take(&mut self, manifests: impl Iterator<Item = (StorePath, Digest)>) -> Vec<StorePath> {
-        let mut entries = std::mem::take(&mut self.orphaned);
-        entries.extend(
-            manifests
-                .filter_map(|it| self.by_manifest.remove(&it))
-                .flatten(),
-        );
-        entries
+        manifests
+            .filter_map(|manifest| self.by_manifest.remove(&manifest))
+            .flatten()
+            .collect()
     }
 
+    /// Looks for each manifest again just before: a client may have pushed it since the listing. Nothing fences a push after
+    /// that look. It then loses its entry, but neither its tag nor its image.
+    pub(crate) async fn remove_orphaned(
+        &mut self,
+        store: &dyn Driver,
+        still: StillAllowed<'_>,
+    ) -> Result<(), CollectError> {
+        for entries in std::mem::take(&mut self.orphaned).chunks(ORPHANS_TOGETHER) {
+            let links: Vec<_> = entries
+                .iter()
+                .map(|entry| entry.manifest_link.clone())
+                .collect();
+            let found = store.which_exist(&links).await?;
+
+            let orphaned = entries.iter().zip(found).filter(|(_, exists)| !exists);
+            let paths: Vec<_> = orphaned.map(|(entry, _)| entry.path.clone()).collect();
+            store.remove_fenced(&paths, still).await?;
+        }
+        Ok(())
+    }
+
+    /// For a storage to which no client pushes.
     pub(crate) fn into_all(self) -> Vec<StorePath> {
         let mut all: Vec<StorePath> = self.by_manifest.into_values().flatten().collect();
-        all.extend(self.orphaned);
+        all.extend(self.orphaned.into_iter().map(|entry| entry.path));
         all
     }
 }
 
-/// The directories of a repository's tags with the manifests in their indexes. Those of a tag that is known to exist are
-/// left out, unless they are `removed`.
+/// The directories of a repository's tags with the manifests in their indexes.
 async fn read_indexes(
     store: &dyn Driver,
     repository: &StorePath,
-    removed: &BTreeSet<Digest>,
 ) -> Result<Vec<(StorePath, Vec<Digest>)>, CollectError> {
     let tags = below(repository, walk::TAGS)?;
     let Some(files) = store.list_tree(&tags).await? else {
@@ -218,13 +229,10 @@ async fn read_indexes(
             .await;
     };
     let files = files.iter().filter_map(|it| it.split_once('/'));
-    let links = files.clone().filter(|it| it.1 == layout::CURRENT_LINK);
-    let existing: BTreeSet<&str> = links.map(|it| it.0).collect();
     let mut indexes = BTreeMap::<&str, Vec<Digest>>::new();
     for (tag, file) in files {
         if let [layout::INDEXES, algorithm, hex, "link"] = file.split('/').collect::<Vec<_>>()[..]
             && let Ok(digest) = format!("{algorithm}:{hex}").parse()
-            && (removed.contains(&digest) || !existing.contains(tag))
         {
             indexes.entry(tag).or_default().push(digest);
         }
@@ -239,31 +247,55 @@ fn index_entry(tag: &StorePath, digest: &Digest) -> Result<StorePath, CollectErr
     below(tag, &digest_path(layout::INDEXES, digest))
 }
 
-/// Of these entries, the ones whose tag and manifest are both missing. A push that is still to write them may lose
-/// its entry, which only records the tag's history.
+/// The entries whose manifests are missing.
 async fn orphaned(
     store: &dyn Driver,
     repository: &StorePath,
-    indexes: Vec<(StorePath, Vec<Digest>)>,
-) -> Result<Vec<StorePath>, CollectError> {
-    let links = indexes.iter();
-    let links: Result<Vec<_>, _> = links
-        .map(|(tag, _)| below(tag, layout::CURRENT_LINK))
+    indexes: &[(StorePath, Vec<Digest>)],
+) -> Result<Vec<OrphanedEntry>, CollectError> {
+    let name = repository_name(repository).parse::<Name>().ok();
+    let Some(name) = name.filter(|_| !indexes.is_empty()) else {
+        return Ok(Vec::new());
+    };
+
+    // After the indexes, since a push writes the manifest's link first.
+    let revisions = read_revisions(store, &name).await?;
+    let present: BTreeSet<Digest> = revisions
+        .into_iter()
+        .map(|(digest, _pushed)| digest)
         .collect();
-    let tags_exist = store.which_exist(&links?).await?;
-    let (mut entries, mut revisions) = (Vec::new(), Vec::new());
-    let untagged = indexes.iter().zip(tags_exist).filter(|(_, exists)| !exists);
-    for ((tag, digests), _) in untagged {
-        for digest in digests {
-            entries.push(index_entry(tag, digest)?);
-            revisions.push(revision_link(repository, digest)?);
+
+    let mut entries = Vec::new();
+    for (tag, digests) in indexes {
+        let missing: Vec<_> = digests
+            .iter()
+            .filter(|digest| !present.contains(digest))
+            .collect();
+        if missing.is_empty() || is_damaged(store, tag, &present).await? {
+            continue;
+        }
+
+        for digest in missing {
+            entries.push(OrphanedEntry {
+                path: index_entry(tag, digest)?,
+                manifest_link: revision_link(repository, digest)?,
+            });
         }
     }
-    let manifests_exist = store.which_exist(&revisions).await?;
-    let entries = entries.into_iter().zip(manifests_exist);
-    Ok(entries
-        .filter_map(|(entry, exists)| (!exists).then_some(entry))
-        .collect())
+    Ok(entries)
+}
+
+/// Whether the tag exists, but leads to none of these manifests. Its index is then the evidence for a repair.
+async fn is_damaged(
+    store: &dyn Driver,
+    tag: &StorePath,
+    manifests: &BTreeSet<Digest>,
+) -> Result<bool, CollectError> {
+    match walk::read_link(store, &below(tag, layout::CURRENT_LINK)?).await {
+        Ok(target) => Ok(target.is_some_and(|digest| !manifests.contains(&digest))),
+        Err(CollectError::Refused { .. }) => Ok(true),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]
@@ -292,21 +324,36 @@ mod tests {
             // A push in progress, or an interrupted one: the entry goes with the manifest.
             index("begun", "kept"),
             index("late", "gone"),
+            index("torn", "gone"),
+            index("dangling", "gone"),
         ];
         let put = |path: StorePath| Put {
             path,
-            content: "x".into(),
+            content: digest("kept").to_string().into(),
         };
         store
             .put(paths.into_iter().map(put).collect())
             .await
             .unwrap();
+        for (tag, content) in [
+            ("torn", String::new()),
+            ("dangling", digest("gone").to_string()),
+        ] {
+            let path = layout::tag_current(&name, &tag.parse().unwrap());
+            let content = content.into();
+            store.put(vec![Put { path, content }]).await.unwrap();
+        }
+
         let removed = [(layout::repository(&name), [digest("goes")].into())].into();
         let found = TagIndexEntries::read(&store, &removed).await.unwrap();
         let entry = |tag, of| index(tag, of).parent().unwrap();
         assert_eq!(
             found.into_all(),
-            [entry("moved", "goes"), entry("late", "gone")]
+            [
+                entry("moved", "goes"),
+                entry("late", "gone"),
+                entry("moved", "gone")
+            ]
         );
     }
 }

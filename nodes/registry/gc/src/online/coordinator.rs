@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::collector::Collector;
 use super::report::CollectReport;
+use crate::emptied::remove_emptied;
 use crate::{MarkExtent, MarkPolicy, MarkResult, TagIndexEntries, UnneededObject};
 
 /// Interval of the check whether all nodes have acknowledged.
@@ -237,6 +238,10 @@ impl Coordinator {
         let marked = self.mark_trees(scope.as_ref()).await?;
         self.report.marked(&marked);
         self.repair(&marked.damaged).await?;
+        if marked.unneeded.is_empty() {
+            remove_emptied(&*self.store, &marked.emptied).await;
+        }
+
         let version = self
             .propose_condemned(collection, &objects_of(&marked.unneeded), Duration::MAX)
             .await?;
@@ -406,6 +411,7 @@ impl Coordinator {
             self.report.marked_again(run.condemned().len(), &marked);
             self.reap_level(collection, &marked).await?;
             if marked.unneeded.is_empty() || marked.unneeded.len() == run.condemned().len() {
+                remove_emptied(&*self.store, &marked.emptied).await;
                 break;
             }
         }
@@ -421,6 +427,8 @@ impl Coordinator {
         let objects = marked.unneeded.iter().map(|one| &one.object);
         // Before the first `Reap`, since pushes of its objects wait for the removal.
         let mut entries = TagIndexEntries::of_objects(&*self.store, objects).await?;
+        self.remove_orphaned(&mut entries, collection).await?;
+
         for unneeded in marked.unneeded.chunks(REMOVED_TOGETHER) {
             self.survey(collection.term()).await?;
             self.check_cancelled()?;

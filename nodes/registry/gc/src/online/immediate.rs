@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::coordinator::{Coordinator, POLL_INTERVAL, RESPONSE_TIME, objects_of};
 use super::open_pushes;
+use crate::emptied::remove_emptied;
 use crate::{MarkExtent, MarkResult};
 
 /// Covers short pushes at nodes that remember no look-ups: after a restart, or of an earlier release.
@@ -83,7 +84,9 @@ impl Coordinator {
         let marked = self.without_open_pushes(marked, &mut scope).await?;
         self.report.marked(&marked);
         let (objects, mut interrupted) = (objects_of(&marked.unneeded), None);
-        if !objects.is_empty() {
+        if objects.is_empty() {
+            remove_emptied(&*self.store, &marked.emptied).await;
+        } else {
             interrupted = self.interrupt(term, &objects).await?;
             self.run_now(term, &objects, &scope, until).await?;
         }

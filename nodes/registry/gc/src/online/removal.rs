@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use roadstead_admin::StopReason;
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
@@ -50,12 +51,8 @@ impl Coordinator {
         if objects.is_empty() {
             return Ok(());
         }
-        let stamp = collection.stamp();
-        let collector = self.collector.clone();
-        let still_leads = move || {
-            let collector = collector.clone();
-            async move { collector.is_unchanged(stamp).await }.boxed()
-        };
+
+        let still_leads = self.lead_check(collection);
         let mut remaining = objects.to_vec();
         for _ in 0..ATTEMPTS {
             let removed = remove_objects(&*self.store, &remaining, entries, &still_leads).await;
@@ -72,6 +69,31 @@ impl Coordinator {
             sleep(RETRY_PAUSE).await;
         }
         Err(StopReason::NotRemoved(remaining.len()))
+    }
+
+    pub(super) async fn remove_orphaned(
+        &self,
+        entries: &mut TagIndexEntries,
+        collection: &CollectionState,
+    ) -> Result<(), StopReason> {
+        let still_leads = self.lead_check(collection);
+        match entries.remove_orphaned(&*self.store, &still_leads).await {
+            Err(CollectError::Store(StoreError::Fenced)) => Err(StopReason::NotLeading),
+            removed => Ok(removed?),
+        }
+    }
+
+    /// The fence of a removal.
+    fn lead_check(
+        &self,
+        collection: &CollectionState,
+    ) -> impl Fn() -> BoxFuture<'static, bool> + Send + Sync + use<> {
+        let stamp = collection.stamp();
+        let collector = self.collector.clone();
+        move || {
+            let collector = collector.clone();
+            async move { collector.is_unchanged(stamp).await }.boxed()
+        }
     }
 
     async fn record_removed(

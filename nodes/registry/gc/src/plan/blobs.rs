@@ -16,11 +16,21 @@ impl Planner<'_> {
             self.check_manifest_content()?;
         }
         let store = self.store;
+        let mut blobs = 0;
         let mut listings = side_by_side(shards.iter().map(|it| it.entries(store)));
         while let Some(entries) = listings.try_next().await? {
             for (digest, file) in entries {
+                blobs += 1;
                 self.plan_blob(digest, file.as_ref())?;
             }
+        }
+
+        // The next mark would take blobs without any repository for a disk that is not mounted.
+        let emptied = &mut self.plan.result.emptied;
+        let leaves_none = !emptied.is_empty() && emptied.len() == self.plan.repositories.len();
+        if leaves_none && blobs > self.plan.blobs.len() {
+            // The last ones may be known only from undo lists, and have no directory.
+            emptied.remove(0);
         }
         Ok(())
     }

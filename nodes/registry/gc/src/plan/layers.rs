@@ -39,6 +39,7 @@ impl Planner<'_> {
         let digests = &self.inventory.digests;
         let links = listing.links.iter();
         let links = links.filter(|link| link.target != LinkTarget::Missing);
+        let linked = links.clone().count();
         let own = links.clone().filter(|link| link.target == LinkTarget::Name);
         let own: Vec<_> = own.filter_map(|link| digests.find(&link.name)).collect();
         let links = links.filter_map(|link| digests.find(&link.name)).collect();
@@ -46,6 +47,8 @@ impl Planner<'_> {
         for digest in &listing.unsupported_targets {
             self.need(digest);
         }
+
+        let planned_before = self.plan.layers.len();
         for link in listing.links {
             let id = self.inventory.digests.find(&link.name);
             let is_referenced = id.is_some_and(|id| referenced.contains(&id));
@@ -60,6 +63,13 @@ impl Planner<'_> {
             } else {
                 self.plan_unreferenced_link(repository, &link);
             }
+        }
+
+        let view = &self.plan.repositories[repository];
+        let keeps_layers = self.plan.layers.len() - planned_before < linked;
+        let keeps_manifests = self.plan.kept[repository].contains(&true) || !view.tags.is_empty();
+        if !keeps_layers && !keeps_manifests && view.unreadable.is_empty() {
+            self.plan.result.emptied.push(view.path.clone());
         }
         Ok(())
     }

@@ -188,6 +188,10 @@ impl TestStore {
             .await
             .unwrap();
         let still = || std::future::ready(true).boxed();
+        entries
+            .remove_orphaned(&*self.driver, &still)
+            .await
+            .unwrap();
         let left = remove_objects(&*self.driver, objects, &mut entries, &still).await;
         assert_eq!(left.unwrap(), []);
     }
