@@ -61,7 +61,7 @@ slow_cases() {
         acme::cluster::an_order_continues
         check::start::a_bucket_that_refuses_an_operation
         clouds::{azure,google}::
-        cluster::{forgotten,idle,users}::
+        cluster::{forgotten,idle,scale,users}::
         collecting::requested::a_running_registry_on_a_bucket
         collecting::full_bucket::
         collecting::now::frequent_immediate_collections

@@ -24,6 +24,7 @@ pub(crate) mod nodes;
 mod outdated;
 mod regrouping;
 mod relayed;
+mod scale;
 mod status;
 mod storage_id;
 mod users;

@@ -120,6 +120,14 @@ impl<'a> Client<'a> {
         answer.note("delete", image.id);
     }
 
+    /// A request about an index that the model does not know. It has to succeed.
+    pub(crate) async fn unchecked(self, method: Method, path: &str, index: Bytes) {
+        let answer = self.send(method.clone(), path, INDEX, index).await;
+        if !(200..300).contains(&answer.status) {
+            trace::violated(&[], format_args!("{method} {path} got {}", answer.status));
+        }
+    }
+
     async fn change(self, change: Change, request: impl Future<Output = Answer>) -> Answer {
         let attempt = self.site.model.borrow_mut().begin(change, clock::now());
         let answer = request.await;

@@ -7,10 +7,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-struct Count {
-    times: u64,
+pub(crate) struct Count {
+    pub(crate) times: u64,
     /// The bodies of requests and answers.
-    bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -41,6 +41,18 @@ impl Counts {
     /// The counts since the last call.
     pub(crate) fn take() -> Self {
         COUNTS.take()
+    }
+
+    /// The sum of the counts whose names begin with this text.
+    pub(crate) fn sum(&self, beginning: &str) -> Count {
+        let counts = self
+            .0
+            .iter()
+            .filter(|(name, _)| name.starts_with(beginning));
+        counts.fold(Count::default(), |sum, (_, count)| Count {
+            times: sum.times + count.times,
+            bytes: sum.bytes + count.bytes,
+        })
     }
 
     pub(crate) fn merge(&mut self, other: Self) {

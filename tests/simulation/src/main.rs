@@ -9,6 +9,7 @@
 mod bucket;
 mod client;
 mod cluster;
+mod costs;
 mod counts;
 mod faults;
 mod history;
@@ -61,6 +62,10 @@ struct Options {
     #[arg(long)]
     counts: bool,
 
+    /// Count what the background work of a healthy cluster costs, instead of trying faults
+    #[arg(long, requires = "nodes", conflicts_with = "Search")]
+    costs: bool,
+
     /// Print the result as JSON
     #[arg(long, requires = "seed")]
     json: bool,
@@ -95,7 +100,7 @@ struct Report {
 
 fn main() -> Result<ExitCode> {
     let options = Options::parse();
-    let Some(seed) = options.seed else {
+    let Some(seed) = options.seed.or_else(|| options.costs.then_some(0)) else {
         return options.search.run(&options.overrides, options.counts);
     };
 
@@ -110,6 +115,12 @@ fn main() -> Result<ExitCode> {
 fn simulate(seed: u64, options: &Options) -> ExitCode {
     chance::begin(seed);
     trace::begin(options.show);
+
+    if let Some(nodes) = options.overrides.nodes.filter(|_| options.costs) {
+        world::run(Box::pin(costs::run(nodes)));
+        let violation = trace::violation().inspect(|violation| println!("\n{violation}"));
+        return ExitCode::from(u8::from(violation.is_some()));
+    }
 
     let mut plan = Plan::draw();
     let overrides = &options.overrides;

@@ -98,7 +98,7 @@ pub(crate) async fn drill(site: &Site, fault: Fault) {
 }
 
 /// The problems, except for a full quota: the workload fills it on purpose.
-async fn ask(site: &Site) -> Vec<String> {
+pub(crate) async fn ask(site: &Site) -> Vec<String> {
     let settings = &site.cluster.settings;
     let config = settings.config(Address::Client, NodeSettings::default());
     let members = (1..=settings.members).map(member_address).collect();

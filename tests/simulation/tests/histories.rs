@@ -72,3 +72,24 @@ fn a_seed_repeats_each_request_and_log_line() {
     assert!(silent.contains("fingerprint"), "{silent}");
     assert_eq!(silent.lines().last(), first.lines().last());
 }
+
+#[test]
+fn background_work_costs_no_more_with_more_nodes() {
+    for nodes in ["--nodes=3", "--nodes=10"] {
+        let printed = simulate(&["--costs", nodes]);
+        for (meaning, allowed) in [
+            ("history of 60 pushes", 120..=400),
+            ("bytes to record 270 pulls", 1..=1_000_000),
+            ("the leader's merge", 1..=1_500_000),
+            ("bytes of that deletion", 1..=2_000),
+            ("collections in three hours", 1..=1),
+        ] {
+            let line = printed.lines().find(|line| line.contains(meaning)).unwrap();
+            let figure: u64 = line.split_whitespace().next().unwrap().parse().unwrap();
+            assert!(
+                allowed.contains(&figure),
+                "{nodes}: {line}, instead of {allowed:?}"
+            );
+        }
+    }
+}

@@ -126,7 +126,7 @@ fn respond(bucket: &SharedBucket, from: Address, request: &BucketRequest) -> Buc
 
     let operation = request.operation.name();
     let body = request.operation.body();
-    let counted = format!("bucket: {operation}");
+    let counted = format!("bucket: {}: {operation}", subject_of(&request.key));
     count_request(&counted, body.len());
     if let Ok(answer) = &answer {
         let objects = answer.page.objects.iter().map(|object| &object.key);
@@ -147,6 +147,20 @@ fn respond(bucket: &SharedBucket, from: Address, request: &BucketRequest) -> Buc
         .header(DATE, httpdate::fmt_http_date(clock::date()))
         .header("x-amz-request-id", "1");
     response.body(answer).expect("valid headers")
+}
+
+/// What a key belongs to, for the counts.
+fn subject_of(key: &str) -> &'static str {
+    const SUBJECTS: [(&str, &str); 6] = [
+        ("docker/registry/v2/blobs/", "blobs"),
+        ("docker/", "repositories"),
+        ("roadstead/journal/", "history"),
+        ("roadstead/replication/notes/", "history"),
+        ("roadstead/retention/pulls/0.", "pulls, appended"),
+        ("roadstead/retention/pulls/", "pulls"),
+    ];
+    let found = SUBJECTS.iter().find(|(prefix, _)| key.starts_with(prefix));
+    found.map_or("other records", |(_, subject)| subject)
 }
 
 impl Refusal {
