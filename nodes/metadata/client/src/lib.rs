@@ -128,7 +128,7 @@ pub trait Metadata: Send + Sync + fmt::Debug {
     ) -> Result<Option<CollectionState>, Unavailable>;
 
     /// Cache invalidations since the version `known`, never older than any earlier answer to this client; `None` if there
-    /// are none. First waits for up to `wait` for one that concerns the reader.
+    /// are none. First waits for up to `wait` for a change that concerns the reader.
     async fn invalidations(
         &self,
         reader: InvalidationReader,

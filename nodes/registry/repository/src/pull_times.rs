@@ -252,7 +252,7 @@ impl PullTimes {
 
             vanished = self.read_files(store, new).await?;
 
-            // A long listing is no snapshot: it can miss both the merged file that goes and the one that comes.
+            // A long listing is no snapshot: it can miss both the old merged file and its replacement.
             let may_lack_merged = listed.appended() > 0 && !listed.has_merged();
             if vanished.is_none() && !may_lack_merged {
                 break;

@@ -205,7 +205,7 @@ impl Journal {
         self.queue.saved_batches.load(Ordering::Relaxed)
     }
 
-    /// Saves the rest at the end of a process. One that `is_alone` also compacts, or a series of commands would pile up batches.
+    /// Saves the rest at the end of a process. Outside a cluster it also compacts, or a series of commands would pile up batches.
     pub(crate) async fn close(self: &Arc<Self>, is_alone: bool) {
         let closing = async {
             self.flush().await;
