@@ -83,7 +83,7 @@ fn answered(mut stream: TcpStream) -> (String, u64) {
 }
 
 /// The peak memory of the process.
-fn peak(pid: u32) -> u64 {
+pub(crate) fn peak(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
     kib(&status, "VmHWM:")
 }

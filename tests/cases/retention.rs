@@ -5,7 +5,7 @@ mod immutable;
 mod limits;
 mod periods;
 mod pulls;
-mod quotas;
+pub(crate) mod quotas;
 pub(crate) mod runs;
 mod settings;
 mod signature_repository;

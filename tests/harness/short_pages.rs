@@ -6,14 +6,16 @@ use roadstead_mock_http::MockServer;
 
 use crate::gate;
 
+/// A collection finds the tags in one listing of all repositories.
+fn has_tags(prefix: &str) -> bool {
+    prefix.ends_with("/tags/") || prefix.ends_with("/repositories/")
+}
+
 /// A page has at most `most` entries. A truncated one has the XML `next` in place of its token or marker.
 pub fn before(store: SocketAddr, most: usize, next: &'static str) -> MockServer {
     gate::listen(move |request| {
         let mut reply = request.send_to(store)?;
-        if request
-            .parameter("prefix")
-            .is_some_and(|it| it.ends_with("/tags/"))
-        {
+        if request.parameter("prefix").is_some_and(has_tags) {
             let page = String::from_utf8_lossy(&reply.body).into_owned();
             let element = request
                 .parameter("delimiter")
@@ -37,9 +39,7 @@ pub fn cut_before(store: SocketAddr) -> MockServer {
     gate::listen(move |request| {
         const END: &str = "</Contents>";
         let mut reply = request.send_to(store)?;
-        if request
-            .parameter("prefix")
-            .is_some_and(|it| it.ends_with("/tags/"))
+        if request.parameter("prefix").is_some_and(has_tags)
             && let Some(at) = String::from_utf8_lossy(&reply.body).find(END)
         {
             reply.body.truncate(at + END.len());

@@ -58,7 +58,7 @@ const ALLOWED: &str = "
     mock-http:
     models: machine oci replication
     seeded:
-    simulation: admin config http-client http-server metadata-client metadata-server objects oci repository retention seeded server storage-driver
+    simulation: admin config content http-client http-server metadata-client metadata-server objects oci repository retention seeded server storage-driver
     tests: config metadata-client mock-http oci powercut
 ";
 

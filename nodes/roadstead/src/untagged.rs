@@ -15,7 +15,10 @@ use crate::{output, progress};
 async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {
     progress::step("listing the images without a tag");
     let store = progress::metered(storage::open_unclaimed(config).await?);
-    Ok(UsageCounter::new(store).list_untagged(config).await?)
+    Ok(UsageCounter::of_one_listing(store)
+        .await?
+        .list_untagged(config)
+        .await?)
 }
 
 fn describe(hold: Hold) -> String {

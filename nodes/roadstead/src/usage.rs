@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
@@ -83,17 +82,19 @@ pub(crate) fn run(
 
 async fn count(config: &Config) -> Result<CountedSpace> {
     let store = progress::metered(storage::open_unclaimed(config).await?);
-    let mut quotas = Vec::new();
-    for quota in &config.quotas {
-        progress::step(&format!("counting the quota {}", quota.label()));
-        let counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);
-        let used = counter.count().await?.total.bytes;
-        quotas.push((quota.label(), used, quota.limit));
-    }
     let disk = store.disk_space().await;
-    let counter = UsageCounter::new(store);
     progress::step("counting the repositories");
+    let counter = UsageCounter::of_one_listing(store).await?;
     let all = counter.count().await?;
+
+    let used = counter.count_quotas(config).await?;
+    let quotas = config
+        .quotas
+        .iter()
+        .zip(used)
+        .map(|(quota, used)| (quota.label(), used, quota.limit))
+        .collect();
+
     progress::step("counting the images without a tag");
     let untagged = counter.count_untagged(config).await;
     match &untagged {

@@ -66,6 +66,11 @@ pub trait Platform: fmt::Debug + Send + Sync {
 
     /// Whether that node ran on this machine, and its process has ended.
     fn has_ended(&self, node: NodeId) -> bool;
+
+    /// Whether even a small collection puts its objects into a list, so that a simulation meets lists among its faults.
+    fn lists_all_garbage(&self) -> bool {
+        false
+    }
 }
 
 /// The real network, clock and processes.

@@ -259,7 +259,10 @@ impl NodeParts {
         let registry = registry.with_last_known(metrics.last_known()).await;
 
         let health = Health::new(&*registry.content.backend.store);
-        let jobs = registry.jobs(metrics, &drain);
+        let mut jobs = registry.jobs(metrics, &drain);
+        if platform.lists_all_garbage() {
+            jobs.list_all_garbage();
+        }
         let requests = telemetry.requests();
         let commands = jobs.dispatcher.clone();
         let api =

@@ -1,5 +1,8 @@
 //! Background work costs no more with more nodes. `tests/simulation/run --costs` counts it for larger clusters.
 
+mod garbage;
+mod repositories;
+
 use std::time::Duration;
 
 use roadstead_tests::gateway::unused_address;

@@ -2,6 +2,7 @@
 
 use roadstead_tests::{Content, Options, Registry};
 
+use super::quotas::try_push_as;
 use super::runs::{has_any, push, retention};
 use super::untagged::{collect, digest, image};
 
@@ -129,12 +130,8 @@ fn marks_and_restored_tags_follow_a_shortened_period() {
 fn the_message_of_a_quota_names_the_space_in_use() {
     let keys = section("inuse: 1h") + "quotas: [{prefix: team, limit: 8kB}]";
     let registry = Registry::roadstead(Options::default().yaml(&keys));
-    let app = registry.repository("team/app");
     for content in (1..9).map(image) {
-        for blob in content.blobs() {
-            app.push_blob(&blob.bytes, &blob.digest).expect_status(201);
-        }
-        let pushed = app.push_manifest("latest", content.root());
+        let pushed = try_push_as(&registry.client(), "team/app", "latest", &content);
         if pushed.status == 403 {
             let text = pushed.text();
             assert!(

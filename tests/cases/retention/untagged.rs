@@ -3,6 +3,7 @@
 use roadstead_tests::registry::command;
 use roadstead_tests::{Content, Family, Image, Options, Registry, scratch, wait_until};
 
+use super::quotas::try_push;
 use super::runs::{DEADLINE, GC, has_any, retention};
 
 pub(crate) fn image(seed: u64) -> Content {
@@ -166,13 +167,7 @@ fn the_message_of_a_quota_names_the_platforms_of_a_deleted_index() {
     repository
         .delete_manifest(&digest(&index))
         .expect_status(202);
-    for blob in new.blobs() {
-        repository
-            .push_blob(&blob.bytes, &blob.digest)
-            .expect_status(201);
-    }
-    let refused = repository
-        .push_manifest("v2", new.root())
+    let refused = try_push(&registry.client(), "team/app", &new)
         .expect_status(403)
         .text();
     assert!(!refused.contains(".sig"), "{refused}");
@@ -182,9 +177,7 @@ fn the_message_of_a_quota_names_the_platforms_of_a_deleted_index() {
             .delete_manifest(&digest(platform))
             .expect_status(202);
     }
-    repository
-        .push_manifest("v2", new.root())
-        .expect_status(201);
+    try_push(&registry.client(), "team/app", &new).expect_status(201);
 }
 
 fn freeing(undo: &str) -> Registry {

@@ -1,18 +1,16 @@
 //! Referrers and quotas where reading everything takes long.
 
-use std::collections::BTreeSet;
 use std::thread;
 
-use roadstead_tests::gateway::unused_address;
 use roadstead_tests::registry::command;
 use roadstead_tests::{
-    Client, Document, FaultProxy, Image, Options, ProxyFault, Registry, Repository, Seaweed,
-    seaweed, wait_until,
+    Document, FaultProxy, Image, ProxyFault, Repository, Seaweed, seaweed, wait_until,
 };
 use serde_json::json;
 
 use super::SOON;
 use crate::cluster::nodes::Cluster;
+use crate::retention::quotas::try_push;
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const KEYS: &str = "http:\n  addr: 127.0.0.1:0\n";
@@ -101,66 +99,33 @@ fn the_referrers_of_an_image_cost_few_requests_in_a_large_repository() {
 }
 
 #[test]
-fn a_quota_that_is_slow_to_count_refuses_only_what_does_not_fit() {
-    let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
-    let proxy = FaultProxy::to(seaweed.addr());
-    let images = [1, 2, 3].map(|it| Image::new(it).layers(1).layer_size(100_000).build());
-    let (quota, debug) = ("quotas: [{prefix: team, limit: 250kB}]\n", unused_address());
-    cluster.store_in(seaweed.storage("counted"));
-    cluster.add_with(&format!("{KEYS}{quota}"), None);
-    cluster
-        .node(0)
-        .repository("team/slow")
-        .push("v1", &images[0]);
-    proxy.set(ProxyFault::Held("slow"));
-    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "counted"));
-    let metrics = format!("  debug: {{addr: '{debug}', prometheus: {{enabled: true}}}}\n");
-    cluster.add_with(&format!("{KEYS}{metrics}{quota}"), None);
-    let app = cluster.node(1).repository("team/app");
-    app.push("v2", &images[1]);
-
-    proxy.set(ProxyFault::None);
-    for blob in images[2].blobs() {
-        app.push_blob(&blob.bytes, &blob.digest).expect_status(201);
-    }
-    wait_until("the quota is counted", SOON, || {
-        let metrics = Client::new(&format!("http://{debug}")).get("/metrics");
-        metrics.text().contains("roadstead_quota_used_bytes{")
-    });
-    let third = || app.push_manifest("v3", images[2].root());
-    third().expect_status(403);
-    proxy.set(ProxyFault::Held("slow"));
-    third().expect_status(403);
-    let other = cluster.node(0).repository("team/slow");
-    other
-        .delete_manifest(images[0].root().digest.as_str())
-        .expect_status(202);
-    third().expect_status(201);
-}
-
-#[test]
-fn namespaces_and_repositories_are_counted_side_by_side() {
+fn a_new_node_that_cannot_count_refuses_only_what_does_not_fit() {
     let seaweed = Seaweed::start();
     let proxy = FaultProxy::to(seaweed.addr());
-    let storage = seaweed::storage(&proxy.addr().to_string(), "wide");
-    let registry = Registry::roadstead(Options::default().storage(storage));
-    for number in 0..8 {
-        push(
-            &registry.repository(&format!("team{number}/leaf")),
-            &manifest(0, None),
-        );
-    }
-    for step in ["leaf", "revisions"] {
-        proxy.seen();
-        proxy.set(ProxyFault::Held(step));
-        let (config, mut waiting) = (registry.config(), BTreeSet::new());
-        let usage = thread::spawn(|| command().args(["usage", "--config"]).arg(config).ok());
-        wait_until("all repositories are asked at once", SOON, || {
-            let held = proxy.seen().into_iter().filter(|it| it.contains(step));
-            waiting.extend(held.filter_map(|it| it.split_once("team")?.1.chars().next()));
-            waiting.len() == 8
+    let images = [1, 2, 3].map(|seed| Image::new(seed).layers(1).layer_size(100_000).build());
+    let keys = format!("{KEYS}quotas: [{{prefix: team, limit: 250kB}}]\n");
+
+    let mut cluster = Cluster::start(0);
+    cluster.store_in(seaweed.storage("counted"));
+    cluster.add_with(&keys, None);
+    let slow = cluster.node(0).repository("team/slow");
+    let until_merged = || {
+        wait_until("the leader has merged", SOON, || {
+            seaweed.keys("counted/roadstead/quotas/").len() == 1
         });
-        proxy.set(ProxyFault::None);
-        usage.join().expect("the command ends");
-    }
+    };
+    slow.push("v1", &images[0]);
+    until_merged();
+
+    proxy.set(ProxyFault::Held("slow"));
+    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "counted"));
+    cluster.add_with(&keys, None);
+    let push = |image| try_push(&cluster.node(1).client(), "team/app", image);
+    push(&images[1]).expect_status(201);
+    push(&images[2]).expect_status(403);
+
+    slow.delete_manifest(images[0].root().digest.as_str())
+        .expect_status(202);
+    until_merged();
+    push(&images[2]).expect_status(201);
 }

@@ -264,7 +264,7 @@ impl MemoryBucket {
         }
     }
 
-    fn write(&mut self, key: &str, content: Bytes) -> ObjectInfo {
+    pub(crate) fn write(&mut self, key: &str, content: Bytes) -> ObjectInfo {
         let md5: [u8; 16] = Md5::digest(&content).into();
         let info = ObjectInfo {
             key: key.to_owned(),

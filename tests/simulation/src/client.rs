@@ -128,6 +128,10 @@ impl<'a> Client<'a> {
         }
     }
 
+    pub(crate) async fn status_of(self, method: Method, path: &str) -> u16 {
+        self.ask(method, path).await.status
+    }
+
     async fn change(self, change: Change, request: impl Future<Output = Answer>) -> Answer {
         let attempt = self.site.model.borrow_mut().begin(change, clock::now());
         let answer = request.await;

@@ -1,5 +1,7 @@
 //! Counts what the background work of a healthy cluster costs, at any number of nodes.
 
+mod large_store;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use serde_json::json;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
+use crate::bucket::ObservedRequest;
 use crate::client::Client;
 use crate::cluster::wait_until;
 use crate::counts::Counts;
@@ -35,7 +38,7 @@ const PULLS: usize = 270;
 const RECORDED_PULLS: usize = 20_000;
 
 /// Prints a line for each figure.
-pub(crate) async fn run(nodes: u16) {
+pub(crate) async fn run(nodes: u16, is_small: bool) {
     let site = Rc::new(Site::new(settings(nodes)));
     let running = Rc::clone(&site);
     spawn_local(async move { running.cluster.keep_running().await });
@@ -46,6 +49,7 @@ pub(crate) async fn run(nodes: u16) {
     idle(&site).await;
     deletion(&site).await;
     short_lives(&site).await;
+    large_store::run(&site, if is_small { 10 } else { 1 }).await;
 }
 
 fn settings(nodes: u16) -> Settings {
@@ -67,13 +71,19 @@ fn settings(nodes: u16) -> Settings {
             undo: DAY,
             in_use: DAY,
         }),
-        quota: None,
+        quota: Some(1000),
         purge_interval: DAY,
         caches_descriptors: true,
     }
 }
 
-fn print(figure: u64, meaning: &str) {
+async fn requests_during<T>(site: &Site, work: impl Future<Output = T>) -> Vec<ObservedRequest> {
+    let mut observed = site.cluster.bucket.lock().observe();
+    work.await;
+    std::iter::from_fn(|| observed.try_recv().ok()).collect()
+}
+
+fn print(figure: impl std::fmt::Display, meaning: &str) {
     println!("{figure:>10}  {meaning}");
 }
 
@@ -178,23 +188,27 @@ async fn idle(site: &Site) {
     let counts = Counts::take();
     let nodes = u64::from(site.cluster.settings.nodes);
     let at_members = counts.sum("members: Metadata");
+    let of_status = counts.sum("members: Cluster");
     print(
         counts.sum("bucket").times / 2,
         "requests to the bucket in an idle minute",
     );
     print(
-        at_members.times / 2 / nodes,
+        (at_members.times + of_status.times) / (2 * nodes),
         "calls to the members in an idle minute, for each node",
     );
     print(
-        at_members.bytes / 2 / nodes,
+        (at_members.bytes + of_status.bytes) / (2 * nodes),
         "bytes of those calls, for each node",
     );
 
-    status::ask(site).await;
+    let requests = requests_during(site, status::ask(site)).await;
     print(
-        Counts::take().sum("bucket").times,
-        "requests to the bucket during `status`",
+        requests
+            .iter()
+            .filter(|request| request.from == Address::Client)
+            .count(),
+        "requests of `status` to the bucket",
     );
 }
 
@@ -215,7 +229,7 @@ async fn deletion(site: &Site) {
     let bytes: u64 = calls.iter().map(|count| count.bytes).sum();
 
     print(
-        calls.iter().map(|count| count.times).sum(),
+        calls.iter().map(|count| count.times).sum::<u64>(),
         "calls to the members for a deletion",
     );
     print(

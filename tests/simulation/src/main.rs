@@ -43,6 +43,7 @@ const STACK: usize = 64 << 20;
 /// Simulates histories of a cluster under faults, and checks its promises.
 #[derive(Debug, Parser)]
 #[command(bin_name = "tests/simulation/run")]
+#[expect(clippy::struct_excessive_bools, reason = "flags of the command line")]
 struct Options {
     /// Repeat this history, instead of searching through many
     #[arg(long, conflicts_with = "Search")]
@@ -65,6 +66,10 @@ struct Options {
     /// Count what the background work of a healthy cluster costs, instead of trying faults
     #[arg(long, requires = "nodes", conflicts_with = "Search")]
     costs: bool,
+
+    /// With --costs: a tenth of the repositories, garbage and history
+    #[arg(long, requires = "costs")]
+    small: bool,
 
     /// Print the result as JSON
     #[arg(long, requires = "seed")]
@@ -117,7 +122,7 @@ fn simulate(seed: u64, options: &Options) -> ExitCode {
     trace::begin(options.show);
 
     if let Some(nodes) = options.overrides.nodes.filter(|_| options.costs) {
-        world::run(Box::pin(costs::run(nodes)));
+        world::run(Box::pin(costs::run(nodes, options.small)));
         let violation = trace::violation().inspect(|violation| println!("\n{violation}"));
         return ExitCode::from(u8::from(violation.is_some()));
     }

@@ -76,13 +76,21 @@ fn a_seed_repeats_each_request_and_log_line() {
 #[test]
 fn background_work_costs_no_more_with_more_nodes() {
     for nodes in ["--nodes=3", "--nodes=10"] {
-        let printed = simulate(&["--costs", nodes]);
+        let printed = simulate(&["--costs", "--small", nodes]);
         for (meaning, allowed) in [
             ("history of 60 pushes", 120..=400),
             ("bytes to record 270 pulls", 1..=1_000_000),
             ("the leader's merge", 1..=1_500_000),
             ("bytes of that deletion", 1..=2_000),
             ("collections in three hours", 1..=1),
+            ("requests of `status`", 1..=10),
+            ("listings to collect one image", 1..=100),
+            ("requests of `usage`", 100..=130),
+            ("a new node for a quota", 1..=20),
+            ("a further refusal", 1..=5),
+            ("members to condemn", 1..=20_000),
+            ("this one run has freed", 3_300..=3_300),
+            ("a repository's page", 1..=100_000),
         ] {
             let line = printed.lines().find(|line| line.contains(meaning)).unwrap();
             let figure: u64 = line.split_whitespace().next().unwrap().parse().unwrap();

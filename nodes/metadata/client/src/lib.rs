@@ -27,11 +27,11 @@ pub use roadstead_machine::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
     CertificateCommand, CertificateOutcome, CertificateStatus, ClusterCommand, ClusterId,
     ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
-    CollectionState, Command, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
+    CollectionState, Command, CondemnedList, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
     InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationReader,
-    InvalidationUpdate, MAX_CONDEMNED, MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId,
-    Revocation, SET_BACK_FROM, SINGLE_NODE_EPOCH, Segment, SessionId, SessionOrigin, SessionStatus,
-    StoredAccessToken, Timestamp,
+    InvalidationUpdate, LIST_FORMAT, ListFile, MAX_CONDEMNED, MAX_GC_OBJECTS, Node, NodeId, Nodes,
+    Outcome, RecordId, Revocation, SET_BACK_FORMAT, SET_BACK_FROM, SINGLE_NODE_EPOCH, Segment,
+    SessionId, SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
 };
 use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
@@ -168,8 +168,8 @@ pub trait Metadata: Send + Sync + fmt::Debug {
         self.now().await
     }
 
-    /// Whether each member was last seen with a release that applies all commands of this one.
-    fn knows_all_commands(&self) -> bool {
+    /// Whether each member was last seen with a release that applies log entries of this format.
+    fn knows_format(&self, _format: u8) -> bool {
         true
     }
 }

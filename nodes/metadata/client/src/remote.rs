@@ -1,5 +1,6 @@
 //! The client of a raft group: finds the leader, retries within a budget, and keeps connections.
 
+mod administration;
 mod calls;
 mod cluster_clock;
 mod entry_formats;
@@ -9,24 +10,22 @@ mod leader_clock;
 mod releases;
 mod retry;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join_all;
 use roadstead_machine::{
     AccessTokens, ClusterId, CollectionStamp, CollectionState, Command, EMPTY_SESSION_LIFETIME,
     InvalidationReader, InvalidationUpdate, NodeId, Nodes, Outcome, Segment, SessionId,
     SessionStatus, Timestamp, decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
-use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_util::{Clock, random_bytes};
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
+use tonic::Status;
 
+pub use self::administration::AdminError;
 use self::cluster_clock::ClusterClock;
 pub use self::cluster_clock::{CLOCKS_APART, wrong_clocks};
 pub use self::group_client::CLUSTER;
@@ -34,7 +33,6 @@ use self::group_client::{GroupClient, MemberClient};
 pub use self::last_known::LastKnown;
 use self::leader_clock::LeaderClock;
 pub use self::retry::LEADER;
-use self::retry::admin_error;
 use crate::boot_clock::BootClock;
 use crate::lease_renewer::RENEW_WITHIN;
 use crate::metered::{ProposalMeter, Proposals};
@@ -409,106 +407,7 @@ impl Metadata for RemoteMetadata {
         Ok(self.cluster_clock.unless_ahead(self.now().await?))
     }
 
-    fn knows_all_commands(&self) -> bool {
-        self.cluster_clock.formats.are_current()
-    }
-}
-
-/// Why a change or a status of the group failed.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{0}")]
-pub struct AdminError(pub String);
-
-/// Administration of the group.
-impl RemoteMetadata {
-    /// The status of each configured member, and of further members that those report.
-    pub async fn status(&self) -> Vec<MemberAnswer> {
-        self.status_within(group_client::STATUS_WITHIN).await
-    }
-
-    /// The same, with this time for each answer.
-    pub async fn status_within(&self, within: Duration) -> Vec<MemberAnswer> {
-        let began = tokio::time::Instant::now();
-        let mut all = self.ask_each(self.group.members(), within).await;
-        let answers = all.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        let known = answers.flat_map(|status| status.members.iter().map(|member| &member.addr));
-        let queried: BTreeSet<&String> = all.iter().map(|(addr, _)| addr).collect();
-        let more: BTreeSet<String> = known
-            .filter(|addr| !queried.contains(addr))
-            .cloned()
-            .collect();
-
-        // A silent member must not double the wait.
-        let left = within.saturating_sub(began.elapsed()).max(within / 2);
-        all.extend(self.ask_each(more, left).await);
-        all
-    }
-
-    /// All at once, since an unavailable member costs the whole timeout.
-    async fn ask_each(
-        &self,
-        members: impl IntoIterator<Item = String>,
-        within: Duration,
-    ) -> Vec<MemberAnswer> {
-        let queries = members.into_iter().map(async |addr| {
-            let answer = self.status_of(&addr, within).await;
-            (addr, answer)
-        });
-        join_all(queries).await
-    }
-
-    /// The status of the member at an address.
-    pub async fn status_of(
-        &self,
-        addr: &str,
-        within: Duration,
-    ) -> Result<wire::StatusResponse, AdminError> {
-        let answer = self.group.ask_status(addr, within).await;
-        answer.map_err(|status| admin_error(&status))
-    }
-
-    /// Asks a member of a lost group to start again blank. Returns whether the member at `addr` has another disk now.
-    pub async fn retire(&self, addr: &str, incarnation: &[u8]) -> Result<bool, AdminError> {
-        let failed =
-            |reason: &str| AdminError(format!("the member at {addr} keeps its log: {reason}"));
-        let connection = self
-            .group
-            .connection(addr)
-            .map_err(|it| failed(&it.to_string()))?;
-        let incarnation = incarnation.to_vec();
-        match ClusterClient::new(connection)
-            .retire(wire::RetireRequest { incarnation })
-            .await
-        {
-            Err(status) if status.code() == Code::AlreadyExists => Err(failed(status.message())),
-            Err(status) if status.code() == Code::Unimplemented => Err(failed(
-                "it runs an earlier release; empty its metadata.dir, and start it again",
-            )),
-            answer => Ok(answer.is_ok()),
-        }
-    }
-
-    /// Adds a blank member that runs at `addr`.
-    pub async fn add(&self, id: u64, addr: &str) -> Result<(), AdminError> {
-        let addr = addr.to_owned();
-        self.group
-            .administer(self.budget, move |mut cluster| {
-                let addr = addr.clone();
-                async move {
-                    let request = wire::AddMemberRequest { id, addr };
-                    cluster.add_member(request).await.map(|_done| ())
-                }
-            })
-            .await
-    }
-
-    /// Removes a member from the group.
-    pub async fn remove(&self, id: u64) -> Result<(), AdminError> {
-        self.group
-            .administer(self.budget, move |mut cluster| async move {
-                let request = wire::RemoveMemberRequest { id };
-                cluster.remove_member(request).await.map(|_done| ())
-            })
-            .await
+    fn knows_format(&self, format: u8) -> bool {
+        self.cluster_clock.formats.are_at_least(format.into())
     }
 }

@@ -16,6 +16,7 @@
 //! store that was allowed earlier and happens later; `registry/gc/src/online/DESIGN.md` says what does.
 
 mod command;
+mod list;
 mod run;
 
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Nodes, holds_lease};
 use crate::time::{TimeJump, Timestamp};
 pub use command::{CollectCommand, CollectOutcome};
+pub use list::{CondemnedList, ListFile};
 pub use run::CollectionRun;
 
 /// Condemned objects at most: about 15 MB of state with names of usual length.
@@ -114,6 +116,16 @@ impl CollectionState {
         self.run.as_ref()
     }
 
+    pub fn list(&self) -> Option<&CondemnedList> {
+        self.run()?.list()
+    }
+
+    pub(crate) fn set_list(&mut self, list: Option<CondemnedList>) {
+        if let Some(run) = &mut self.run {
+            run.list = list;
+        }
+    }
+
     /// Whether this is the current term, and its coordinator holds its lease.
     pub fn is_led_in(&self, term: u64, nodes: &Nodes) -> bool {
         self.term == term && self.holder.is_some_and(|holder| is_live(holder, nodes))
@@ -128,7 +140,9 @@ impl CollectionState {
         let term = match &command {
             CollectCommand::Condemn { term, .. }
             | CollectCommand::CondemnUnlinked { term, .. }
+            | CollectCommand::CondemnList { term, .. }
             | CollectCommand::Reap { term, .. }
+            | CollectCommand::ReapListed { term, .. }
             | CollectCommand::ReapUnlinked { term, .. }
             | CollectCommand::Finish { term, .. }
             | CollectCommand::Removed { term, .. } => Some(*term),
@@ -156,9 +170,17 @@ impl CollectionState {
             CollectCommand::Rescue { version, objects } => self.rescue(version, &objects),
             CollectCommand::Reap {
                 version, objects, ..
-            } => self.reap(version, objects, |run| {
-                run.reap_after().is_some_and(|ripe| ripe <= now)
-            }),
+            } => self.reap(version, objects, |run| run.is_ripe(now)),
+            CollectCommand::CondemnList {
+                after, file, wait, ..
+            } => self.condemn_list(after, file, wait, nodes),
+            CollectCommand::ConfirmList { epoch, digest } => self.confirm_list(epoch, &digest),
+            CollectCommand::ReapListed {
+                version,
+                after,
+                objects,
+                ..
+            } => self.reap_listed(version, after, objects, now),
             CollectCommand::ReapUnlinked {
                 version, objects, ..
             } => self.reap(version, data_of(objects), CollectionRun::is_acknowledged),
@@ -173,6 +195,12 @@ impl CollectionState {
     /// before it uses its lease, so it is never awaited.
     pub(crate) fn follow(&mut self, nodes: &Nodes, now: Timestamp) {
         if let Some(run) = &mut self.run {
+            if let Some(list) = &mut run.list {
+                list.follow(
+                    &nodes.values().map(|node| node.epoch).collect(),
+                    run.settled.is_some(),
+                );
+            }
             run.awaited.retain(|epoch| is_live(*epoch, nodes));
             run.settle(now);
         }
@@ -228,6 +256,7 @@ impl CollectionState {
             awaited: BTreeSet::new(),
             settled: None,
             wait: Duration::ZERO,
+            list: None,
         });
         run.condemned.extend(objects);
         run.awaited = live(nodes);
@@ -238,6 +267,35 @@ impl CollectionState {
         CollectOutcome::Condemned {
             version: self.version,
         }
+    }
+
+    fn condemn_list(
+        &mut self,
+        after: u64,
+        file: ListFile,
+        wait: Duration,
+        nodes: &Nodes,
+    ) -> CollectOutcome {
+        let is_repeated = self.list().is_some_and(|list| list.file == file);
+        if !is_repeated {
+            if self.run.is_some() || self.version != after {
+                return CollectOutcome::Fenced;
+            }
+            self.condemn(after, Vec::new(), Some(wait), nodes);
+            self.set_list(Some(CondemnedList::new(file, live(nodes))));
+        }
+        CollectOutcome::Condemned {
+            version: self.version,
+        }
+    }
+
+    fn confirm_list(&mut self, epoch: u64, digest: &Digest) -> CollectOutcome {
+        let list = self.run.as_mut().and_then(|run| run.list.as_mut());
+        let Some(list) = list.filter(|list| list.file.digest == *digest) else {
+            return CollectOutcome::Stale;
+        };
+        list.confirm(epoch);
+        CollectOutcome::Acknowledged
     }
 
     fn acknowledge(
@@ -252,9 +310,10 @@ impl CollectionState {
             return CollectOutcome::Stale;
         };
         run.awaited.remove(&epoch);
-        for object in vetoes {
-            run.condemned.remove(object);
+        if let Some(list) = &mut run.list {
+            list.acknowledge(epoch);
         }
+        run.rescue(vetoes);
         run.settle(now);
         CollectOutcome::Acknowledged
     }
@@ -271,9 +330,7 @@ impl CollectionState {
         if !gone.is_empty() {
             return CollectOutcome::Gone { objects: gone };
         }
-        for object in objects {
-            run.condemned.remove(object);
-        }
+        run.rescue(objects);
         CollectOutcome::Rescued
     }
 
@@ -302,6 +359,37 @@ impl CollectionState {
             }
         }
         CollectOutcome::Reaping { objects: taken }
+    }
+
+    fn reap_listed(
+        &mut self,
+        version: u64,
+        after: u64,
+        mut objects: Vec<GcObject>,
+        now: Timestamp,
+    ) -> CollectOutcome {
+        if objects.len() > MAX_GC_OBJECTS {
+            return CollectOutcome::TooMany;
+        }
+        let Some(run) = self.run.as_mut().filter(|_| self.version == version) else {
+            return CollectOutcome::Fenced;
+        };
+        let is_ripe = run.is_ripe(now);
+        let Some(list) = run
+            .list
+            .as_mut()
+            .filter(|list| is_ripe && list.is_known_to_all())
+        else {
+            return CollectOutcome::Early;
+        };
+
+        let is_next = list.reaped == after;
+        objects
+            .retain(|object| run.reaping.contains(object) || (is_next && !list.is_rescued(object)));
+        for object in &objects {
+            list.reaped += u64::from(run.reaping.insert(object.clone()));
+        }
+        CollectOutcome::Reaping { objects }
     }
 
     fn removed(&mut self, version: u64, objects: &[GcObject]) -> CollectOutcome {

@@ -226,6 +226,7 @@ impl Machine {
         state.access_tokens = tokens.with_groups(take(bytes, version >= 8)?);
         state.cluster.changes = take(bytes, version >= 9)?;
         state.jump = take(bytes, version >= 10)?;
+        state.collection.set_list(take(bytes, version >= 11)?);
         Ok(state)
     }
 

@@ -14,13 +14,17 @@ use crate::machine::Machine;
 use crate::session::SessionStatus;
 
 /// The newest version of each encoding.
-const ENTRY: u8 = 10;
-const MACHINE: u8 = 10;
+const ENTRY: u8 = 11;
+const MACHINE: u8 = 11;
 /// Version of what processes send to each other.
 const WIRE: u8 = 1;
 
 /// Members report it, so that nodes propose no command that would stop one of them.
 pub const ENTRY_FORMAT: u32 = ENTRY as u32;
+
+/// The formats that brought [`Command::SetTimeBack`] and [`CollectCommand::CondemnList`].
+pub const SET_BACK_FORMAT: u8 = 10;
+pub const LIST_FORMAT: u8 = 11;
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +40,12 @@ pub enum FormatError {
 /// Encodes an entry in the oldest version that has its command, so that earlier releases can read it.
 pub fn encode_entry(entry: &LogEntry) -> Result<Vec<u8>, FormatError> {
     let version = match entry.command {
-        Command::SetTimeBack { .. } => 10,
+        Command::Collect(
+            CollectCommand::CondemnList { .. }
+            | CollectCommand::ConfirmList { .. }
+            | CollectCommand::ReapListed { .. },
+        ) => LIST_FORMAT,
+        Command::SetTimeBack { .. } => SET_BACK_FORMAT,
         Command::Cluster(
             ClusterCommand::JoinChanging { .. }
             | ClusterCommand::EnforceAuth { .. }
@@ -85,9 +94,26 @@ forms!(
     encode_outcome decode_outcome Outcome,
     encode_session_status decode_session_status SessionStatus,
     encode_nodes decode_nodes Nodes,
-    encode_collection decode_collection CollectionState,
     encode_invalidated decode_invalidated InvalidationUpdate
 );
+
+/// [`CollectionState`] as it travels between processes. The list of a run follows, if there is one.
+pub fn encode_collection(state: &CollectionState) -> Result<Vec<u8>, FormatError> {
+    match state.list() {
+        None => encode(WIRE, state),
+        Some(list) => encode(WIRE, &(state, list)),
+    }
+}
+
+/// Reads the bytes of [`encode_collection`].
+pub fn decode_collection(bytes: &[u8]) -> Result<CollectionState, FormatError> {
+    let (_version, rest) = split(bytes, WIRE)?;
+    let (mut state, list) = postcard::take_from_bytes::<CollectionState>(rest)?;
+    if !list.is_empty() {
+        state.set_list(Some(postcard::from_bytes(list)?));
+    }
+    Ok(state)
+}
 
 /// [`AccessTokens`] as they travel between processes. Groups follow the records, if there are any.
 pub fn encode_access_tokens(tokens: &AccessTokens) -> Result<Vec<u8>, FormatError> {
@@ -113,9 +139,23 @@ impl Machine {
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
         let (invalidations, tokens) = (self.invalidations(), self.access_tokens());
         let (groups, changes) = (tokens.groups(), self.changes());
-        if self.jump.is_some() {
+        let list = self.collection().list();
+        if list.is_some() {
             encode(
                 MACHINE,
+                &(
+                    self,
+                    invalidations,
+                    tokens,
+                    groups,
+                    changes,
+                    self.jump,
+                    list,
+                ),
+            )
+        } else if self.jump.is_some() {
+            encode(
+                10,
                 &(self, invalidations, tokens, groups, changes, self.jump),
             )
         } else if !changes.is_blank() {

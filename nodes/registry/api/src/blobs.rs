@@ -38,6 +38,7 @@ pub(crate) async fn answer(
         let content = &api.registry.content;
         Box::pin(content.manifests.check_deletable(name, &digest)).await?;
         Box::pin(content.blobs.delete(name, &digest)).await?;
+        Box::pin(content.quotas.blob_deleted(name, &digest)).await;
         Box::pin(api.notify_blob_deleted(request, name, &digest)).await;
         if let Some(replication) = &api.registry.replication {
             let recording = replication.read_through.record_deleted_blob(name, &digest);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::PushRefusal;
+use roadstead_retention::retention_fingerprint;
 use roadstead_util::{Problem, Severity, fingerprint};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,8 @@ pub(crate) struct NodeDetails {
     pub(crate) quotas: BTreeMap<String, String>,
     /// A fingerprint of each thing that all nodes must have alike, by its name in a sentence.
     pub(crate) settings: BTreeMap<String, String>,
+    /// The fingerprint of its settings for retention.
+    pub(crate) retention: Option<String>,
     pub(crate) setup: Option<ServerSetup>,
 }
 
@@ -96,7 +99,7 @@ impl NodeDetails {
     pub(crate) fn of(api: &Api, problems: &[Problem]) -> Self {
         let backend = api.backend();
         let has = |kind: &str| problems.iter().any(|problem| problem.kind == kind);
-        let quotas = api.registry.content.quotas.last_counted();
+        let quotas = api.registry.content.quotas.last_counted().into_iter();
         let quotas =
             quotas.filter_map(|quota| quota.warning().map(|sentence| (quota.prefix, sentence)));
 
@@ -113,6 +116,9 @@ impl NodeDetails {
                 .collect(),
             quotas: quotas.collect(),
             settings: shared_settings(api),
+            retention: Some(fingerprint(
+                &retention_fingerprint(&backend.config).to_string(),
+            )),
             setup: Some(ServerSetup::of(&backend.config)),
         }
     }
@@ -183,6 +189,7 @@ pub(crate) fn own_problems(api: &Api) -> Vec<Problem> {
             .content
             .quotas
             .refusals()
+            .into_iter()
             .map(|sentence| Problem::warning("quota", sentence)),
     );
     if api.registry.logins.access_tokens.need_review() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::{RegistryError, RepositoryImages, SpaceUsage};
+use roadstead_content::{Content, RegistryError, RepositoryImages, SpaceUsage};
 use roadstead_oci::{ErrorCode, Name};
 use roadstead_repository::{Hold, read_tags, tag_names};
 use roadstead_tag_rules::subject_of;
@@ -27,9 +27,13 @@ const NAMED_UNTAGGED: usize = 8;
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 const SEARCHED_MANIFESTS: usize = 10_000;
 
-/// Up to so many tags are read for each message. For more, a recent reading is enough.
-const FEW_TAGS: usize = 10_000;
-const RECENT: Duration = Duration::from_mins(1);
+/// Pipelines repeat a refused push. The advice is read again after this time, or when the repositories have changed.
+const ADVICE_VALID_FOR: Duration = Duration::from_mins(10);
+
+const HINT: &str = "`roadstead usage --untagged` lists images without a tag";
+
+/// The largest repositories of a quota that a client may see.
+type LargestRepositories = Vec<(Name, SpaceUsage)>;
 
 /// More tags are not read: they take tens of megabytes.
 const SEARCHED_TAGS: usize = 150_000;
@@ -48,76 +52,109 @@ pub(crate) async fn explained<T>(
     let mut sentences = vec![format!(
         "{refusal}. Delete images by digest, or ask for a higher quota"
     )];
+    if refusal.unfinished > refusal.used / 100 {
+        let size = format_size(refusal.unfinished);
+        sentences.push(format!(
+            "{size} belongs to pushes without a manifest, and is free after a garbage collection"
+        ));
+    }
+
     let viewer = Viewer::of(api, request);
-    let visible = refusal.report.largest_first().into_iter();
-    let largest: Vec<_> = visible
-        .filter(|(name, _)| viewer.may_read(Some(name)))
+    let visible = refusal
+        .report
+        .largest_first()
+        .into_iter()
+        .filter(|(name, _)| viewer.may_read(Some(name)));
+    let largest: LargestRepositories = visible
         .take(NAMED)
+        .map(|(name, usage)| (name.clone(), *usage))
         .collect();
-    let searched = timeout(SEARCH_TIME, Box::pin(untagged(api, &largest))).await;
-    let (untagged, untagged_bytes) = searched.ok().flatten().unwrap_or_else(|| {
-        let hint = "`roadstead usage --untagged` lists images without a tag";
-        (vec![hint.to_owned()], 0)
-    });
-    if let Some((name, usage)) = largest.first() {
-        let sizes = largest.iter();
-        let sizes = sizes.map(|(name, it)| format!("{name} ({})", format_size(it.bytes)));
-        let sizes = sizes.collect::<Vec<_>>().join(", ");
-        sentences.push(format!("Largest repositories: {sizes}"));
-        // Tags are offered only if they hold most of the space.
-        let oldest = Box::pin(oldest_tags(api, name, usage)).await;
-        if !oldest.is_empty() && untagged_bytes <= usage.bytes / 2 {
-            sentences.push(format!("Oldest tags of {name}: {}", oldest.join(", ")));
+    if !largest.is_empty() {
+        let sizes = largest
+            .iter()
+            .map(|(name, usage)| format!("{name} ({})", format_size(usage.bytes)));
+        sentences.push(format!(
+            "Largest repositories: {}",
+            sizes.collect::<Vec<_>>().join(", ")
+        ));
+    }
+    sentences.extend(Box::pin(advice(api, largest)).await);
+
+    let detail = json!({"prefix": refusal.prefix, "used": refusal.used, "limit": refusal.limit, "needed": refusal.needed});
+    Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&sentences.join(". ")))
+}
+
+async fn advice(api: &Api, largest: LargestRepositories) -> Vec<String> {
+    let quotas = &api.registry.content.quotas;
+    let key = largest
+        .iter()
+        .map(|(name, _)| (name.clone(), quotas.version_of(name)))
+        .collect();
+    let read = Box::pin(read_advice(Arc::clone(&api.registry), largest));
+
+    let is_recent = |reading: &Reading<_>| reading.age() < ADVICE_VALID_FOR;
+    match api
+        .quota_advice
+        .read_unless(&key, is_recent, SEARCH_TIME + Freshness::WAIT, read)
+        .await
+    {
+        Ok(Some(reading)) => reading.value.to_vec(),
+        _late_or_failed => vec![HINT.to_owned()],
+    }
+}
+
+async fn read_advice(
+    registry: Arc<Registry>,
+    largest: LargestRepositories,
+) -> Result<Vec<String>, RegistryError> {
+    let searched = timeout(SEARCH_TIME, Box::pin(untagged(&registry.content, &largest))).await;
+    let (mut sentences, untagged_bytes) = searched
+        .ok()
+        .flatten()
+        .unwrap_or_else(|| (vec![HINT.to_owned()], 0));
+
+    // Tags are offered only if they hold most of the space.
+    if let Some((name, _)) = largest
+        .first()
+        .filter(|(_, usage)| untagged_bytes <= usage.bytes / 2)
+    {
+        let oldest = Box::pin(oldest_tags(&registry, name)).await?;
+        if !oldest.is_empty() {
+            sentences.insert(0, format!("Oldest tags of {name}: {}", oldest.join(", ")));
         }
     }
-    let message = [sentences, untagged].concat().join(". ");
-    let detail = json!({"prefix": refusal.prefix, "used": refusal.used, "limit": refusal.limit, "needed": refusal.needed});
-    Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&message))
+    Ok(sentences)
 }
 
-/// Those of images that may be deleted. Empty if the store cannot tell them soon enough.
-async fn oldest_tags(api: &Api, name: &Name, usage: &SpaceUsage) -> Arc<Vec<String>> {
-    let suffices = |it: &Reading<_>| usage.tags > FEW_TAGS && (it.age() < RECENT || it.is_fresh());
-    let read = Box::pin(read_oldest_tags(Arc::clone(&api.registry), name.clone()));
-    let known = &api.oldest_tags;
-    let reading = known.read_unless(name, suffices, Freshness::WAIT, read);
-    let reading = reading.await.ok().flatten();
-    reading.map(|it| Arc::clone(&it.value)).unwrap_or_default()
-}
-
-async fn read_oldest_tags(
-    registry: Arc<Registry>,
-    name: Name,
-) -> Result<Vec<String>, RegistryError> {
+/// Those of images that may be deleted.
+async fn oldest_tags(registry: &Registry, name: &Name) -> Result<Vec<String>, RegistryError> {
     let (store, records) = (&*registry.content.backend.store, &registry.records);
-    let names = tag_names(store, &name, None, SEARCHED_TAGS + 1);
+    let names = tag_names(store, name, None, SEARCHED_TAGS + 1);
     if names.await?.len() > SEARCHED_TAGS {
         return Ok(Vec::new());
     }
     let _or_last_reading = records.refresh().await;
     let journal = &registry.content.backend.journal;
-    let history = journal.push_times(&name, None).await;
-    let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
+    let history = journal.present_tags(name).await;
+    let tags = read_tags(store, name).await?.into_iter().filter_map(|it| {
         let (tag, digest, modified) = it.valid()?;
         Some((records.push_time(&history, (&tag, &digest), modified), tag))
     });
     let mut tags: Vec<_> = tags.collect();
     tags.sort_unstable();
     let oldest = tags.iter().filter(|(_, tag)| {
-        subject_of(tag).is_none() && registry.content.tags.check_deletable(&name, tag).is_ok()
+        subject_of(tag).is_none() && registry.content.tags.check_deletable(name, tag).is_ok()
     });
     Ok(oldest.take(NAMED).map(|(_, tag)| tag.to_string()).collect())
 }
 
 /// Sentences about the space that no tag holds, and its bytes in the first repository.
-async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Option<(Vec<String>, u64)> {
-    let _turn = api.untagged_searches.acquire().await;
-    let content = &api.registry.content;
+async fn untagged(content: &Content, largest: &[(Name, SpaceUsage)]) -> Option<(Vec<String>, u64)> {
     let (reader, mut sentences, mut first) = (content.image_reader(), Vec::new(), None);
-    let is_searched = |it: &&(_, &SpaceUsage)| it.1.manifests <= SEARCHED_MANIFESTS;
+    let is_searched = |(_, usage): &&(_, SpaceUsage)| usage.manifests <= SEARCHED_MANIFESTS;
     for (name, _) in largest.iter().take_while(is_searched) {
         let read = reader.read(name).await.ok()?;
-        let bytes = content.quotas.untagged_bytes(&read).await?;
+        let bytes = content.quotas.held_bytes(&read)?;
         first.get_or_insert_with(|| bytes.sum() - bytes.tagged);
         let holds = [
             (bytes.in_use, "in use (retention.inuse)"),
@@ -138,7 +175,7 @@ async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Option<(Vec<St
 /// No list of tags leads to these images, as to the platforms of a deleted index.
 fn unused(read: &RepositoryImages) -> Option<String> {
     let mut images = read.untagged();
-    images.retain(|it| matches!(it.state, Hold::Unused | Hold::Released));
+    images.retain(|it| it.state == Hold::Unused);
     let named = images.iter().take(NAMED_UNTAGGED);
     let mut named: Vec<_> = named.map(|it| it.digest.to_string()).collect();
     if images.len() > NAMED_UNTAGGED {

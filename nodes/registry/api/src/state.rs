@@ -15,7 +15,6 @@ use roadstead_jobs::Dispatcher;
 use roadstead_oci::Name;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Refreshed;
-use tokio::sync::Semaphore;
 
 use crate::failed_requests::FailedRequests;
 use crate::gateways::Gateways;
@@ -26,7 +25,7 @@ use crate::registry::Registry;
 use crate::request::ApiRequest;
 use crate::telemetry::RequestTelemetry;
 
-/// Repositories whose oldest tags are remembered, and readings of one kind at a time.
+/// Sets of repositories whose advice is remembered, and readings of it at a time.
 const QUOTA_REPOSITORIES: usize = 64;
 const QUOTA_READINGS: usize = 2;
 
@@ -88,9 +87,8 @@ pub struct Api {
     pub(crate) observed: Mutex<Observed>,
     pub(crate) failed_requests: FailedRequests,
     pub(crate) pages: Option<Arc<dyn PageHandler>>,
-    /// For refusals by a quota: the oldest tags of repositories, and the searches for untagged images at a time.
-    pub(crate) oldest_tags: Refreshed<Name, Vec<String>>,
-    pub(crate) untagged_searches: Semaphore,
+    /// For refusals by a quota: sentences about the images that a client could delete, by repositories and their versions.
+    pub(crate) quota_advice: Refreshed<Vec<(Name, u64)>, Vec<String>>,
 }
 
 impl Api {
@@ -113,8 +111,7 @@ impl Api {
             observed: Mutex::default(),
             failed_requests: FailedRequests::default(),
             pages,
-            oldest_tags: Refreshed::new(QUOTA_REPOSITORIES, QUOTA_READINGS),
-            untagged_searches: Semaphore::new(QUOTA_READINGS),
+            quota_advice: Refreshed::new(QUOTA_REPOSITORIES, QUOTA_READINGS),
         }
     }
 

@@ -41,7 +41,8 @@ pub(crate) async fn open(
     quota::explained(api, request, has_space).await?;
     if let (None, Some(digest)) = (request.query.get("mount"), request.query.get("digest")) {
         let digest = valid_digest(digest)?;
-        content.uploads.push_whole(name, &digest, body).await?;
+        let pushed = content.uploads.push_whole(name, &digest, body).await;
+        quota::explained(api, request, pushed).await?;
         api.notify_blob(request, EventKind::Push, name, &digest, None)
             .await;
         return Ok(location::created(request, name, "blobs", &digest));
@@ -101,7 +102,12 @@ async fn complete(
     let chunk = chunk(api, request, &upload, body)?;
     let uploads = &api.registry.content.uploads;
     let completed = uploads.complete(upload.clone(), &digest, chunk).await;
-    completed.map_err(|error| with_upload_offset(api, request, &upload, error))?;
+    match completed {
+        Err(error @ RegistryError::RangeInvalid { .. }) => {
+            return Err(with_upload_offset(api, request, &upload, error));
+        }
+        completed => quota::explained(api, request, completed).await?,
+    }
     api.notify_blob(request, EventKind::Push, name, &digest, None)
         .await;
     Ok(location::created(request, name, "blobs", &digest))

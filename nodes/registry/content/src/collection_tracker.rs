@@ -6,8 +6,10 @@
 //! node vetoes the removal.
 
 mod epochs;
+mod object_list;
+mod view;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,8 +19,8 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use roadstead_cache::Cache;
 use roadstead_metadata_client::{
-    CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, Command,
-    EpochHook, GcObject, Lease, MAX_GC_OBJECTS, Metadata, Outcome, SINGLE_NODE_EPOCH, Unavailable,
+    CollectCommand, CollectOutcome, CollectionStamp, CollectionState, Command, EpochHook, GcObject,
+    Lease, MAX_GC_OBJECTS, Metadata, Outcome, SINGLE_NODE_EPOCH, Unavailable,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
@@ -26,6 +28,8 @@ use tokio::sync::watch;
 
 use crate::cache_invalidation::{CacheInvalidation, cache_key};
 use crate::in_flight::InFlightRequests;
+pub use object_list::ObjectList;
+pub use view::CollectionView;
 
 /// How long one request to the metadata service waits for a change.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,49 +37,14 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed request to the metadata service.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// A node that joins has no lease during this time, so a hanging storage must not hold it for long.
+const LIST_READ_WITHIN: Duration = Duration::from_mins(1);
+
 /// For more objects than this, clearing the whole cache costs less.
 const CLEARED_ONE_BY_ONE: usize = 1000;
 
 /// Finds the condemned objects that pushes need between two of their requests.
 type PushVetoes<'a> = &'a (dyn Fn(Arc<CollectionView>) -> BoxFuture<'a, Vec<GcObject>> + Sync);
-
-/// This node's copy of the state of the garbage collection.
-#[derive(Debug, Default)]
-pub struct CollectionView {
-    pub stamp: CollectionStamp,
-    /// Objects that are condemned or being removed.
-    pub condemned: HashSet<GcObject>,
-    /// How long the running collection waits before it removes the condemned objects.
-    pub wait: Duration,
-    /// Epochs of the nodes that have yet to acknowledge the condemned objects.
-    awaited: BTreeSet<u64>,
-    /// The lease epoch of the node that leads the collection.
-    pub holder: Option<u64>,
-}
-
-impl CollectionView {
-    fn new(collection: &CollectionState) -> Self {
-        let run = collection.run();
-        let condemned = run.map(|run| run.condemned().iter().chain(run.reaping()));
-        Self {
-            stamp: collection.stamp(),
-            condemned: condemned.into_iter().flatten().cloned().collect(),
-            awaited: run.map(CollectionRun::awaited).cloned().unwrap_or_default(),
-            holder: collection.holder(),
-            wait: run.map(CollectionRun::wait).unwrap_or_default(),
-        }
-    }
-
-    /// The version, and whether any object is condemned, in one number.
-    fn packed_version(&self) -> u64 {
-        (self.stamp.version << 1) | u64::from(!self.condemned.is_empty())
-    }
-
-    /// Whether the object is selected for removal, so that a request for it must ask the metadata service.
-    pub fn is_condemned(&self, object: &GcObject) -> bool {
-        self.condemned.contains(object)
-    }
-}
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("CollectionTracker({:?})", self.view().stamp)]
@@ -213,9 +182,18 @@ impl CollectionTracker {
         if stamp <= before.stamp {
             return Ok(());
         }
-        let now = self.publish(CollectionView::new(collection));
-        let objects: HashSet<&GcObject> = before.condemned.union(&now.condemned).collect();
-        if objects.len() > CLEARED_ONE_BY_ONE {
+
+        // A list is read only once. After a failure, this node serves without it, and so must never confirm it.
+        let has_same_list = before.has_list_of(collection);
+        let listed = if has_same_list {
+            before.listed.clone()
+        } else {
+            self.read_list(collection).await
+        };
+        let now = self.publish(CollectionView::new(collection, listed));
+
+        let objects: HashSet<&GcObject> = before.named.union(&now.named).collect();
+        if objects.len() > CLEARED_ONE_BY_ONE || !has_same_list {
             self.0.cache.clear();
         } else {
             for key in objects.into_iter().filter_map(cache_key) {
@@ -225,6 +203,45 @@ impl CollectionTracker {
         }
         self.0.stamps.send_replace(stamp);
         Ok(())
+    }
+
+    async fn read_list(&self, collection: &CollectionState) -> Option<Arc<ObjectList>> {
+        let reading = ObjectList::load(&*self.0.store, &collection.list()?.file);
+        let read = tokio::time::timeout(LIST_READ_WITHIN, Box::pin(reading)).await;
+        match read.unwrap_or_else(|_elapsed| Err("the storage did not send it in time".to_owned()))
+        {
+            Ok(list) => Some(Arc::new(list)),
+            Err(error) => {
+                tracing::warn!(%error, "garbage collection: could not read the list of unneeded objects; they stay until the next run");
+                None
+            }
+        }
+    }
+
+    async fn confirm_list(&self, view: &CollectionView, epoch: u64) -> Result<(), Unavailable> {
+        if let Some(list) = view.list.as_ref().filter(|_| !view.lacks_list()) {
+            let digest = list.file.digest.clone();
+            self.propose(CollectCommand::ConfirmList { epoch, digest })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The view of a state that the caller has just read. Unlike [`view`](Self::view), it lacks the objects that were rescued since
+    /// the last version.
+    pub async fn view_of(
+        &self,
+        collection: &CollectionState,
+    ) -> Result<CollectionView, Unavailable> {
+        if !self.view().has_list_of(collection) {
+            self.refresh().await?;
+        }
+        let known = self.view();
+        let listed = known
+            .listed
+            .clone()
+            .filter(|_| known.has_list_of(collection));
+        Ok(CollectionView::new(collection, listed))
     }
 
     fn publish(&self, view: CollectionView) -> Arc<CollectionView> {
@@ -321,6 +338,7 @@ impl CollectionTracker {
         let vetoed = vetoes.len();
         let last = vetoes.split_off(vetoes.len().saturating_sub(MAX_GC_OBJECTS));
         self.rescue(version, &vetoes).await?;
+        self.confirm_list(&view, epoch).await?;
         self.propose(CollectCommand::Acknowledge {
             epoch,
             version,
@@ -344,6 +362,7 @@ impl EpochHook for CollectionTracker {
                 this.0.cache.clear();
             }
             if epoch != SINGLE_NODE_EPOCH {
+                this.confirm_list(&this.view(), epoch).await?;
                 this.0.invalidation.begin(epoch).await?;
             }
             Ok(())

@@ -48,10 +48,10 @@ impl Content {
         let reader = ManifestReader::new(Arc::clone(store), backend.cache.clone());
         let tags = Tags::new(backend.clone());
         let subjects = SubjectIndex::new(backend.clone(), reader.clone());
-        let quotas = Arc::new(Quotas::new(&backend));
+        let quotas = Quotas::new(&backend, reader.clone());
         Arc::new(Self {
             blobs: Blobs::new(backend.clone()),
-            uploads: Uploads::new(backend.clone()),
+            uploads: Uploads::new(backend.clone(), Arc::clone(&quotas)),
             manifests: Manifests::new(
                 backend.clone(),
                 reader,

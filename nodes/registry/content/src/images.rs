@@ -78,8 +78,12 @@ impl ImageReader {
     }
 
     pub async fn records(&self) -> Result<&HoldRecords, RegistryError> {
+        Ok(self.try_records().await?)
+    }
+
+    pub(crate) async fn try_records(&self) -> Result<&HoldRecords, CollectError> {
         let read = || HoldRecords::read(&*self.store, self.periods);
-        Ok(self.records.get_or_try_init(read).await?)
+        self.records.get_or_try_init(read).await
     }
 
     /// Reads a repository, and finds why each manifest is kept. If all manifests have a tag, none is read.

@@ -30,6 +30,7 @@ use roadstead_util::FailureStreak;
 use activity::Activity;
 use batches::{PendingChange, changes_in};
 use history::History;
+use segments::Wanted;
 
 /// Files that are read, or repositories that are merged, at a time.
 const AT_ONCE: usize = 16;
@@ -81,18 +82,39 @@ impl Journal {
 
     /// The entries of a repository, or of one of its tags.
     pub async fn read(&self, name: &Name, tag: Option<&Tag>) -> Result<History, StoreError> {
+        self.read_wanted(name, tag, Wanted::All).await
+    }
+
+    async fn read_wanted(
+        &self,
+        name: &Name,
+        tag: Option<&Tag>,
+        wanted: Wanted,
+    ) -> Result<History, StoreError> {
         let mut entries = self.queue.entries(name);
         let batches = Box::pin(self.batches(Some(name))).await?;
         let edits = changes_in(&batches).filter(|it| it.repository == *name);
         entries.extend(edits.flat_map(|it| it.entries.clone()));
         entries.retain(|it| tag.is_none() || it.tag() == tag);
-        entries.extend(Box::pin(self.read_segments(name, tag)).await?);
+        entries.extend(Box::pin(self.read_segments(name, tag, wanted)).await?);
         Ok(History::new(name, entries))
     }
 
     /// The history from which to show and sort tags. It is empty after a failure, so that file times apply.
     pub async fn push_times(&self, name: &Name, tag: Option<&Tag>) -> History {
-        match tokio::try_join!(self.read(name, tag), StoreCopy::find(&*self.store)) {
+        self.read_or_empty(name, tag, Wanted::All).await
+    }
+
+    /// As [`push_times`](Self::push_times), without a long past. Enough to sort tags for a reader, but not to remove any.
+    pub async fn present_tags(&self, name: &Name) -> History {
+        self.read_or_empty(name, None, Wanted::PresentTags).await
+    }
+
+    async fn read_or_empty(&self, name: &Name, tag: Option<&Tag>, wanted: Wanted) -> History {
+        match tokio::try_join!(
+            self.read_wanted(name, tag, wanted),
+            StoreCopy::find(&*self.store)
+        ) {
             Ok((history, copy)) => History { copy, ..history },
             Err(error) => {
                 tracing::warn!(%error, repository = %name, "could not read the history of tags; their file times count as push times");

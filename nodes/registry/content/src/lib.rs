@@ -48,7 +48,7 @@ pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
 pub use changes::{
     Cause, ChangeListener, ChangeListeners, ContentChange, LinkChange, OPERATOR, Origin, TagUpdate,
 };
-pub use collection_tracker::{CollectionTracker, CollectionView};
+pub use collection_tracker::{CollectionTracker, CollectionView, ObjectList};
 pub use content::Content;
 pub use error::{BlockedContent, RegistryError};
 pub use images::{ImageReader, RepositoryImages, UntaggedImage};

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use futures::TryStreamExt as _;
 use roadstead_repository::{CollectError, walk};
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, Intercepted, ListedTree, StorePath, layout};
 use roadstead_util::parse_time;
 
 const UPLOADS: &str = "_uploads";
@@ -20,8 +20,12 @@ pub(crate) struct ReferenceUpload {
 }
 
 pub(crate) async fn all(store: &dyn Driver) -> Result<Vec<ReferenceUpload>, CollectError> {
+    let listed = Intercepted::around(
+        store,
+        ListedTree::read_if_small(store, &layout::repositories()).await?,
+    );
     let mut paths = Vec::new();
-    for repository in walk::parents_of(store, [layout::repositories()], &[UPLOADS]).await? {
+    for repository in walk::parents_of(&listed, [layout::repositories()], &[UPLOADS]).await? {
         paths.extend(walk::directories(store, &walk::below(&repository, UPLOADS)?).await?);
     }
     let reads = paths.into_iter().map(|(_, path)| read(store, path));

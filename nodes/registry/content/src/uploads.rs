@@ -25,6 +25,7 @@ use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::receive::{ChunkObserver, ReceivedBody, receive};
 use crate::upload_token::UploadState;
+use crate::usage::Quotas;
 use seal::{SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
 use small::{SmallBlob, is_unstaged};
@@ -34,6 +35,7 @@ use unresolved::UnresolvedSegments;
 #[derive(Debug)]
 pub struct Uploads {
     backend: Backend,
+    quotas: Arc<Quotas>,
     unresolved: UnresolvedSegments,
     on_stored: OnceLock<Arc<dyn BlobObserver>>,
 }
@@ -75,9 +77,10 @@ impl Chunk {
 }
 
 impl Uploads {
-    pub(crate) fn new(backend: Backend) -> Self {
+    pub(crate) fn new(backend: Backend, quotas: Arc<Quotas>) -> Self {
         Self {
             backend,
+            quotas,
             unresolved: UnresolvedSegments::default(),
             on_stored: OnceLock::new(),
         }
@@ -290,10 +293,13 @@ impl Uploads {
             }
         };
         let whole = SealedUpload::first(segments);
-        let published = match check_digest(&hasher.finish(), digest) {
-            Ok(()) => self.publish(&origin, digest, &whole).await,
-            Err(error) => Err(error),
+        let publishing = async {
+            check_digest(&hasher.finish(), digest)?;
+            let size = whole.segments.iter().map(|segment| segment.length).sum();
+            self.quotas.admit_upload(name, digest, size).await?;
+            self.publish(&origin, digest, &whole).await
         };
+        let published = publishing.await;
         self.discard(whole.segments);
         published
     }

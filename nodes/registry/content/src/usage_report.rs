@@ -7,18 +7,33 @@ use std::time::SystemTime;
 
 use roadstead_oci::{Digest, Name};
 use roadstead_util::format_size;
+use serde::{Deserialize, Serialize};
 
 /// The first 128 bits of a digest: no client can find two blobs that share them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display("{}", hex::encode(_0))]
 pub struct ContentId([u8; 16]);
 
 impl ContentId {
     pub fn of(digest: &Digest) -> Self {
-        let number = digest
-            .hex()
-            .get(..32)
-            .and_then(|hex| u128::from_str_radix(hex, 16).ok());
-        Self(number.unwrap_or_default().to_be_bytes())
+        Self::parse(digest.hex()).unwrap_or(Self([0; 16]))
+    }
+
+    pub(crate) fn parse(hex: &str) -> Option<Self> {
+        let number = u128::from_str_radix(hex.get(..32)?, 16).ok()?;
+        Some(Self(number.to_be_bytes()))
     }
 }
 
@@ -60,8 +75,10 @@ pub struct QuotaRefusal {
     pub prefix: String,
     pub used: u64,
     pub limit: u64,
-    /// The new bytes of the image; 0 for an upload.
+    /// The new bytes of the layer or image; 0 at the start of an upload.
     pub needed: u64,
+    /// The part of `used` that belongs to pushes without a manifest.
+    pub unfinished: u64,
     pub report: Arc<UsageReport>,
 }
 

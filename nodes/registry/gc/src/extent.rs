@@ -1,8 +1,10 @@
 //! Selects the garbage that a mark reports: all of it, or only what was garbage at an earlier time.
 
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::time::SystemTime;
 
+use roadstead_content::CollectionView;
 use roadstead_machine::{GcObject, Timestamp};
 use sha2::{Digest as _, Sha256};
 
@@ -18,6 +20,23 @@ pub enum MarkExtent<'a> {
     Survey {
         until: Timestamp,
     },
+}
+
+/// The objects to which a mark is confined.
+pub trait ObjectFilter: Debug + Sync {
+    fn has(&self, object: &GcObject) -> bool;
+}
+
+impl ObjectFilter for BTreeSet<GcObject> {
+    fn has(&self, object: &GcObject) -> bool {
+        self.contains(object)
+    }
+}
+
+impl ObjectFilter for CollectionView {
+    fn has(&self, object: &GcObject) -> bool {
+        self.has_waited(object)
+    }
 }
 
 /// A hash of an object and its file time, so it changes with each push. Keys are stored: never change the function.

@@ -14,7 +14,7 @@ mod online;
 mod plan;
 mod remove;
 
-pub use extent::{MarkExtent, object_key};
+pub use extent::{MarkExtent, ObjectFilter, object_key};
 pub use mark::mark;
 pub use offline::{CollectSummary, carry_out_offline, collect};
 pub use online::{Collector, Coordinator, carry_out, end_abandoned_uploads, open_uploads};

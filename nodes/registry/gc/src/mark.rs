@@ -22,18 +22,21 @@ pub async fn mark(
         MarkExtent::Trees(_) | MarkExtent::Survey { .. } => Depth::WholeTrees,
     };
     inventory.read = 0;
-    let plan = RemovalPlan::new(store, inventory, policy, depth, extent).await?;
-    let candidates = plan.revisions.iter().chain(&plan.layers).chain(&plan.blobs);
-    let unneeded = candidates.filter_map(|candidate| {
+    let mut plan = RemovalPlan::new(store, inventory, policy, depth, extent).await?;
+
+    // There may be millions, so each kind is freed as soon as it is converted.
+    let kinds = [&mut plan.revisions, &mut plan.layers, &mut plan.blobs].map(std::mem::take);
+    let mut unneeded = Vec::with_capacity(kinds.iter().map(Vec::len).sum());
+    unneeded.extend(kinds.into_iter().flatten().filter_map(|candidate| {
         Some(UnneededObject {
-            object: plan.object(candidate)?,
+            object: plan.object(&candidate)?,
             modified: candidate.modified,
             bytes: candidate.bytes,
             reason: candidate.reason,
         })
-    });
+    }));
     Ok(MarkResult {
-        unneeded: unneeded.collect(),
+        unneeded,
         read: inventory.read,
         ..plan.result
     })

@@ -2,12 +2,15 @@
 //!
 //! `online/DESIGN.md` explains the protocol between the nodes.
 
+mod announcement;
 mod collector;
+mod computing;
 mod coordinator;
 mod eviction;
 mod immediate;
 mod open_pushes;
 mod preview;
+mod reaping;
 mod removal;
 mod report;
 mod requests;

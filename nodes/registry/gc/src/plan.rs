@@ -17,9 +17,9 @@ use roadstead_repository::{
     HoldRecords, Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView,
     holds, keep_moved_since,
 };
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, Intercepted, StorePath, layout};
 
-use crate::extent::{MarkExtent, object_key};
+use crate::extent::{MarkExtent, ObjectFilter, object_key};
 use incomplete::FoundParts;
 
 /// A push writes a manifest's link and its content within this time of each other.
@@ -35,7 +35,7 @@ pub struct MarkPolicy<'a> {
     /// By the clock of the store.
     pub now: SystemTime,
     /// Only objects among these: for the second mark of a run.
-    pub only: Option<&'a BTreeSet<GcObject>>,
+    pub only: Option<&'a dyn ObjectFilter>,
     /// The limit for each kind of object.
     pub limit: usize,
     /// Repositories that cache another registry.
@@ -205,8 +205,12 @@ async fn read_views(
     policy: &MarkPolicy<'_>,
     extent: MarkExtent<'_>,
 ) -> Result<Vec<RepositoryView>, CollectError> {
-    let (paths, mirrors) = (walk::repositories(store).await?, policy.mirrors);
-    let mut views = inventory.read_repositories(store, paths, mirrors).await?;
+    let mirrors = policy.mirrors;
+    let listed = Intercepted::around(store, inventory.list_tree(store).await?);
+    let paths = walk::repositories(&listed).await?;
+    let mut views = inventory.read_repositories(&listed, paths, mirrors).await?;
+    drop(listed);
+
     // After the tags: retention lists a tag before it removes it.
     if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
         let mut records = HoldRecords::read(store, policy.periods).await?;
@@ -291,7 +295,7 @@ impl Planner<'_> {
                 return false;
             }
             let only = self.policy.only;
-            if only.is_some_and(|only| !only.contains(&object)) {
+            if only.is_some_and(|only| !only.has(&object)) {
                 return false;
             }
         }

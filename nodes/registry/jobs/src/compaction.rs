@@ -20,6 +20,9 @@ const BUSY_INTERVAL: Duration = Duration::from_mins(1);
 const MANY_FILES: u64 = 64;
 const CROWDED_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The pulls of a deleted image stay for as long as its history.
+const PULLS_KEPT_FOR: Duration = Duration::from_hours(90 * 24);
+
 #[derive(Debug)]
 pub(crate) struct Compaction {
     content: Arc<Content>,
@@ -108,9 +111,9 @@ impl Job for Compaction {
     fn failed(&mut self) {}
 }
 
-/// Applies the limits of the history to repositories that no longer change.
+/// Applies the limits of the history to repositories that no longer change, and forgets the pulls of deleted images.
 #[derive(Debug)]
-pub(crate) struct HistorySweep(pub(crate) Backend);
+pub(crate) struct HistorySweep(pub(crate) Arc<Content>);
 
 impl Job for HistorySweep {
     const NAME: &str = "history cleanup";
@@ -124,10 +127,21 @@ impl Job for HistorySweep {
     }
 
     async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
-        if !takes_writes(&self.0) {
+        let backend = &self.0.backend;
+        if !takes_writes(backend) {
             return Ok(Some(IDLE_INTERVAL));
         }
-        self.0.journal.sweep().await?;
+        backend.journal.sweep().await?;
+
+        let rules = backend
+            .config
+            .retention
+            .iter()
+            .flat_map(|retention| &retention.rules);
+        let kept_for = rules
+            .filter_map(|rule| rule.keep.pulled_within)
+            .fold(PULLS_KEPT_FOR, Duration::max);
+        self.0.pulls.forget_deleted(kept_for).await?;
         Ok(Some(Schedule::INTERVAL))
     }
 

@@ -72,6 +72,11 @@ impl Jobs {
         self
     }
 
+    /// Has even the smallest collection put its objects into a list.
+    pub fn list_all_garbage(&mut self) {
+        self.dispatcher.collector.named_up_to = 0;
+    }
+
     /// Returns the dispatcher for the command of a process that has the storage to itself. Its only job is the compaction, which
     /// a long import needs; that ends with `tasks`.
     ///
@@ -154,7 +159,7 @@ impl Jobs {
         );
         tasks.spawn_graceful(
             "history cleanup",
-            scheduler.clone().run(HistorySweep(backend.clone())),
+            scheduler.clone().run(HistorySweep(Arc::clone(&content))),
         );
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));
@@ -197,7 +202,7 @@ async fn record_copy_after_joining(dispatcher: Dispatcher) {
 /// Saves the times of pulls, and counts the space of quotas.
 async fn account(content: Arc<Content>, metrics: Metrics, served: CancellationToken) {
     let metrics = metrics.retention();
-    let counting = content.quotas.keep_counting(&content.backend, &metrics);
+    let counting = content.quotas.keep_counting(&metrics);
     tokio::join!(
         content.pulls.keep_saving(&served),
         served.run_until_cancelled(counting)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use roadstead_oci::{Digest, Name, References};
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, ListedTree, StorePath, layout};
 
 use crate::digest_ids::{DigestId, DigestIds, DigestSet};
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
@@ -32,6 +32,8 @@ pub struct Inventory {
     /// may repair them.
     pub(crate) damaged: HashMap<DigestId, CollectRefusal>,
     repositories: HashMap<StorePath, KnownRepository>,
+    /// The repositories did not fit into one listing, so later marks do not try that again.
+    lists_by_directory: bool,
 }
 
 #[derive(Clone, Default)]
@@ -50,6 +52,16 @@ impl Inventory {
     /// The references of a manifest; empty if it was not read.
     pub fn refs(&self, content: DigestId) -> &ManifestRefs {
         self.manifests.get(&content).unwrap_or(&self.no_refs)
+    }
+
+    /// All files of all repositories, if the store is a bucket that lists them in few requests.
+    pub async fn list_tree(&mut self, store: &dyn Driver) -> Result<ListedTree, CollectError> {
+        if self.lists_by_directory {
+            return Ok(ListedTree::default());
+        }
+        let tree = ListedTree::read(store, &layout::repositories()).await?;
+        self.lists_by_directory = !tree.is_listed();
+        Ok(tree)
     }
 
     /// Lists the manifests and tags of the repositories in these directories.

@@ -50,7 +50,9 @@ pub use records::HoldRecords;
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
 pub use removed_tags::{ListKind, RemovedTag, RemovedTagList, removed_tags, store_time};
-pub use revisions::{last_change, list_revisions, read_revisions, revision_times, revisions_like};
+pub use revisions::{
+    last_change, layer_digests, list_revisions, read_revisions, revision_times, revisions_like,
+};
 pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;
 pub use tag_history::{keep_moved_since, read_index};

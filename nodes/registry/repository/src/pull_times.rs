@@ -3,6 +3,7 @@
 //! Files never change, and the latest time of each field counts. A merge writes a new file, and then removes only those that it
 //! has read: so it needs no lock, and a node that was paused loses no time of another one.
 
+mod cleanup;
 mod files;
 
 use std::collections::HashSet;

@@ -1,19 +1,34 @@
-//! Lists the manifests of a repository.
+//! Lists the manifests and layers of a repository.
 
 use std::collections::HashSet;
 use std::time::SystemTime;
 
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage_driver::{Driver, Optional as _, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, Optional as _, ScanContent, StoreError, StorePath, layout};
+
+use crate::walk::LAYERS;
 
 /// The manifests of a repository, with the times of their links.
 pub async fn read_revisions(
     store: &dyn Driver,
     name: &Name,
 ) -> Result<Vec<(Digest, Option<SystemTime>)>, StoreError> {
+    links_in(store, &layout::revisions(name)).await
+}
+
+/// The blobs that a repository links.
+pub async fn layer_digests(store: &dyn Driver, name: &Name) -> Result<Vec<Digest>, StoreError> {
+    let links = links_in(store, &layout::repository(name).join(LAYERS)?).await?;
+    Ok(links.into_iter().map(|(digest, _linked)| digest).collect())
+}
+
+async fn links_in(
+    store: &dyn Driver,
+    parent: &StorePath,
+) -> Result<Vec<(Digest, Option<SystemTime>)>, StoreError> {
     let mut found = Vec::new();
     for algorithm in Algorithm::ALL {
-        let directory = layout::revisions(name).join(algorithm.as_str())?;
+        let directory = parent.join(algorithm.as_str())?;
         let entries = store.scan(&directory, "link", ScanContent::Nothing).await?;
         found.extend(entries.into_iter().filter_map(|entry| {
             let digest = Digest::from_parts(algorithm, &entry.name).ok()?;

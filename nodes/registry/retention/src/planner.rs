@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::{
     History, ImageReader, Journal, ManifestReader, RegistryError, RepositoryFilter,
@@ -346,19 +346,22 @@ impl RepositoryWalk {
 
     /// Decides about the tags and the untagged images. A failure becomes a part of the result.
     async fn decide_all(&self, name: Name) -> RepositoryDecisions {
-        let decided = Box::pin(async {
+        let decided = async {
             let mut decided = self.decide(name.clone()).await?;
             decided.untagged = self.leftovers.untagged(&name, self.lists_kept).await?;
             Ok(decided)
-        });
-        decided.await.unwrap_or_else(|error| RepositoryDecisions {
-            name: name.clone(),
-            images: Vec::new(),
-            untagged: Vec::new(),
-            failure: Some(error),
-            unreliable: UnreliableTimes::default(),
-            obsolete_records: Vec::new(),
-        })
+        };
+        decided
+            .boxed()
+            .await
+            .unwrap_or_else(|error| RepositoryDecisions {
+                name: name.clone(),
+                images: Vec::new(),
+                untagged: Vec::new(),
+                failure: Some(error),
+                unreliable: UnreliableTimes::default(),
+                obsolete_records: Vec::new(),
+            })
     }
 
     /// A use of a manifest counts for each index above it. Only the manifests of tags that look unused are read.

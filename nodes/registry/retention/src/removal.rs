@@ -201,6 +201,8 @@ impl Retention {
             Err(error) if self.goes_on_unlisted(name, &error, print) => return Ok(()),
             listed => listed?,
         }
+        self.content.quotas.images_released(name).await;
+
         for (it, tag, reason) in to_remove {
             let digest = &it.image.digest;
             tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");

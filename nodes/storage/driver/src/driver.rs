@@ -9,7 +9,9 @@ mod fenced;
 mod files;
 mod uploads;
 
-pub use bulk::{BulkReads, ScanContent, ScannedEntry, ScannedFile};
+pub use bulk::{
+    BulkReads, ScanContent, ScannedEntry, ScannedFile, TreeFile, TreePage, TreePosition,
+};
 pub use fenced::{
     Existing, Expected, FencedPut, FencedWrites, FencingToken, FileVersion, RemovalOutcome,
     StillAllowed,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use roadstead_oci::Digest;
 
-use crate::{Driver, StoreError, StorePath};
+use crate::{Driver, ListedTree, StoreError, StorePath};
 
 /// Sees the calls of a driver.
 pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
@@ -36,6 +36,11 @@ pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
 
     /// An interceptor that never delays or refuses reads may pass this one on, which the other hooks do not see.
     fn link_at_hand(&self, _driver: &dyn Driver, _link: &StorePath) -> Option<Digest> {
+        None
+    }
+
+    /// A listing in memory, which answers for the directories in it. The other hooks do not see those calls.
+    fn listed(&self) -> Option<&ListedTree> {
         None
     }
 

@@ -14,6 +14,7 @@ mod health;
 mod intercepted;
 mod interceptor;
 pub mod layout;
+mod listed_tree;
 mod memory;
 mod metered;
 mod path;
@@ -26,7 +27,7 @@ pub use driver::{
     BulkReads, ByteStream, DirectoryEntry, Driver, Existing, Expected, FencedPut, FencedWrites,
     FencingToken, FileContent, FileStore, FileVersion, OpenFile, PublishAttempt, PublishOutcome,
     Put, RemovalOutcome, ScanContent, ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed,
-    UploadStore, UploadWriter, UrlMethod,
+    TreeFile, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod,
 };
 pub use error::StoreError;
 pub use filesystem::{
@@ -34,8 +35,9 @@ pub use filesystem::{
     read_cached, unwritable_directories,
 };
 pub use health::{StoreHealth, StoreOutage};
-pub use intercepted::Intercepted;
+pub use intercepted::{AsDriver, Intercepted};
 pub use interceptor::{CallStats, DriverCall, Interceptor, Operation};
+pub use listed_tree::ListedTree;
 pub use memory::MemoryDriver;
 pub use metered::{CallTimer, DriverMeter, MeteredDriver};
 pub use path::{PathError, StorePath};

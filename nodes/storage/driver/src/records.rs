@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{DirectoryEntry, Driver, Put, Stat, StoreError, StorePath};
+use crate::{DirectoryEntry, Driver, Put, Stat, StoreError, StorePath, TreePosition};
 
 /// For results of calls whose file may be absent.
 pub trait Optional<T> {
@@ -94,19 +94,16 @@ impl dyn Driver + '_ {
 
     /// Reads the first link of the first repository in a bucket, which may fail for images and work for these records.
     pub async fn check_image_reads(&self) -> Result<(), StoreError> {
-        let mut path = crate::layout::repositories();
-        while self.health().has_breaker()
-            && let Some(first) = self
-                .list(&path, None, 1)
-                .await
-                .optional()?
-                .and_then(|mut it| it.pop())
-            && let Ok(below) = path.join(&first.name)
+        let root = crate::layout::repositories();
+        if self.health().has_breaker()
+            && let Some(page) = self.list_tree_page(&root, TreePosition::AnyFile).await?
+            && let Some(link) = page
+                .files
+                .iter()
+                .filter(|file| file.size > 0)
+                .find_map(|file| root.join(&file.path).ok())
         {
-            if !first.is_directory {
-                return self.get_lenient(&below, 0).await.map(drop);
-            }
-            path = below;
+            self.get_lenient(&link, 0).await?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, Optional as _, PublishAttempt, PublishOutcome, Put, RemovalOutcome,
     ScanContent, ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StoreHealth,
-    StorePath, UploadStore, UploadWriter, UrlMethod, budget,
+    StorePath, TreePage, TreePosition, UploadStore, UploadWriter, UrlMethod, budget,
 };
 use roadstead_util::spawn_worker;
 
@@ -381,6 +381,15 @@ impl BulkReads for ObjectDriver {
         let prefix = self.keys().directory(directory);
         let listed = list::holding(self.service(), &prefix, file, after, limit);
         self.read(listed.map_err(Failure::into_error)).await
+    }
+
+    async fn list_tree_page(
+        &self,
+        directory: &StorePath,
+        from: TreePosition<'_>,
+    ) -> Result<Option<TreePage>, StoreError> {
+        let page = scan::tree_page(self.service(), directory, from);
+        self.read(page.map_err(Failure::into_error)).await.map(Some)
     }
 
     async fn list_tree(&self, directory: &StorePath) -> Result<Option<Vec<String>>, StoreError> {

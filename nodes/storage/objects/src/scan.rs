@@ -8,13 +8,18 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use md5::{Digest as _, Md5};
-use roadstead_storage_driver::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
+use roadstead_storage_driver::{
+    ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath, TreeFile, TreePage, TreePosition,
+};
 
 use crate::list::ListPages;
-use crate::{AT_ONCE, Failure, ObjectInfo, ObjectService, read};
+use crate::{AT_ONCE, Failure, ObjectInfo, ObjectListing, ObjectService, read};
 
 /// Files read at a time. In a store that lists no MD5s, a client's deletion waits for all tags.
 const READ_AT_ONCE: usize = 64;
+
+/// Enough to get past the objects that stand for the directories above a file.
+const FEW_KEYS: usize = 16;
 
 /// The same file in all directories, as [`BulkReads::scan`](roadstead_storage_driver::BulkReads::scan) returns it.
 pub(crate) async fn scan(
@@ -32,6 +37,53 @@ pub(crate) async fn scan(
     let listed = scan.list(service, &prefix).await;
     listed.map_err(Failure::into_error)?;
     scan.read_rest(service, directory).await
+}
+
+/// A page of all files below a directory, with the content of the links that its keys explain.
+pub(crate) async fn tree_page(
+    service: &dyn ObjectService,
+    directory: &StorePath,
+    from: TreePosition<'_>,
+) -> Result<TreePage, Failure> {
+    let listing = ObjectListing {
+        prefix: service.bucket().keys.directory(directory),
+        page_size: matches!(from, TreePosition::AnyFile).then_some(FEW_KEYS),
+        ..ObjectListing::default()
+    };
+    let marker = match from {
+        TreePosition::After(marker) => Some(marker),
+        TreePosition::AnyFile | TreePosition::FirstPage => None,
+    };
+    let page = service.list(&listing, marker).await?;
+
+    let digests = page
+        .objects
+        .iter()
+        .filter_map(|object| digest_in(&object.key));
+    let by_md5: HashMap<[u8; 16], String> = digests
+        .map(|digest| (Md5::digest(&digest).into(), digest))
+        .collect();
+    let files = page.objects.iter().filter_map(|object| {
+        let content = object.md5.and_then(|md5| by_md5.get(&md5));
+        let content = content.filter(|content| content.len() as u64 == object.size);
+        Some(TreeFile {
+            path: object.key.strip_prefix(&listing.prefix)?.into(),
+            size: object.size,
+            modified: object.modified,
+            content: content.map(|content| content.as_str().into()),
+        })
+    });
+    Ok(TreePage {
+        files: files.collect(),
+        next: page.next,
+    })
+}
+
+/// The digest that the key of a link names.
+fn digest_in(key: &str) -> Option<String> {
+    let mut parts = key.strip_suffix("/link")?.rsplit('/');
+    let hex = parts.next()?;
+    Some([parts.next()?, ":", hex].concat())
 }
 
 /// The result of a scan, collected from all keys below a directory.
@@ -109,15 +161,14 @@ impl ObjectScan<'_> {
 
     /// Fills in the files that hold the digest which this key names. A link that a script wrote may end in a newline.
     fn try_digest_of(&mut self, key: &str) {
-        let mut parts = key.rsplit('/');
-        let [Some("link"), Some(hex), Some(algorithm)] = [(); 3].map(|()| parts.next()) else {
+        let Some(digest) = digest_in(key) else {
             return;
         };
         for ending in ["", "\n"] {
             if self.unread.is_empty() {
                 return;
             }
-            let content = Bytes::from([algorithm, ":", hex, ending].concat());
+            let content = Bytes::from([&digest, ending].concat());
             let md5: [u8; 16] = Md5::digest(&content).into();
             for at in self.unread.remove(&Some(md5)).unwrap_or_default() {
                 match &mut self.leaves[at].file {

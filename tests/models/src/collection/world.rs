@@ -183,6 +183,9 @@ fn step_of(command: &CollectCommand) -> &'static str {
         | CollectCommand::Removed { .. }
         | CollectCommand::Finish { .. } => "coordinating",
         CollectCommand::Acknowledge { .. } | CollectCommand::Rescue { .. } => "requests",
+        CollectCommand::CondemnList { .. }
+        | CollectCommand::ConfirmList { .. }
+        | CollectCommand::ReapListed { .. } => "lists",
     }
 }
 

@@ -114,4 +114,8 @@ impl Platform for NodeMachine {
     fn has_ended(&self, node: NodeId) -> bool {
         node.0.starts_with(&self.boot_id)
     }
+
+    fn lists_all_garbage(&self) -> bool {
+        self.boot_id[0].is_multiple_of(2)
+    }
 }

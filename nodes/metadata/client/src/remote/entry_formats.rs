@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use roadstead_machine::ENTRY_FORMAT;
 use roadstead_proto::metadata::v1::StatusResponse;
 
 /// By member. A member that is down keeps the format of its last answer, and has none before its first.
@@ -22,14 +21,15 @@ impl EntryFormats {
         }
     }
 
-    pub(super) fn are_current(&self) -> bool {
+    pub(super) fn are_at_least(&self, needed: u32) -> bool {
         let oldest = self.0.lock().values().min().copied();
-        oldest.is_some_and(|format| format >= ENTRY_FORMAT)
+        oldest.is_some_and(|format| format >= needed)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use roadstead_machine::ENTRY_FORMAT;
     use roadstead_proto::metadata::v1::Member;
 
     use super::*;
@@ -50,7 +50,7 @@ mod tests {
             });
             let answers: Vec<_> = answers.collect();
             formats.update(&answers.iter().collect::<Vec<_>>());
-            formats.are_current()
+            formats.are_at_least(ENTRY_FORMAT)
         };
         assert!(!are_current_after(2, &[]));
         assert!(!are_current_after(2, &[(1, ENTRY_FORMAT)]));

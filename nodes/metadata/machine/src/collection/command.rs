@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use roadstead_oci::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::GcObject;
+use super::{GcObject, ListFile};
 
 /// Terms and versions only grow. A command that names an earlier one has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +57,23 @@ pub enum CollectCommand {
         version: u64,
         objects: Vec<GcObject>,
     },
+    /// Begins a run with the objects in a file of the storage.
+    CondemnList {
+        term: u64,
+        after: u64,
+        file: ListFile,
+        wait: Duration,
+    },
+    /// The node with this lease has read the file: before it acknowledges the run, or before it uses a new lease.
+    ConfirmList { epoch: u64, digest: Digest },
+    /// As `Reap`, for objects that the coordinator has found in the file.
+    ReapListed {
+        term: u64,
+        version: u64,
+        /// The number of objects that were reaped before. With it, a late repetition takes no object again.
+        after: u64,
+        objects: Vec<GcObject>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +98,7 @@ pub enum CollectOutcome {
     },
     /// The run that the caller knew is over: it has to read the state again.
     Stale,
-    /// A node has not acknowledged, or the wait is not over.
+    /// A node has not acknowledged or may not know the list, or the wait is not over.
     Early,
     /// The coordinator is to remove these objects from the store.
     Reaping {
@@ -102,6 +120,9 @@ impl CollectCommand {
             Self::Removed { .. } => "removed",
             Self::CondemnUnlinked { .. } => "condemn_unlinked",
             Self::ReapUnlinked { .. } => "reap_unlinked",
+            Self::CondemnList { .. } => "condemn_list",
+            Self::ConfirmList { .. } => "confirm_list",
+            Self::ReapListed { .. } => "reap_listed",
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::GcObject;
+use super::{CondemnedList, GcObject};
 use crate::time::Timestamp;
 
 /// One run: the condemned objects and their progress.
@@ -21,9 +21,27 @@ pub struct CollectionRun {
     pub(super) settled: Option<Timestamp>,
     /// Time between that and the first removal: the push window, or the grace period if that is longer.
     pub(super) wait: Duration,
+    /// Encoded after the whole state, where release 1.1.0 does not look.
+    #[serde(skip)]
+    pub(super) list: Option<CondemnedList>,
 }
 
 impl CollectionRun {
+    pub fn list(&self) -> Option<&CondemnedList> {
+        self.list.as_ref()
+    }
+
+    /// The number of objects whose removal has not begun. For a list, it includes the rescued ones.
+    pub fn backlog(&self) -> usize {
+        let listed = self
+            .list()
+            .map_or(0, |list| list.file.objects.saturating_sub(list.reaped));
+        self.condemned
+            .len()
+            .saturating_add(usize::try_from(listed).unwrap_or(usize::MAX))
+    }
+
+    /// The objects that were condemned by name, and not by a [list](Self::list).
     pub fn condemned(&self) -> &BTreeSet<GcObject> {
         &self.condemned
     }
@@ -54,6 +72,19 @@ impl CollectionRun {
     pub fn reap_after(&self) -> Option<Timestamp> {
         let settled = self.settled.filter(|_| self.is_acknowledged());
         settled.map(|settled| settled.plus(self.wait))
+    }
+
+    pub(super) fn rescue(&mut self, objects: &[GcObject]) {
+        for object in objects {
+            self.condemned.remove(object);
+        }
+        if let Some(list) = &mut self.list {
+            list.rescue(objects);
+        }
+    }
+
+    pub(super) fn is_ripe(&self, now: Timestamp) -> bool {
+        self.reap_after().is_some_and(|ripe| ripe <= now)
     }
 
     pub(super) fn settle(&mut self, now: Timestamp) {

@@ -1,5 +1,7 @@
 //! The order of a collection's commands, and the outcomes that refuse them.
 
+mod lists;
+
 use super::*;
 use crate::test_log::TestLog;
 use crate::{Command, Outcome};

@@ -347,10 +347,10 @@ fn outcomes_and_statuses_are_frozen() {
 #[test]
 fn bytes_of_a_newer_version_are_refused_with_its_number() {
     assert!(matches!(
-        Machine::decode(&[11, 0]),
+        Machine::decode(&[12, 0]),
         Err(FormatError::Newer {
-            found: 11,
-            known: 10
+            found: 12,
+            known: 11
         })
     ));
     assert!(matches!(decode_entry(&[]), Err(FormatError::Empty)));

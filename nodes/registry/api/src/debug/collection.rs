@@ -47,7 +47,7 @@ fn document(collection: &CollectionState, now: Timestamp) -> Value {
     };
     json!({
         "phase": phase,
-        "condemned": collection.run().map_or(0, |run| run.condemned().len()),
+        "condemned": collection.run().map_or(0, CollectionRun::backlog),
         "removing": collection.run().map_or(0, |run| run.reaping().len()),
         "awaited_nodes": collection.run().map_or(0, |run| run.awaited().len()),
         "seconds_left": collection.run().and_then(left),

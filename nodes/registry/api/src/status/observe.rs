@@ -12,7 +12,7 @@ use roadstead_replication::{SiteReport, SiteStatus};
 use roadstead_retention::{Retention, retention_differences};
 use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::{DiskSpace, Driver, StoreError};
-use roadstead_util::{Age, Problem, counted};
+use roadstead_util::{Age, Problem, counted, format_size};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::summary::ObservedStorage;
@@ -109,9 +109,11 @@ async fn observe(
 
     let mut refusal = None;
     if let Some(store) = stored.store.filter(|_| is_cluster && cluster.has_quorum) {
-        let comparing = Box::pin(retention_differences(&*store, &cluster.nodes));
-        let compared = timeout_at(deadline, comparing).await;
-        cluster.retention = compared.ok().and_then(Result::ok).unwrap_or_default();
+        if may_differ_in_retention(&cluster.state.nodes) {
+            let comparing = Box::pin(retention_differences(&*store, &cluster.nodes));
+            let compared = timeout_at(deadline, comparing).await;
+            cluster.retention = compared.ok().and_then(Result::ok).unwrap_or_default();
+        }
 
         if is_outside && !config.storage.read_only {
             let trying = Box::pin(unnoticed_refusal(&*store, &cluster.state.nodes));
@@ -193,6 +195,14 @@ impl ClusterReport {
         report.last_renewed = last_renewed.unwrap_or_default();
         report
     }
+}
+
+/// The storage names the differences, with a request for each node. Nodes of 1.1.0 announce no fingerprint.
+fn may_differ_in_retention(nodes: &[NodeStatus]) -> bool {
+    let mut fingerprints = nodes.iter().map(|node| &node.announced.details.retention);
+    fingerprints
+        .next()
+        .is_some_and(|first| first.is_none() || fingerprints.any(|other| other != first))
 }
 
 async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
@@ -310,19 +320,22 @@ async fn collection(metadata: &dyn Metadata) -> Result<String, Unavailable> {
     let Some(run) = state.as_ref().and_then(CollectionState::run) else {
         return Ok("not running".to_owned());
     };
-    let objects = |count: usize| counted(count, "object", "objects");
-    if !run.reaping().is_empty() {
-        return Ok(format!("removing {}", objects(run.reaping().len())));
+    let objects = counted(run.backlog() + run.reaping().len(), "object", "objects");
+    let now = metadata.now().await?;
+    if !run.reaping().is_empty() || run.reap_after().is_some_and(|end| end <= now) {
+        return Ok(format!("removing {objects}"));
     }
 
-    let condemned = objects(run.condemned().len());
+    let condemned = match run.list().map(|list| list.file.bytes) {
+        None | Some(0) => objects,
+        Some(bytes) => format!("{objects} ({})", format_size(bytes)),
+    };
     let Some(end) = run.reap_after() else {
         return Ok(format!(
             "found {condemned} without references, and waits for open requests"
         ));
     };
 
-    let now = metadata.now().await?;
     let (amount, unit) = Age(Duration::from_millis(end.0.saturating_sub(now.0))).in_units();
     let left = counted(amount, unit, &format!("{unit}s"));
     Ok(format!("removes {condemned} in {left}"))

@@ -85,6 +85,26 @@ fn latest(entries: &[JournalEntry]) -> impl Iterator<Item = &JournalEntry> {
     all.take_while(move |it| last.is_some_and(|last| it.at > last.began || *it == last))
 }
 
+/// Splits sorted entries into those that may explain a present tag, and all others.
+pub(super) fn split_present(entries: &[JournalEntry]) -> (Vec<&JournalEntry>, Vec<&JournalEntry>) {
+    let mut present = Vec::new();
+    let mut past = Vec::new();
+    for changes in entries.chunk_by(|one, next| one.reference == next.reference) {
+        let is_tagged = latest(changes).any(|entry| entry.tag().is_some() && entry.new.is_some());
+        let (earlier, last) = changes.split_at(
+            changes.len()
+                - if is_tagged {
+                    latest(changes).count()
+                } else {
+                    0
+                },
+        );
+        past.extend(earlier);
+        present.extend(last);
+    }
+    (present, past)
+}
+
 /// Whether the changes of a tag explain a link that was read in this period.
 fn explains(
     entries: &[JournalEntry],

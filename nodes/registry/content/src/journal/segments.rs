@@ -4,6 +4,8 @@
 //! /roadstead/journal/<SHA-256 of the name>/<milliseconds in 16 digits>-<id>-<number of entries>      an entry in each line
 //! ```
 //! A segment never changes. A merge writes a new one, and then removes those that it has read: so it needs no lock.
+//!
+//! A long past gets a segment of its own, whose id ends in `past`. A list of tags does not read it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use roadstead_storage_driver::layout::own::JOURNAL;
 use roadstead_storage_driver::{Optional as _, StoreError, StorePath};
 
 use super::entry::JournalEntry;
-use super::history::{prune, sort};
+use super::history::{prune, sort, split_present};
 use super::{AT_ONCE, Journal, now};
 
 /// The largest segment that is read, in bytes: enough for millions of tags.
@@ -23,6 +25,10 @@ const LIMIT: usize = 1 << 30;
 
 /// A segment with up to so many entries joins each merge, so that most repositories have one.
 const SMALL: usize = 256;
+
+/// From so many entries on, a merge sets apart those that explain no present tag.
+const LONG_PAST: usize = 1000;
+const PAST: &str = "past";
 
 /// A segment older than this causes a merge of all segments, which applies the limits of the history.
 const MERGED_WITHIN: Duration = Duration::from_hours(7 * 24);
@@ -45,6 +51,13 @@ pub(super) fn new_name() -> String {
 
 pub(super) fn time_in(name: &str) -> Option<Timestamp> {
     name.split_once('-')?.0.parse().ok().map(Timestamp)
+}
+
+/// The entries that a reader needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    All,
+    PresentTags,
 }
 
 struct Segment {
@@ -88,11 +101,13 @@ impl Journal {
         &self,
         name: &Name,
         tag: Option<&Tag>,
+        wanted: Wanted,
     ) -> Result<Vec<JournalEntry>, StoreError> {
         let mut attempts = 1;
         loop {
             let segments = self.segments(&directory(name)?).await?;
-            let paths: Vec<_> = segments.into_iter().map(|it| it.path).collect();
+            let mut paths: Vec<_> = segments.into_iter().map(|segment| segment.path).collect();
+            paths.retain(|path| wanted == Wanted::All || !path.name().contains(PAST));
             match self.load(&paths, tag).await {
                 Err(StoreError::NotFound(_)) if attempts < ATTEMPTS => attempts += 1,
                 read => return read,
@@ -129,13 +144,31 @@ impl Journal {
         if merged.len() == segments.len() {
             prune(&mut entries, now, self.undo);
         }
-        if !entries.is_empty() {
-            let lines = entries.iter().flat_map(serde_json::to_string);
-            let content: String = lines.map(|it| it + "\n").collect();
-            let path = directory.join(&format!("{}-{}", new_name(), entries.len()))?;
-            self.store.put_one(&path, content.into()).await?;
+
+        let (present, past) = split_present(&entries);
+        if past.len() < LONG_PAST {
+            self.write_segment(directory, "", entries.iter().collect())
+                .await?;
+        } else {
+            self.write_segment(directory, PAST, past).await?;
+            self.write_segment(directory, "", present).await?;
         }
         self.store.remove_files(&merged).await
+    }
+
+    async fn write_segment(
+        &self,
+        directory: &StorePath,
+        suffix: &str,
+        entries: Vec<&JournalEntry>,
+    ) -> Result<(), StoreError> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let lines = entries.iter().flat_map(serde_json::to_string);
+        let content: String = lines.map(|line| line + "\n").collect();
+        let path = directory.join(&format!("{}{suffix}-{}", new_name(), entries.len()))?;
+        self.store.put_one(&path, content.into()).await
     }
 
     /// Drops old entries of the repositories that no longer change, and so have no merges.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_metadata_client::{Command, Outcome, SET_BACK_FROM, Unavailable};
+use roadstead_metadata_client::{Command, Outcome, SET_BACK_FORMAT, SET_BACK_FROM, Unavailable};
 use roadstead_util::{FailureStreak, format_seconds, scaled};
 use tokio::time::sleep;
 
@@ -28,7 +28,8 @@ impl Maintenance {
         let mut checks = 0;
         loop {
             let ahead = self.log_time_ahead().await.unwrap_or_default();
-            let (is_ahead, may_set_back) = (ahead >= SET_BACK_FROM, metadata.knows_all_commands());
+            let is_ahead = ahead >= SET_BACK_FROM;
+            let may_set_back = metadata.knows_format(SET_BACK_FORMAT);
             let remedy = if may_set_back {
                 REMEDY
             } else {

@@ -251,9 +251,8 @@ impl Manifests {
                 return Err(RegistryError::manifest_unknown(name, digest, missing));
             }
             let _space = if needs_references && pushed.origin.cause != Cause::TagReferrers {
-                let (store, length) = (&*self.backend.store, pushed.bytes.len());
                 self.quotas
-                    .reserve(store, name, digest, manifest, length)
+                    .reserve(name, digest, manifest, pushed.bytes.len())
                     .await?
             } else {
                 None

@@ -98,6 +98,21 @@ impl PullRecorder {
         Ok(files.appended())
     }
 
+    /// Drops the pulls of deleted manifests that are older than this.
+    pub async fn forget_deleted(&self, kept_for: Duration) -> Result<(), CollectError> {
+        let store = &*self.store;
+        let mut times = PullTimes::load(store, self.period).await?;
+        if times.manifests() == 0 {
+            return Ok(());
+        }
+
+        let now = store_time(store).await?.into();
+        if Box::pin(times.forget_deleted(store, now, kept_for)).await? {
+            times.save(store, now).await?;
+        }
+        Ok(())
+    }
+
     /// Rewrites the whole record with the recent pulls, and marks these manifests as in use.
     pub async fn save(&self, marked: &[ManifestKey]) -> Result<(), CollectError> {
         let _saving = self.saving.lock().await;

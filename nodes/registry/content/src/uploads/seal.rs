@@ -73,14 +73,24 @@ impl Uploads {
                 (Some(tail), received.hasher)
             }
         };
-        let checked = self.check_content(origin.session, offset, hasher, tail.as_ref(), digest);
+        let checked = async {
+            self.check_content(origin.session, offset, hasher, tail.as_ref(), digest)
+                .await?;
+            let size = offset + tail.as_ref().map_or(0, |tail| tail.length);
+            self.quotas
+                .admit_upload(&origin.repository, digest, size)
+                .await
+        };
         if let Err(error) = checked.await {
             self.discard(tail.into_iter().collect());
             // Another request closed the upload and moved its bytes.
             if matches!(error, RegistryError::Store(StoreError::Damaged)) {
                 return self.sealed_segments(origin, digest).await;
             }
-            if matches!(error, RegistryError::DigestInvalid(_)) {
+            if matches!(
+                error,
+                RegistryError::DigestInvalid(_) | RegistryError::QuotaExceeded(_)
+            ) {
                 self.abandon(origin, offset).await;
             }
             return Err(error);

@@ -120,6 +120,10 @@ impl Uploads {
         mut seal: Option<Command>,
     ) -> Result<(), RegistryError> {
         let (name, digest) = (&blob.origin.repository, blob.digest);
+        self.quotas
+            .admit_upload(name, digest, blob.bytes.len() as u64)
+            .await?;
+
         let mut guard = self.backend.register_write(blob_objects(name, digest));
         for _ in 0..GUARD_ATTEMPTS {
             self.backend.admit_upload(&mut guard).await?;

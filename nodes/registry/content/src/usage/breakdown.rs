@@ -63,14 +63,14 @@ pub struct SpaceReport {
 pub(super) struct KeptContent(HashMap<ContentId, (Hold, u64)>);
 
 impl KeptContent {
-    fn add(&mut self, content: &[(ContentId, u64)], kept: Hold) {
+    pub(super) fn add(&mut self, content: &[(ContentId, u64)], kept: Hold) {
         for (id, bytes) in content {
             let (strongest, _) = self.0.entry(*id).or_insert((kept, *bytes));
             *strongest = kept.max(*strongest);
         }
     }
 
-    fn sum(&self) -> HeldBytes {
+    pub(super) fn sum(&self) -> HeldBytes {
         let mut sum = HeldBytes::default();
         for (kept, bytes) in self.0.values() {
             match kept {
@@ -149,7 +149,7 @@ impl UsageCounter {
     }
 
     /// Adds the content of a repository to `total`, and returns the repository's own bytes.
-    pub(super) async fn add_holds(
+    async fn add_holds(
         &self,
         images: &RepositoryImages,
         total: &mut KeptContent,

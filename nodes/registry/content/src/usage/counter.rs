@@ -5,21 +5,19 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use roadstead_config::{Config, QuotaSettings};
 use roadstead_oci::{Digest, Manifest, Name, References};
-use roadstead_repository::{MirrorScope, read_revisions, tag_names};
-use roadstead_storage_driver::{Driver, StoreError, layout};
+use roadstead_repository::{read_revisions, tag_names};
+use roadstead_storage_driver::{Driver, Intercepted, ListedTree, StoreError, layout};
 use roadstead_tag_rules::is_attachment;
 use tokio::sync::Semaphore;
 
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
-use crate::mirror_scope::mirror_scope;
 use crate::usage_report::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 
 /// Manifests that a count reads at a time, in all its repositories; and sizes that are looked up at a time for each.
-const MANIFESTS_AT_ONCE: usize = 32;
+pub(super) const MANIFESTS_AT_ONCE: usize = 32;
 const SIZES_AT_ONCE: usize = 8;
 
 type ManifestSizes = Arc<[(ContentId, u64)]>;
@@ -28,17 +26,14 @@ type ManifestSizes = Arc<[(ContentId, u64)]>;
 pub struct UsageCounter {
     pub(super) store: Arc<dyn Driver>,
     pub(super) reader: ManifestReader,
-    prefix: Option<Name>,
-    excluded: MirrorScope,
     /// The content of each manifest, itself included, if the store has all of it.
     known: Mutex<HashMap<ContentId, ManifestSizes>>,
     reads: Semaphore,
 }
 
 impl RepositoryFilter for UsageCounter {
-    fn has(&self, name: &Name) -> bool {
-        let prefix = self.prefix.as_ref();
-        prefix.is_none_or(|it| it == name || is_below(name, it)) && !self.excluded.contains(name)
+    fn has(&self, _name: &Name) -> bool {
+        true
     }
 }
 
@@ -81,33 +76,26 @@ impl UsageCounter {
         Self {
             reader: ManifestReader::uncached(Arc::clone(&store)),
             store,
-            prefix: None,
-            excluded: MirrorScope::default(),
             known: Mutex::default(),
             reads: Semaphore::new(MANIFESTS_AT_ONCE),
         }
     }
 
-    /// From now on, counts the repositories of this quota. Mirrors have limits of their own.
-    #[must_use]
-    pub fn for_quota(self, quota: &QuotaSettings, config: &Config) -> Self {
-        Self {
-            prefix: quota.prefix.clone(),
-            excluded: mirror_scope(config),
-            ..self
+    /// For a single report. It lists a bucket once, and all its counts see the storage as it was then.
+    pub async fn of_one_listing(mut store: Arc<dyn Driver>) -> Result<Self, StoreError> {
+        for root in [layout::repositories(), layout::blobs()] {
+            let tree = ListedTree::read(&*store, &root).await?;
+            store = Arc::new(Intercepted::with(store, tree));
         }
+        Ok(Self::new(store))
     }
 
     pub async fn count(&self) -> Result<UsageReport, RegistryError> {
-        let mut names = RepositoryNames::new(self.prefix.clone(), "");
-        let mut first = self.prefix.clone().filter(|it| self.has(it));
+        let mut names = RepositoryNames::new(None, "");
         let (mut report, mut total) = (UsageReport::default(), DistinctSum::default());
         // Names come in byte order, so the repositories of a namespace follow each other.
         let mut open: Vec<(Name, DistinctSum)> = Vec::new();
-        while let Some(batch) = match first.take() {
-            None => names.next_batch(&*self.store, self).await?,
-            Some(first) => Some(vec![first]),
-        } {
+        while let Some(batch) = names.next_batch(&*self.store, self).await? {
             let counts = try_join_all(batch.iter().map(|it| self.count_repository(it))).await?;
             let counts = batch.into_iter().zip(counts);
             for (name, counted) in counts.filter(|(_, it)| it.usage.manifests > 0) {

@@ -8,7 +8,9 @@ use parking_lot::Mutex;
 use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason, is_posted};
 use roadstead_config::GcSettings;
 use roadstead_content::{Backend, CollectionTracker, CollectionView, hold_periods};
-use roadstead_metadata_client::{CollectCommand, CollectOutcome, GcObject, Lease, Metadata};
+use roadstead_metadata_client::{
+    CollectCommand, CollectOutcome, GcObject, Lease, MAX_GC_OBJECTS, Metadata,
+};
 use roadstead_mirror::{Evictor, Mirrors};
 use roadstead_repository::{CollectEvent, HoldPeriods};
 use roadstead_storage_driver::Driver;
@@ -17,6 +19,8 @@ use tokio::sync::{MutexGuard, Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::announcement::MOST_NAMED;
+use super::computing::beside_other_tasks;
 use super::requests::{CollectRequest, RequestRecord, ResultSender};
 use super::{open_pushes, unsaved_uses};
 
@@ -43,6 +47,8 @@ pub struct Collector {
     pub(super) requested: Arc<Notify>,
     /// The configuration is read-only: this node collects only on request.
     pub(super) is_read_only: bool,
+    /// A run with more objects puts them into a list. Release 1.1.0 cannot open the metadata log after that.
+    pub named_up_to: usize,
 }
 
 impl Collector {
@@ -63,6 +69,11 @@ impl Collector {
             record: Arc::default(),
             requested: Arc::default(),
             is_read_only: backend.config.storage.read_only,
+            named_up_to: if backend.lease.is_unlimited() {
+                MOST_NAMED
+            } else {
+                MAX_GC_OBJECTS
+            },
         }
     }
 
@@ -210,7 +221,7 @@ impl Collector {
     /// cancelled. Saves when mirrored images were last used.
     pub async fn follow(self, cancelled: CancellationToken) {
         let (lease, metrics) = (self.lease.clone(), self.metrics.clone());
-        let pushes = |view| self.vetoes(view).boxed();
+        let pushes = |view| beside_other_tasks(self.vetoes(view).boxed()).boxed();
         let collections =
             cancelled.run_until_cancelled(Box::pin(self.state.follow(lease, metrics, &pushes)));
         tokio::join!(collections, self.evictor.keep_reporting(&cancelled));

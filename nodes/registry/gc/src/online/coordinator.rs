@@ -12,8 +12,7 @@ use roadstead_admin::{JobProgress, StopReason};
 use roadstead_config::GcSettings;
 use roadstead_content::exists;
 use roadstead_metadata_client::{
-    CollectCommand, CollectOutcome, CollectionStamp, CollectionState, GcObject, MAX_GC_OBJECTS,
-    Timestamp,
+    CollectCommand, CollectOutcome, CollectionStamp, CollectionState, GcObject,
 };
 use roadstead_mirror::EvictionSchedule;
 use roadstead_repository::{CollectError, CollectRefusal, DamagedEntry, Inventory};
@@ -23,10 +22,11 @@ use roadstead_storage_driver::{
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::announcement::{Garbage, MOST_LISTED};
 use super::collector::Collector;
 use super::report::CollectReport;
 use crate::emptied::remove_emptied;
-use crate::{MarkExtent, MarkPolicy, MarkResult, TagIndexEntries, UnneededObject};
+use crate::{MarkExtent, MarkPolicy, MarkResult, ObjectFilter, UnneededObject};
 
 /// Interval of the check whether all nodes have acknowledged.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,11 +34,11 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the check whether this node still leads, during the wait for the push window.
 const LEAD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Interval of the check whether a node has joined without the list, so that the wait begins again soon.
+const LIST_CHECK_INTERVAL: Duration = Duration::from_mins(5);
+
 /// Added to the push window: a response may still be on its way to the client when its request ends here.
 pub(super) const RESPONSE_TIME: Duration = Duration::from_secs(2);
-
-/// Limit of condemned objects of each kind in one run: for all three kinds less than the metadata service accepts.
-pub(super) const CONDEMNED: usize = 30_000;
 
 /// Objects removed together. A push of one of them waits for all.
 pub(super) const REMOVED_TOGETHER: usize = 256;
@@ -68,6 +68,10 @@ pub struct Coordinator {
     pub(super) progress: Option<JobProgress>,
     pub(super) inventory: Inventory,
     pub(super) schedule: EvictionSchedule,
+    /// The limit of the next run, after a list has failed.
+    pub(super) reduced_limit: Option<usize>,
+    /// Since the last run that has finished.
+    pub(super) lost_lists: usize,
 }
 
 impl Coordinator {
@@ -91,6 +95,8 @@ impl Coordinator {
             progress: None,
             inventory: Inventory::default(),
             schedule: EvictionSchedule::default(),
+            reduced_limit: None,
+            lost_lists: 0,
         }
     }
 
@@ -173,13 +179,23 @@ impl Coordinator {
                 Ok(NextStep::Done)
             };
         };
+        if self.is_list_lost(&collection).await? {
+            self.give_up_list(term).await?;
+            return Ok(NextStep::Continue);
+        }
         let now = self.collector.metadata.now().await?;
         match run.reap_after() {
             None => Ok(NextStep::Wait(POLL_INTERVAL)),
             Some(ripe) if now < ripe => {
                 let left = Duration::from_millis(ripe.0.saturating_sub(now.0));
                 // The log's time may have been set back since the run was read.
-                self.wait(left.min(run.wait()), collection.stamp()).await?;
+                let left = left.min(run.wait());
+                let pause = if run.list().is_some() {
+                    left.min(LIST_CHECK_INTERVAL)
+                } else {
+                    left
+                };
+                self.wait(pause, collection.stamp()).await?;
                 Ok(NextStep::Continue)
             }
             Some(_ripe) => {
@@ -235,16 +251,22 @@ impl Coordinator {
             // The option of a request never applies beyond its scope.
             self.settings.untagged = self.collector.settings.untagged;
         }
-        let marked = self.mark_trees(scope.as_ref()).await?;
-        self.report.marked(&marked);
-        self.repair(&marked.damaged).await?;
-        if marked.unneeded.is_empty() {
-            remove_emptied(&*self.store, &marked.emptied).await;
+        // If some node fails in each wait, only a run without a list frees anything.
+        if self.lost_lists > 1 {
+            self.reduced_limit = Some(self.limit_without_list().await?);
         }
+        let marked = self.mark_trees(scope.as_ref()).await?;
+        self.repair(&marked.damaged).await?;
+        let Some(version) = self
+            .begin_run(collection.term(), &marked, Duration::MAX)
+            .await?
+        else {
+            return Ok(NextStep::Continue);
+        };
 
-        let version = self
-            .propose_condemned(collection, &objects_of(&marked.unneeded), Duration::MAX)
-            .await?;
+        if marked.unneeded.is_empty() {
+            self.report.nothing_to_collect();
+        }
         if scope.is_some() {
             let keys = marked.unneeded.iter().map(UnneededObject::key);
             let run = (version, keys.collect());
@@ -266,43 +288,38 @@ impl Coordinator {
         if old.unneeded.is_empty() || scope.is_none_or(|it| it.len() == old.unneeded.len()) {
             return Ok(old);
         }
+        drop(old);
         self.mark(None, MarkExtent::Trees(scope), true).await
     }
 
-    /// Returns the version of the collection afterwards.
-    pub(super) async fn propose_condemned(
+    /// Condemns and reports the result of a mark, which may be empty. Returns as [`announce`](Self::announce) does.
+    pub(super) async fn begin_run(
         &mut self,
-        collection: &CollectionState,
-        objects: &[GcObject],
+        term: u64,
+        marked: &MarkResult,
         longest_wait: Duration,
-    ) -> Result<u64, StopReason> {
-        if objects.is_empty() {
-            self.report.nothing_to_collect();
-            return Ok(collection.version());
+    ) -> Result<Option<u64>, StopReason> {
+        let garbage = Garbage {
+            objects: marked
+                .unneeded
+                .iter()
+                .map(|unneeded| &unneeded.object)
+                .collect(),
+            bytes: marked.bytes(),
+            wait: self.wait_of_run(longest_wait),
+        };
+        let Some(version) = self.announce(term, &garbage).await? else {
+            return Ok(None);
+        };
+
+        self.report.marked(marked);
+        self.report.set_backlog(marked.has_more);
+        if marked.unneeded.is_empty() {
+            remove_emptied(&*self.store, &marked.emptied).await;
+        } else {
+            self.report.condemned(marked.unneeded.len(), garbage.wait);
         }
-        let wait = self
-            .settings
-            .window
-            .max(self.settings.grace)
-            .min(longest_wait)
-            + RESPONSE_TIME;
-        let mut after = collection.version();
-        for objects in objects.chunks(MAX_GC_OBJECTS) {
-            let condemn = CollectCommand::Condemn {
-                term: collection.term(),
-                after,
-                objects: objects.to_vec(),
-                wait,
-            };
-            match self.collector.state.propose(condemn).await? {
-                CollectOutcome::Condemned { version } => after = version,
-                // The next run finds the others again.
-                CollectOutcome::TooMany => break,
-                _fenced => return Err(StopReason::NotLeading),
-            }
-        }
-        self.report.condemned(objects.len(), wait);
-        Ok(after)
+        Ok(Some(version))
     }
 
     /// Repairs torn links whose only possible content is known. Links that were repaired or deleted in between are left
@@ -339,7 +356,7 @@ impl Coordinator {
 
     pub(super) async fn mark(
         &mut self,
-        only: Option<&BTreeSet<GcObject>>,
+        only: Option<&dyn ObjectFilter>,
         extent: MarkExtent<'_>,
         any_age: bool,
     ) -> Result<MarkResult, StopReason> {
@@ -350,7 +367,10 @@ impl Coordinator {
             grace: if any_age { Duration::ZERO } else { grace },
             now: SystemTime::from(self.collector.metadata.now_for_ages().await?),
             only,
-            limit: CONDEMNED,
+            limit: self
+                .reduced_limit
+                .filter(|_| only.is_none())
+                .unwrap_or(MOST_LISTED),
             mirrors: evictor.repositories(),
             periods: self.collector.periods,
             unsaved_uses: &evictor.content.pulls.unsaved_uses(),
@@ -388,66 +408,7 @@ impl Coordinator {
         Err(StopReason::Cancelled)
     }
 
-    /// Removes the condemned objects that are still unneeded, one level of each image per mark, so that a rescued
-    /// manifest keeps all below it. Images that lost their tag after `until` stay.
-    pub(super) async fn reap(
-        &mut self,
-        collection: &CollectionState,
-        scope: Option<&BTreeSet<u64>>,
-        until: Option<Timestamp>,
-    ) -> Result<(), StopReason> {
-        let (state, term) = (self.collector.state.clone(), collection.term());
-        self.surveying_during(term, state.end_epochs()).await??;
-        if let Some((run, until)) = collection.run().zip(until) {
-            self.spare_untagged_since((collection.version(), run), until)
-                .await?;
-        }
-        // Another program may have pushed an object again, without rescuing it.
-        let extent = scope.map_or(MarkExtent::All, MarkExtent::Within);
-        while let Some(run) = self.collection(term).await?.run() {
-            let marked = self
-                .mark(Some(run.condemned()), extent, scope.is_some())
-                .await?;
-            self.report.marked_again(run.condemned().len(), &marked);
-            self.reap_level(collection, &marked).await?;
-            if marked.unneeded.is_empty() || marked.unneeded.len() == run.condemned().len() {
-                remove_emptied(&*self.store, &marked.emptied).await;
-                break;
-            }
-        }
-        self.finish(collection).await
-    }
-
-    /// From the command `Reap` on, requests count the objects as missing.
-    async fn reap_level(
-        &mut self,
-        collection: &CollectionState,
-        marked: &MarkResult,
-    ) -> Result<(), StopReason> {
-        let objects = marked.unneeded.iter().map(|one| &one.object);
-        // Before the first `Reap`, since pushes of its objects wait for the removal.
-        let mut entries = TagIndexEntries::of_objects(&*self.store, objects).await?;
-        self.remove_orphaned(&mut entries, collection).await?;
-
-        for unneeded in marked.unneeded.chunks(REMOVED_TOGETHER) {
-            self.survey(collection.term()).await?;
-            self.check_cancelled()?;
-            let reap = CollectCommand::Reap {
-                term: collection.term(),
-                version: collection.version(),
-                objects: objects_of(unneeded),
-            };
-            let reaped = match self.collector.state.propose(reap).await? {
-                CollectOutcome::Reaping { objects } => objects,
-                _early_or_fenced => return Err(StopReason::NotLeading),
-            };
-            self.remove(&reaped, &mut entries, collection).await?;
-            self.report.removed(&reaped, unneeded);
-        }
-        Ok(())
-    }
-
-    async fn finish(&self, collection: &CollectionState) -> Result<(), StopReason> {
+    pub(super) async fn finish(&self, collection: &CollectionState) -> Result<(), StopReason> {
         self.end_run(collection).await?;
         self.report.finished();
         Ok(())
@@ -458,9 +419,14 @@ impl Coordinator {
         let (term, version) = (collection.term(), collection.version());
         let finish = CollectCommand::Finish { term, version };
         match self.collector.state.propose(finish).await? {
-            CollectOutcome::Finished => Ok(()),
-            _fenced => Err(StopReason::NotLeading),
+            CollectOutcome::Finished => {}
+            _fenced => return Err(StopReason::NotLeading),
         }
+
+        if collection.list().is_some() {
+            let _or_replaced_by_the_next = self.store.remove_files(&[layout::own::CONDEMNED]).await;
+        }
+        Ok(())
     }
 }
 

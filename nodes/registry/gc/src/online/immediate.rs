@@ -1,6 +1,6 @@
 //! `garbage-collect --now`: an ordinary run with a short wait, and without the objects of pushes in progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use roadstead_admin::StopReason;
@@ -11,9 +11,10 @@ use roadstead_storage_driver::Driver;
 use roadstead_util::scaled;
 use tokio::time::sleep;
 
-use super::coordinator::{Coordinator, POLL_INTERVAL, RESPONSE_TIME, objects_of};
+use super::announcement::Garbage;
+use super::coordinator::{Coordinator, POLL_INTERVAL, RESPONSE_TIME};
 use super::open_pushes;
-use crate::emptied::remove_emptied;
+use super::reaping::Reaped;
 use crate::{MarkExtent, MarkResult};
 
 /// Covers short pushes at nodes that remember no look-ups: after a restart, or of an earlier release.
@@ -47,6 +48,10 @@ pub async fn open_uploads(store: &dyn Driver) -> Option<CollectEvent> {
     bytes.filter(|it| *it > 0).map(CollectEvent::UploadsOpen)
 }
 
+pub(super) fn is_immediate(run: &CollectionRun) -> bool {
+    run.wait() <= scaled(WAIT) + RESPONSE_TIME
+}
+
 impl Coordinator {
     /// Whether a `--now` request should run. An open run with an equally short wait finishes first.
     pub(super) async fn is_immediate_due(&self, term: u64) -> Result<bool, StopReason> {
@@ -55,8 +60,7 @@ impl Coordinator {
             return Ok(false);
         }
         drop(requests);
-        let wait = self.collection(term).await?.run().map(CollectionRun::wait);
-        Ok(wait.is_none_or(|it| it > scaled(WAIT) + RESPONSE_TIME))
+        Ok(!self.collection(term).await?.run().is_some_and(is_immediate))
     }
 
     /// Runs one immediate collection for the surveyed requests. It saves no state: the next leader begins it again.
@@ -82,15 +86,9 @@ impl Coordinator {
             .await?;
         let (found, held) = ((marked.unneeded.len(), marked.bytes()), marked.held);
         let marked = self.without_open_pushes(marked, &mut scope).await?;
-        self.report.marked(&marked);
-        let (objects, mut interrupted) = (objects_of(&marked.unneeded), None);
-        if objects.is_empty() {
-            remove_emptied(&*self.store, &marked.emptied).await;
-        } else {
-            interrupted = self.interrupt(term, &objects).await?;
-            self.run_now(term, &objects, &scope, until).await?;
-        }
-        if !marked.has_more || self.report.removed == 0 {
+
+        let interrupted = self.interrupt(term, &marked).await?;
+        if self.run_now(term, marked, &scope, until).await? {
             self.report_spared(found, (self.report.removed, self.report.freed));
             self.report.event(&CollectEvent::Held(held));
             let mut requests = collector.requests(term).await?;
@@ -98,28 +96,53 @@ impl Coordinator {
             collector.succeed(&mut requests, results).await;
         }
         match interrupted {
-            Some(run) => self.resume(term, run).await,
+            Some(run) => {
+                // The limit is meant for the next immediate run.
+                let limit = self.reduced_limit.take();
+                self.resume(term, run).await?;
+                self.reduced_limit = limit;
+                Ok(())
+            }
             None => Ok(()),
         }
     }
 
     /// Ends a run that waits, since the metadata service never shortens a wait. Returns its rest without `taken`.
     async fn interrupt(
-        &self,
+        &mut self,
         term: u64,
-        taken: &[GcObject],
+        taken: &MarkResult,
     ) -> Result<Option<InterruptedRun>, StopReason> {
         let collection = self.collection(term).await?;
-        let Some(run) = collection.run() else {
+        let Some(run) = collection.run().filter(|_| !taken.unneeded.is_empty()) else {
             return Ok(None);
         };
+        // A list that a node does not know has not protected its pushes, so the past wait does not count.
+        if collection
+            .list()
+            .is_some_and(|list| !list.is_known_to_all())
+        {
+            self.give_up_list(term).await?;
+            return Ok(None);
+        }
+        let condemned = self.collector.state.view_of(&collection).await?;
+
         let mut requests = self.collector.requests(term).await?;
         let keys = requests.condemned.take().map(|(_version, keys)| keys);
         let _logged = self.collector.save(&mut requests).await;
         drop(requests);
         self.end_run(&collection).await?;
-        let taken = taken.iter().cloned().collect();
-        let objects: Vec<_> = run.condemned().difference(&taken).cloned().collect();
+
+        let taken: HashSet<_> = taken
+            .unneeded
+            .iter()
+            .map(|unneeded| &unneeded.object)
+            .collect();
+        let mut objects: Vec<_> = condemned
+            .objects()
+            .filter(|object| !taken.contains(object))
+            .collect();
+        objects.sort_unstable();
         let now = self.collector.metadata.now().await?;
         Ok((!objects.is_empty()).then(|| InterruptedRun {
             objects,
@@ -135,26 +158,47 @@ impl Coordinator {
         let now = self.collector.metadata.now().await?;
         let left = Duration::from_millis(run.end.0.saturating_sub(now.0));
         let wait = left.min(run.wait).max(scaled(WAIT));
-        let collection = self.collection(term).await?;
-        let version = self
-            .propose_condemned(&collection, &run.objects, wait)
-            .await?;
+        let mut garbage = Garbage {
+            objects: run.objects.iter().collect(),
+            bytes: 0,
+            wait: self.wait_of_run(wait),
+        };
+        let mut keys = run.keys;
+        let version = loop {
+            if let Some(version) = self.announce(term, &garbage).await? {
+                break version;
+            }
+            // The limit applies to each of the three kinds. The other objects stay in the scope of their requests.
+            garbage
+                .objects
+                .truncate(3 * self.reduced_limit.unwrap_or_default());
+            keys = keys.filter(|_| garbage.objects.len() == run.objects.len());
+        };
+        self.report.condemned(garbage.objects.len(), garbage.wait);
+
         let mut requests = self.collector.requests(term).await?;
-        requests.condemned = run.keys.map(|keys| (version, keys));
+        requests.condemned = keys.map(|keys| (version, keys));
         let _logged = self.collector.save(&mut requests).await;
         Ok(())
     }
 
+    /// Returns whether the requests are done. Otherwise a further run has to follow.
     async fn run_now(
         &mut self,
         term: u64,
-        objects: &[GcObject],
+        marked: MarkResult,
         scope: &BTreeSet<u64>,
         until: Option<Timestamp>,
-    ) -> Result<(), StopReason> {
-        let before = self.collection(term).await?;
-        self.propose_condemned(&before, objects, scaled(WAIT))
-            .await?;
+    ) -> Result<bool, StopReason> {
+        if self.begin_run(term, &marked, scaled(WAIT)).await?.is_none() {
+            return Ok(false);
+        }
+        if marked.unneeded.is_empty() {
+            return Ok(true);
+        }
+        let has_more = marked.has_more;
+        drop(marked);
+
         loop {
             self.surveying_during(term, sleep(POLL_INTERVAL)).await?;
             self.check_cancelled()?;
@@ -164,7 +208,8 @@ impl Coordinator {
             );
             let ripe = collection.run().and_then(CollectionRun::reap_after);
             if ripe.is_some_and(|ripe| ripe <= now) {
-                return self.reap(&collection, Some(scope), until).await;
+                let reaped = self.reap(&collection, Some(scope), until).await?;
+                return Ok(reaped == Reaped::All && (!has_more || self.report.removed == 0));
             }
         }
     }
@@ -193,6 +238,7 @@ impl Coordinator {
             {
                 scope.remove(&spared.key());
             }
+            drop(marked);
             marked = self
                 .mark(None, MarkExtent::Trees(Some(scope)), true)
                 .await?;

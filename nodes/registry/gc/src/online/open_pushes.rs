@@ -35,8 +35,13 @@ pub(super) async fn vetoes(backend: &Backend, view: Arc<CollectionView>) -> Vec<
     if view.wait >= period(backend) {
         return Vec::new();
     }
-    let objects = view.condemned.iter().map(|object| (object, None)).collect();
-    Vec::from_iter(links(backend, objects).await)
+
+    let mut vetoes = Vec::new();
+    for part in view.links() {
+        let objects = part.iter().map(|object| (object, None)).collect();
+        vetoes.extend(links(backend, objects).await);
+    }
+    vetoes
 }
 
 /// Selects the links of pushes in progress among these objects, which come with the times of their files.

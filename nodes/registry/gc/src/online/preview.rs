@@ -3,8 +3,10 @@
 use roadstead_admin::{AdminReply, CollectTiming, Output, PostedCommand, StopReason};
 use roadstead_repository::{CollectEvent, CollectOptions};
 
+use super::announcement::MOST_LISTED;
 use super::collector::Collector;
-use super::coordinator::{CONDEMNED, Coordinator};
+use super::computing::beside_other_tasks;
+use super::coordinator::Coordinator;
 use crate::MarkExtent;
 
 /// A dry run reports the objects that the same request would remove.
@@ -19,6 +21,15 @@ pub async fn carry_out(
     if !options.dry_run {
         return collector.collect(untagged, timing, posted, output).await;
     }
+    beside_other_tasks(Box::pin(dry_run(collector, untagged, timing, output))).await
+}
+
+async fn dry_run(
+    collector: &Collector,
+    untagged: bool,
+    timing: CollectTiming,
+    output: &Output,
+) -> Result<(), StopReason> {
     let _only_preview = collector.preview.lock().await;
     let mut preview = Box::new(Coordinator::new(collector.clone()));
     preview.settings.untagged |= untagged;
@@ -39,10 +50,11 @@ pub async fn carry_out(
         marked = preview.without_open_pushes(marked, &mut scope).await?;
         preview.report_spared(found, (marked.unneeded.len(), marked.bytes()));
     } else if !marked.unneeded.is_empty() {
+        drop(marked);
         marked = preview.mark_trees(Some(&scope)).await?;
     }
     if marked.has_more {
-        let text = format!("only the first {CONDEMNED} objects of each kind are listed");
+        let text = format!("only the first {MOST_LISTED} objects of each kind are counted");
         let _reader_gone = output.send(AdminReply::Warning(text));
     }
     preview.report.marked(&marked);

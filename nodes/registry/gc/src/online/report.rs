@@ -21,6 +21,9 @@ const LOGGED: usize = 20;
 /// Damaged entries remembered, so that each is logged once.
 const REMEMBERED: usize = 10_000;
 
+/// Objects of each kind that a command prints. Its lines wait in memory until it reads them.
+const PRINTED: usize = 100_000;
+
 #[derive(Debug)]
 pub(super) struct CollectReport {
     metrics: CollectionMetrics,
@@ -40,6 +43,19 @@ fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
     let bytes = unneeded.iter().map(|one| (&one.object, one.bytes));
     let bytes: HashMap<&GcObject, u64> = bytes.collect();
     objects.iter().filter_map(|object| bytes.get(object)).sum()
+}
+
+fn line_of(unneeded: &UnneededObject) -> CollectEvent {
+    let reason = Some(unneeded.reason.to_string());
+    match unneeded.object.clone() {
+        GcObject::Revision { repository, digest } => {
+            CollectEvent::UnneededManifest(repository.to_string(), digest, reason)
+        }
+        GcObject::Layer { repository, digest } => {
+            CollectEvent::UnneededLink(repository.to_string(), digest, reason)
+        }
+        GcObject::Data { digest } => CollectEvent::UnneededBlob(digest, reason),
+    }
 }
 
 impl CollectReport {
@@ -83,6 +99,12 @@ impl CollectReport {
         tracing::debug!(unneeded, needed, "garbage collection: marked");
     }
 
+    pub(super) fn set_backlog(&self, has_more: bool) {
+        let sentence = "The storage has more garbage than the present collection covers. Further runs follow, and `roadstead garbage-collect --now` needs no wait";
+        self.problems
+            .set("garbage backlog", usize::from(has_more), sentence);
+    }
+
     pub(super) fn log_damaged(&mut self, damaged: &[DamagedEntry]) {
         let count = damaged.iter().filter(|it| it.repair.is_none()).count();
         let sentence = format!(
@@ -109,24 +131,30 @@ impl CollectReport {
         for entry in &marked.damaged {
             self.print(|| AdminReply::Warning(entry.to_string()));
         }
-        let (mut blobs, mut manifests) = (0, 0);
-        for UnneededObject { object, reason, .. } in &marked.unneeded {
-            let reason = Some(reason.to_string());
-            let event = match object.clone() {
-                GcObject::Revision { repository, digest } => {
-                    manifests += 1;
-                    CollectEvent::UnneededManifest(repository.to_string(), digest, reason)
-                }
-                GcObject::Layer { repository, digest } => {
-                    CollectEvent::UnneededLink(repository.to_string(), digest, reason)
-                }
-                GcObject::Data { digest } => {
-                    blobs += 1;
-                    CollectEvent::UnneededBlob(digest, reason)
-                }
-            };
-            self.event(&event);
+
+        let mut blobs = 0;
+        let mut manifests = 0;
+        for kind in marked
+            .unneeded
+            .chunk_by(|one, next| one.reason == next.reason)
+        {
+            match kind[0].object {
+                GcObject::Revision { .. } => manifests += kind.len(),
+                GcObject::Data { .. } => blobs += kind.len(),
+                GcObject::Layer { .. } => {}
+            }
+            for unneeded in kind.iter().take(PRINTED) {
+                self.print(|| Collect(line_of(unneeded)));
+            }
+            if kind.len() > PRINTED {
+                let text = format!(
+                    "only the first {PRINTED} of these {} objects are listed",
+                    kind.len()
+                );
+                self.print(|| AdminReply::Warning(text.clone()));
+            }
         }
+
         self.event(&CollectEvent::Marked {
             needed: marked.needed,
             blobs,
@@ -139,6 +167,8 @@ impl CollectReport {
         let seconds = wait.as_secs();
         self.print(|| Collect(CollectEvent::Waiting { seconds }));
         self.condemned = objects;
+        self.removed = 0;
+        self.freed = 0;
         self.metrics.condemned(objects);
         self.metrics.set_phase(Phase::Waiting);
         tracing::info!(
@@ -200,6 +230,7 @@ impl CollectReport {
     }
 
     pub(super) fn finished(&self) {
+        self.set_backlog(false);
         self.metrics.finished();
         self.metrics.set_phase(Phase::Idle);
         let (removed, bytes) = (self.removed, self.freed);
@@ -213,6 +244,7 @@ impl CollectReport {
     }
 
     pub(super) fn cancelled(&self) {
+        self.set_backlog(false);
         self.metrics.cancelled();
         self.metrics.set_phase(Phase::Idle);
         tracing::info!("garbage collection: cancelled");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
 use tokio_util::sync::CancellationToken;
 
+use super::computing::beside_other_tasks;
 use super::coordinator::Coordinator;
 use super::requests::RequestRecord;
 
@@ -49,7 +50,7 @@ impl Job for Coordinator {
         }
         self.cancelled = self.collector.cancellation.lock().clone();
         self.progress = Some(turn.progress.clone());
-        let collected = self.lead(turn.is_due).await;
+        let collected = beside_other_tasks(Box::pin(self.lead(turn.is_due))).await;
         self.forget_cancellation();
         match &collected {
             Ok(()) | Err(StopReason::Cancelled) => {}
@@ -63,6 +64,7 @@ impl Job for Coordinator {
         self.schedule.postpone();
         // The leader reports these.
         self.report.log_damaged(&[]);
+        self.report.set_backlog(false);
         self.collector.backend.problems.set("damaged pins", 0, "");
         self.forget_cancellation();
         // If the record is locked, the next call clears it. The leader answers the commands that wait here.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::coordinator::Coordinator;
 use super::requests::CollectRequest;
 use roadstead_admin::{AdminReply, StopReason};
-use roadstead_metadata_client::{CollectionRun, GcObject, SET_BACK_FROM, Timestamp, wrong_clocks};
+use roadstead_content::CollectionView;
+use roadstead_metadata_client::{GcObject, SET_BACK_FROM, Timestamp, wrong_clocks};
 use roadstead_util::{Age, format_size};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
@@ -72,7 +73,7 @@ impl Coordinator {
     /// Spares the condemned manifests that have lost a tag after `until`: a survey may have come too late to see the tag.
     pub(super) async fn spare_untagged_since(
         &self,
-        (version, run): (u64, &CollectionRun),
+        condemned: &CollectionView,
         until: Timestamp,
     ) -> Result<(), StopReason> {
         let metadata = &self.collector.metadata;
@@ -81,7 +82,8 @@ impl Coordinator {
         // Then an entry from the future was written before a clock was corrected.
         let is_misdated = |at| are_clocks_right && at > now.plus(SET_BACK_FROM);
         let (mut lost, mut spared) = (HashMap::new(), Vec::new());
-        for object in run.condemned() {
+        let manifests = condemned.manifests();
+        for object in &manifests {
             let GcObject::Revision { repository, digest } = object else {
                 continue;
             };
@@ -101,7 +103,10 @@ impl Coordinator {
             }
             spared.extend(lost[repository].contains(digest).then(|| object.clone()));
         }
-        self.collector.state.rescue(version, &spared).await?;
+        self.collector
+            .state
+            .rescue(condemned.stamp.version, &spared)
+            .await?;
         Ok(())
     }
 

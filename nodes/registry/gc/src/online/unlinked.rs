@@ -15,7 +15,8 @@ use roadstead_metadata_client::{
 use roadstead_oci::Digest;
 use tokio::time::sleep;
 
-use super::coordinator::{CONDEMNED, Coordinator, REMOVED_TOGETHER, objects_of};
+use super::announcement::MOST_NAMED;
+use super::coordinator::{Coordinator, REMOVED_TOGETHER, objects_of};
 use crate::{MarkExtent, MarkPolicy, TagIndexEntries, UnneededObject};
 
 /// Interval of the check whether all nodes have acknowledged.
@@ -73,7 +74,7 @@ impl Coordinator {
             grace: Duration::ZERO,
             now: SystemTime::from(self.collector.metadata.now_for_ages().await?),
             only: Some(only),
-            limit: CONDEMNED,
+            limit: MOST_NAMED,
             mirrors: evictor.repositories(),
             periods: self.collector.periods,
             unsaved_uses: &[],
@@ -110,8 +111,8 @@ impl Coordinator {
         }
     }
 
-    /// Waits until every node knows the condemned data, or has lost its lease.
-    async fn acknowledged(&self, term: u64) -> Result<CollectionState, StopReason> {
+    /// Waits until every node knows the condemned objects, or has lost its lease.
+    pub(super) async fn acknowledged(&self, term: u64) -> Result<CollectionState, StopReason> {
         loop {
             self.check_cancelled()?;
             let collection = self.collection(term).await?;
@@ -130,7 +131,7 @@ impl Coordinator {
             return Ok(());
         };
         let version = collection.version();
-        if run.condemned().is_subset(data) {
+        if run.list().is_none() && run.condemned().is_subset(data) {
             return self.end_run(&collection).await;
         }
         let needed: Vec<GcObject> = run.condemned().intersection(data).cloned().collect();

@@ -10,8 +10,13 @@ use roadstead_repository::ManifestKey;
 /// The condemned manifests that are in use, and the indexes above them. The second mark keeps their layers and referrers.
 pub(super) async fn vetoes(content: &Content, view: &CollectionView) -> Vec<GcObject> {
     let used: HashSet<_> = content.pulls.unsaved_uses().into_iter().collect();
+    if used.is_empty() {
+        return Vec::new();
+    }
+
+    let condemned = view.manifests();
     let is_used = |name: &Name, digest: &Digest| used.contains(&ManifestKey::of(name, digest));
-    let manifests = view.condemned.iter().filter_map(|object| match object {
+    let manifests = condemned.iter().filter_map(|object| match object {
         GcObject::Revision { repository, digest } => Some((object, repository, digest)),
         GcObject::Layer { .. } | GcObject::Data { .. } => None,
     });

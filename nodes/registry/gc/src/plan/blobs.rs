@@ -4,18 +4,19 @@ use futures::TryStreamExt as _;
 use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{BlobDirectory, CollectError, CollectRefusal};
-use roadstead_storage_driver::{ScannedFile, layout};
+use roadstead_storage_driver::{Intercepted, ListedTree, ScannedFile, layout};
 
 use super::{Candidate, GarbageReason, Planner};
 
 impl Planner<'_> {
     pub(super) async fn plan_blobs(&mut self) -> Result<(), CollectError> {
         self.check_directories().await?;
-        let shards = BlobDirectory::all(self.store).await?;
+        let tree = ListedTree::read(self.store, &layout::blobs()).await?;
+        let store = &Intercepted::around(self.store, tree);
+        let shards = BlobDirectory::all(store).await?;
         if shards.is_empty() {
             self.check_manifest_content()?;
         }
-        let store = self.store;
         let mut blobs = 0;
         let mut listings = side_by_side(shards.iter().map(|it| it.entries(store)));
         while let Some(entries) = listings.try_next().await? {

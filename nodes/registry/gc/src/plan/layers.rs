@@ -8,14 +8,18 @@ use roadstead_oci::Digest;
 use roadstead_repository::links::{LinkListing, LinkTarget, RepositoryLink};
 use roadstead_repository::walk::{self, LAYERS, below, digest_path};
 use roadstead_repository::{CollectError, DamagedEntry, Depth, DigestId};
-use roadstead_storage_driver::{Put, layout};
+use roadstead_storage_driver::{Intercepted, Put, layout};
 
 use super::{Candidate, GarbageReason, Planner};
 
 impl Planner<'_> {
     pub(super) async fn plan_layers(&mut self) -> Result<(), CollectError> {
+        // A new listing: the first has the layers from before the manifests, so a push in between would look damaged.
+        let tree = self.inventory.list_tree(self.store).await?;
+        let store = Intercepted::around(self.store, tree);
+
         let views = Arc::clone(&self.plan.repositories);
-        let mut listings = self.inventory.read_layers(self.store, &views).enumerate();
+        let mut listings = self.inventory.read_layers(&store, &views).enumerate();
         while let Some((at, listing)) = listings.next().await {
             self.plan_repository_layers(at, listing?).await?;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::{TryStreamExt as _, stream};
 use roadstead_config::AuthSettings;
-use roadstead_content::{FoundBlob, RegistryError};
+use roadstead_content::{ContentId, FoundBlob, RegistryError};
 use roadstead_http_server::body::Body;
 use roadstead_mirror::{BlobSource, DownloadEvent};
 use roadstead_oci::Digest;
@@ -96,7 +96,7 @@ impl Copier {
             has_room: self
                 .content
                 .quotas
-                .refuse_if_full(&from.local)
+                .reserve_sizes(&from.local, [(ContentId::of(digest), size)].into())
                 .await
                 .is_ok(),
             ..self.source(from, size, Urgency::Awaited)

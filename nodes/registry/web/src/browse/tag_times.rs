@@ -160,7 +160,7 @@ impl TagTimes {
     /// All tags as they are now, in no order.
     async fn scan(&self, name: &Name) -> Result<Vec<ListedTag>, RegistryError> {
         let entries = read_tags(&*self.content.backend.store, name).await?;
-        let history = Box::pin(self.content.backend.journal.push_times(name, None));
+        let history = Box::pin(self.content.backend.journal.present_tags(name));
         let (records, history) = tokio::join!(self.records(), history);
         let tags = entries.into_iter().filter_map(|entry| {
             let (tag, digest, modified) = entry.valid()?;

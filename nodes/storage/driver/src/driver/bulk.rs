@@ -64,7 +64,16 @@ pub trait BulkReads: FileStore {
         .await
     }
 
-    /// All files below a directory, by their paths from there. `None` if the store can only list one directory at a time.
+    /// A page of all files below a directory, in no order. `None` if the store can only list one directory at a time.
+    async fn list_tree_page(
+        &self,
+        _directory: &StorePath,
+        _from: TreePosition<'_>,
+    ) -> Result<Option<TreePage>, StoreError> {
+        Ok(None)
+    }
+
+    /// The paths of all those pages.
     async fn list_tree(&self, _directory: &StorePath) -> Result<Option<Vec<String>>, StoreError> {
         Ok(None)
     }
@@ -89,6 +98,32 @@ async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
         .buffered(CONCURRENCY)
         .try_collect()
         .await
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum TreePosition<'a> {
+    /// A page of only a few files.
+    AnyFile,
+    FirstPage,
+    /// [`TreePage::next`].
+    After(&'a str),
+}
+
+#[derive(Debug, Default)]
+pub struct TreePage {
+    pub files: Vec<TreeFile>,
+    /// `None` only for the last page. Other pages may be empty, too.
+    pub next: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct TreeFile {
+    /// From the listed directory. Web consoles create objects that stand for a directory, and end in a slash.
+    pub path: Box<str>,
+    pub size: u64,
+    pub modified: Option<SystemTime>,
+    /// The content of a link, if the page proves it.
+    pub content: Option<Box<str>>,
 }
 
 /// How much of each file [`BulkReads::scan`] reads.

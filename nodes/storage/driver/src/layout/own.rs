@@ -46,6 +46,11 @@ pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 /// The history of tags, by repository.
 pub const JOURNAL: StorePath = StorePath::literal("/roadstead/journal");
 
+// Quotas
+
+/// The last count of the quotas, and the changes since.
+pub const QUOTAS: StorePath = StorePath::literal("/roadstead/quotas");
+
 // Referrers
 
 /// The subjects of manifests, by repository.
@@ -69,6 +74,8 @@ pub const EVENTS: StorePath = StorePath::literal("/roadstead/events");
 
 /// Requested collections, with the objects that they cover.
 pub const COLLECTION: StorePath = StorePath::literal("/roadstead/collection");
+/// The objects of a large collection.
+pub const CONDEMNED: StorePath = StorePath::literal("/roadstead/condemned");
 /// The directory of the files below.
 pub const COLLECT: StorePath = StorePath::literal("/roadstead/collect");
 /// A command's request, until its response is complete.

@@ -1,0 +1,115 @@
+//! The stored count of the repositories that have a quota.
+//!
+//! ```text
+//! /roadstead/quotas/count-<number>      a `QuotaCount` in postcard, after the number of its format
+//! ```
+//! The highest number is valid. A merge creates the next one, and only then removes the files that it has replaced.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use roadstead_config::QuotaSettings;
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::Name;
+use serde::{Deserialize, Serialize};
+
+use crate::usage_report::{ContentId, ContentSizes, SpaceUsage, UsageReport};
+
+const FORMAT: u8 = 1;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct QuotaCount {
+    /// The prefixes below which all repositories were counted, and when. `None` is the whole registry.
+    pub(super) prefixes: Vec<Option<Name>>,
+    pub(super) counted_at: Timestamp,
+    /// The files of changes that it includes, and that may still exist.
+    pub(super) merged: BTreeSet<String>,
+    pub(super) repositories: BTreeMap<Name, RepositoryCount>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RepositoryCount {
+    /// The sizes of each manifest and its parts. They never change, so no later count reads that manifest again.
+    pub(super) manifests: BTreeMap<ContentId, Vec<(ContentId, u64)>>,
+    /// The manifests that retention has removed, and that wait for a collection.
+    pub(super) removed: BTreeSet<ContentId>,
+    /// The latest removal by retention that `removed` reflects.
+    pub(super) last_removal: Option<Timestamp>,
+    /// The blobs that were uploaded, and that no manifest has named since.
+    pub(super) uploads: BTreeMap<ContentId, u64>,
+    pub(super) tags: usize,
+}
+
+pub(super) fn is_within(name: &Name, prefix: Option<&Name>) -> bool {
+    prefix.is_none_or(|prefix| {
+        let rest = name.as_str().strip_prefix(prefix.as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    })
+}
+
+impl QuotaCount {
+    pub(super) fn file(number: u64) -> String {
+        format!("count-{number}")
+    }
+
+    pub(super) fn number_in(file: &str) -> Option<u64> {
+        file.strip_prefix("count-")?.parse().ok()
+    }
+
+    pub(super) fn encode(&self) -> postcard::Result<Vec<u8>> {
+        postcard::to_extend(self, vec![FORMAT])
+    }
+
+    pub(super) fn decode(content: &[u8]) -> Option<Self> {
+        postcard::from_bytes(content.strip_prefix(&[FORMAT])?).ok()
+    }
+
+    pub(super) fn covers(&self, quota: &QuotaSettings) -> bool {
+        self.prefixes.iter().any(|counted| match &quota.prefix {
+            Some(prefix) => is_within(prefix, counted.as_ref()),
+            None => counted.is_none(),
+        })
+    }
+
+    /// Puts a count of all repositories, which began with `base`, on top of the `newer` one that another node has stored meanwhile.
+    pub(super) fn rebased(mut self, base: &Self, newer: &Self) -> Self {
+        self.repositories
+            .retain(|name, _| base.repositories.get(name) == newer.repositories.get(name));
+        for (name, repository) in &newer.repositories {
+            if base.repositories.get(name) != Some(repository) {
+                self.repositories.insert(name.clone(), repository.clone());
+            }
+        }
+        // Merging a change twice does no harm.
+        self.merged.clone_from(&newer.merged);
+        self
+    }
+
+    /// The space of some repositories. Shared content counts once.
+    pub(super) fn report(&self, is_wanted: impl Fn(&Name) -> bool) -> UsageReport {
+        let mut report = UsageReport::default();
+        for (name, repository) in self.repositories.iter().filter(|(name, _)| is_wanted(name)) {
+            let manifests = repository
+                .manifests
+                .iter()
+                .filter(|(id, _)| !repository.removed.contains(id));
+            let images = manifests.flat_map(|(_, parts)| parts.iter().copied());
+            let content: ContentSizes = images.chain(repository.uploads.clone()).collect();
+
+            let usage = SpaceUsage {
+                bytes: sum(content.values()),
+                manifests: repository.manifests.len(),
+                tags: repository.tags,
+                ..SpaceUsage::default()
+            };
+            report.repositories.insert(name.clone(), usage);
+            report.content.extend(content);
+        }
+        report.total.bytes = sum(report.content.values());
+        report
+    }
+}
+
+pub(super) fn sum(sizes: impl Iterator<Item: Borrow<u64>>) -> u64 {
+    sizes.fold(0, |sum, size| sum.saturating_add(*size.borrow()))
+}
