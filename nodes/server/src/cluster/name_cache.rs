@@ -67,6 +67,8 @@ fn is_cached_nfs(mounts: &str, root: &Path) -> bool {
 fn hides_answer(directory: &Path) -> bool {
     let id = Uuid::new_v4().simple();
     let [question, answer] = [ASKS, SEEN].map(|kind| directory.join(format!("{id}.{kind}")));
+    // Also before the question: the answer may come sooner than the next look.
+    let _absent = answer.try_exists();
     if File::create(&question).is_err() {
         return false;
     }
