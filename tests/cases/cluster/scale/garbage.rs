@@ -113,7 +113,7 @@ fn a_new_node_rescues_from_the_list_and_the_next_leader_finishes_it() {
     assert!(!cluster.root().join("roadstead/condemned").is_file());
 }
 
-/// `blind` makes the next node one that cannot know the list.
+/// `blind` keeps the next node from reading the list.
 fn the_wait_begins_again(blind: impl FnOnce(&mut Cluster)) {
     let mut cluster = with_garbage(SOME);
     add_node(&mut cluster);

@@ -127,7 +127,7 @@ fn cost_few_requests(nodes: usize) {
     check(&of_commands, "requests of `usage`", &[""], 130);
 
     command().args(["status", "--config"]).arg(&config).output();
-    check(&of_commands, "requests of `status`", &[""], OPENING + 10);
+    check(&of_commands, "requests of `status`", &[""], OPENING + 8);
 
     of_nodes.seen();
     command()

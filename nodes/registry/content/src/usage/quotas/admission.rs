@@ -220,7 +220,7 @@ impl Quotas {
         self.ledger.refresh().await?;
         self.wait_for_first_count().await?;
 
-        // Above the limit, an image that seems to be counted already may be a deleted one that is pushed again.
+        // Above the limit, a client may be pushing a deleted image again, which the count still has.
         let has_removals = {
             let mut state = self.ledger.state.lock();
             let is_within = self

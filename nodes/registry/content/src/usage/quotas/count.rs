@@ -71,7 +71,7 @@ impl QuotaCount {
         })
     }
 
-    /// Puts a count of all repositories, which began with `base`, on top of the `newer` one that another node has stored meanwhile.
+    /// Puts a count of all repositories, which began with `base`, on top of the `newer` count that another node has stored meanwhile.
     pub(super) fn rebased(mut self, base: &Self, newer: &Self) -> Self {
         self.repositories
             .retain(|name, _| base.repositories.get(name) == newer.repositories.get(name));
