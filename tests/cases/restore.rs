@@ -1,6 +1,9 @@
 //! `roadstead restore`, `history.undo` and `history forget`.
 
+mod accidents;
+mod dates;
 mod operator;
+mod upgrades;
 
 use std::path::Path;
 
@@ -175,10 +178,11 @@ fn collections_spare_deleted_and_overwritten_images_until_they_are_forgotten() {
     for seed in [8, 9] {
         registry.repository("app").push("latest", &image(seed));
     }
-    // A run merges the lists, into two at the turn of an hour.
     retention(config, &["run"]);
-    let lists = std::fs::read_dir(registry.root().join("roadstead/retention/removed"));
-    assert!(lists.unwrap().count() <= 2);
+    assert!(
+        !registry.root().join("roadstead/retention/removed").is_dir(),
+        "the journal needs no undo lists"
+    );
     registry.stop();
     let collected = command().args(["garbage-collect", "-m"]).arg(config).ok();
     let warnings = &collected.stderr;
@@ -254,8 +258,8 @@ fn a_forgotten_image_goes_although_its_platform_was_pulled_until_it_is_pushed_ag
     for is_forgotten in [true, false] {
         let app = registry.repository("app");
         app.push("v1", &index);
-        app.assert_serves(&platform, &image(1));
         app.delete_manifest(&digest(&index)).expect_status(202);
+        app.assert_serves(&platform, &image(1));
         if is_forgotten {
             let words = format!("history forget app@{}", digest(&index));
             succeeds(&registry.config(), &words);

@@ -17,7 +17,8 @@ pub struct GcSettings {
     pub interval: Option<Duration>,
     /// `grace` (duration): grace period: younger content is not removed. Default: `24h`.
     pub grace: Duration,
-    /// `window` (duration): longest time of a push, from the first "layer exists" to its manifest. Default: `24h`.
+    /// `window` (duration): longest time of a push, from the first "layer exists" to its manifest. If you write it,
+    /// `garbage-collect` waits that long, like a scheduled collection. Default: `24h`.
     pub window: Duration,
     /// `untagged` (boolean): also removes untagged manifests, unless they refer to one that stays. Default: false.
     pub untagged: bool,

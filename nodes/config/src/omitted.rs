@@ -1,9 +1,10 @@
-//! Settings whose default allows less than the same value does if the operator writes it.
+//! Settings whose default has less effect than the same value has if the operator writes it.
 
 use crate::reader::SettingReader;
 
 /// Which of these settings have their default because they are not written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "one for each setting")]
 pub struct OmittedSettings {
     /// The default opens no web UI behind a proxy, unless the registry has a login.
     pub ui_enabled: bool,
@@ -11,6 +12,8 @@ pub struct OmittedSettings {
     pub retention_undo: bool,
     /// The default shortens the protection by no earlier pull or mark.
     pub retention_in_use: bool,
+    /// The default makes no command wait.
+    pub gc_window: bool,
 }
 
 impl OmittedSettings {
@@ -18,6 +21,7 @@ impl OmittedSettings {
         let lacks = |key| !reader.is_set(key);
         let has_retention = !reader.is_blank("retention");
         Self {
+            gc_window: lacks("gc.window"),
             ui_enabled: lacks("ui.enabled"),
             retention_undo: has_retention && lacks("retention.undo") && lacks("history.undo"),
             retention_in_use: has_retention && lacks("retention.inuse"),

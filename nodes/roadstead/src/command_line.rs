@@ -108,7 +108,7 @@ enum RoadsteadCommand {
     /// Show who changed which tag when, from which image to which, and why.
     ///
     /// Reads the storage; the registry may be running. The newest change comes first. In the table, an image's row stands
-    /// for its platforms and signatures, too; --json lists each change, with whole digests.
+    /// for its platforms and signatures, too, and tells until when a former image stays. --json lists each change, with whole digests.
     #[command(args = remote_capable())]
     History(history::HistoryArguments),
     /// Preview, remove and restore the tags that no retention rule keeps.
@@ -123,6 +123,8 @@ enum RoadsteadCommand {
     ///
     /// Works until a garbage collection removes the bytes, and at least for `history.undo`. The registry may be running or
     /// stopped. A restoration is a push: immutable tags and quotas apply. `roadstead history` lists the changes.
+    ///
+    /// If the present image of a tag lacks a platform or a layer, the command mends that image, and leaves the tag as it is.
     #[command(args = remote_capable())]
     Restore(restore::RestoreArguments),
     /// Free the space of deleted images.
@@ -131,8 +133,9 @@ enum RoadsteadCommand {
     /// repository refers to.
     ///
     /// If the registry is stopped, they are removed at once, and the registry cannot start meanwhile. If a registry
-    /// or cluster serves the storage, this command asks it to collect, and prints its progress. That takes the longer of
-    /// `gc.grace` and `gc.window`, a day by default, unless you pass --now. If you interrupt the command, the collection continues.
+    /// or cluster serves the storage, this command asks it to collect, and prints its progress. That usually takes under two minutes,
+    /// and spares pushes in progress and content that is younger than `gc.grace`. If you have written `gc.window`, it waits for the
+    /// longer of the two, unless you pass --now. If you interrupt the command, the collection continues.
     #[command(args = remote_capable(), alias = "gc")]
     GarbageCollect(garbage_collect::CollectArguments),
     /// Find damaged and missing content, and name the affected images and the remedy.

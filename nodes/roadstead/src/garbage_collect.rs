@@ -11,7 +11,7 @@ use clap::Args;
 use roadstead_admin::{AdminCommand, AdminError, AdminReply, CollectTiming, CollectTotals};
 use roadstead_config::Config;
 use roadstead_oci::Digest;
-use roadstead_repository::{CollectEvent, CollectOptions};
+use roadstead_repository::{CollectEvent, CollectOptions, HeldManifests};
 use roadstead_server::storage;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -37,10 +37,11 @@ pub(crate) struct CollectArguments {
     /// Also remove manifests without a tag, unless they refer to a manifest that is kept (signatures, for example).
     #[arg(short = 'm', long)]
     pub(crate) delete_untagged: bool,
-    /// Free the space of a running registry, usually within two minutes. Pushes in progress are spared.
+    /// Also free garbage that is younger than `gc.grace`, and abandoned uploads, without waiting for `gc.window`. Pushes in
+    /// progress are spared.
     #[arg(long)]
     pub(crate) now: bool,
-    /// Return as soon as a running registry has saved the request.
+    /// Return as soon as a running registry has saved the request. It collects in the background, after `gc.window`.
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) no_wait: bool,
     /// Print no list and no progress.
@@ -82,6 +83,7 @@ pub(crate) fn run(
             text: (!arguments.quiet && !output.is_json).then(|| BufWriter::new(output::Stdout)),
             is_json: output.is_json,
             document: CollectDocument::default(),
+            held: HeldManifests::default(),
         };
         let ended = Box::pin(collection.run(endpoint)).await;
         output.finish(&collection.document, ended)
@@ -141,6 +143,8 @@ struct CollectDocument {
     layer_links: BTreeSet<Link>,
     #[serde(skip_serializing_if = "Option::is_none")]
     untagged: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<Value>,
 }
 
 struct Collection<'a> {
@@ -151,6 +155,7 @@ struct Collection<'a> {
     text: Option<BufWriter<output::Stdout>>,
     is_json: bool,
     document: CollectDocument,
+    held: HeldManifests,
 }
 
 impl Collection<'_> {
@@ -173,9 +178,9 @@ impl Collection<'_> {
             .flatten();
         endpoint.close().await.and(collected)?;
 
-        // Without retention, the output is that of the CNCF registry, and no untagged image is spared.
+        // Without retention and undo, the output is that of the CNCF registry.
         if self.options.dry_run
-            && self.config.retention.is_some()
+            && (self.config.retention.is_some() || self.has_dated_images())
             && let Err(error) = self.list_untagged().await
         {
             tracing::warn!(%error, "could not list the images without a tag");
@@ -183,10 +188,26 @@ impl Collection<'_> {
         Ok(self.print_result()?)
     }
 
+    fn has_dated_images(&self) -> bool {
+        self.held.restorable + self.held.in_use > 0
+    }
+
     fn print_result(&mut self) -> io::Result<()> {
         if self.document.totals.pending || self.text.is_none() {
             return Ok(());
         }
+        if !self.timing.now {
+            let dated = HeldManifests {
+                unused: 0,
+                ..self.held
+            };
+            self.document
+                .totals
+                .summarize(&CollectEvent::Held(dated))
+                .iter()
+                .for_each(output::note);
+        }
+
         let size = roadstead_util::format_size(self.document.totals.bytes);
         let verb = if self.options.dry_run {
             "would free"
@@ -203,10 +224,25 @@ impl Collection<'_> {
     }
 
     async fn list_untagged(&mut self) -> Result<()> {
+        if !self.is_json && self.text.is_none() {
+            return Ok(());
+        }
+        let mut schedule = Vec::new();
+        if self.has_dated_images() {
+            schedule = Box::pin(untagged::count_schedule(self.config)).await?;
+        }
+
         if self.is_json {
             self.document.untagged = Some(untagged::objects(self.config).await?);
-        } else if self.text.is_some() {
+            self.document.schedule = Some(untagged::schedule_objects(&schedule));
+        } else {
             untagged::print_all(self.config).await?;
+            if !schedule.is_empty() {
+                output::line(format!(
+                    "\n{}\n",
+                    untagged::schedule_table(&schedule).trim_start()
+                ))?;
+            }
         }
         Ok(())
     }
@@ -267,9 +303,14 @@ impl Collection<'_> {
             return Ok(());
         }
 
+        if let CollectEvent::Held(held) = event {
+            self.held = held;
+        }
+
         let lines = match &event {
             CollectEvent::UnneededManifest(..) if self.options.dry_run => vec![event.to_string()],
             _ if self.timing.now => totals.summarize(&event),
+            CollectEvent::Held(_) => Vec::new(),
             _ => [Some(event.to_string()), totals.add(&event)]
                 .into_iter()
                 .flatten()

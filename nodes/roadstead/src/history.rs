@@ -1,19 +1,23 @@
 //! `roadstead history`.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use roadstead_content::{HistoryQuery, HistoryRow, Journal, short_digest};
-use roadstead_oci::{Name, Reference, Tag};
+use roadstead_content::{
+    Fate, HistoryQuery, HistoryRow, ImageReader, Journal, ManifestReader, short_digest,
+};
+use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_server::{Right, storage};
 use roadstead_util::counted;
 use serde_json::{Value, json};
 
-use crate::output::{Output, rfc3339};
+use crate::output::{self, Output, rfc3339};
 use crate::table::{Table, or};
-use crate::{admin, caller, configuration, process, restore};
+use crate::{admin, caller, configuration, process, restore, untagged};
 
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
@@ -30,14 +34,21 @@ pub(crate) struct HistoryArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// End the undo of an image, as after the leak of a secret.
+    /// Give up images without a tag before their date: to free the space of some repositories, or after the leak of a secret.
     ///
-    /// `roadstead restore` refuses it from now on, and garbage collections no longer spare it or its platforms for
-    /// `history.undo`. This command deletes nothing: delete the image first, and collect garbage afterwards.
+    /// With repositories or patterns, it leaves all their images without a tag to the next garbage collection, even those that are
+    /// restorable or in use. Tags and other repositories stay as they are. Read the dry run first.
+    ///
+    /// With one image, it ends the undo of that image and its platforms. Delete the image first.
+    ///
+    /// `roadstead restore` refuses these images from now on. This command removes nothing: collect garbage afterwards.
     Forget {
-        /// `team/app@sha256:…`, without the host of the registry.
-        #[arg(value_parser = restore::image)]
-        image: restore::Image,
+        /// `team/app`, a pattern such as `ci/**`, or `team/app@sha256:…`; without the host of the registry.
+        #[arg(value_name = "IMAGE", required = true, value_parser = restore::target)]
+        targets: Vec<restore::Target>,
+        /// List the images, without changing the registry.
+        #[arg(short, long)]
+        dry_run: bool,
     },
 }
 
@@ -68,8 +79,8 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
-    if let Some(Action::Forget { image }) = &arguments.action {
-        return restore::forget(image.clone(), path, output);
+    if let Some(Action::Forget { targets, dry_run }) = &arguments.action {
+        return restore::forget(targets, *dry_run, path, output);
     }
     let (image, digest) = arguments.image.clone().context("name a repository")?;
     let (name, config) = (&image.repository, configuration::load_for_command(path)?);
@@ -86,11 +97,18 @@ pub(crate) fn run(
         is_grouped: !output.is_json,
     };
     let mut page = process::block_on(async {
-        let store = storage::open_to_read(&config).await?;
-        let journal = Journal::new(store.context(storage::NO_DRIVER)?);
-        let page = journal.page(&query).await?;
+        let store = storage::open_to_read(&config)
+            .await?
+            .context(storage::NO_DRIVER)?;
+        let reader = ImageReader::new(
+            &store,
+            &ManifestReader::uncached(Arc::clone(&store)),
+            &config,
+        );
+        let page = Box::pin(reader.history(&query)).await?;
+        let journal = Journal::new(store);
         match &query.only {
-            _ if !page.rows.is_empty() => Ok(page),
+            _ if !page.rows.is_empty() || page.fate.is_some() => Ok(page),
             None if journal.has_tags(name).await? => Ok(page),
             None => bail!("{name} has no history; `roadstead usage` lists the repositories"),
             Some(it) => {
@@ -102,8 +120,25 @@ pub(crate) fn run(
     page.rows.truncate(query.rows);
     hide_details(name, &mut page.rows);
     let changes: Value = page.rows.iter().map(object).collect();
-    let document = json!({"repository": name, "changes": changes, "more": more});
-    output.report(table(&page.rows, more), &document)?;
+    let mut document = json!({"repository": name, "changes": changes, "more": more});
+    let mut text = table(&page.rows, more);
+    if let (Some(Reference::Digest(digest)), Some(fate)) = (&query.only, page.fate) {
+        document["image"] = fate_object(fate);
+        if page
+            .rows
+            .iter()
+            .all(|row| row.fate.is_none() || row.change.former() != Some(digest))
+        {
+            text = format!("{text}\n\n{}: {fate}", short_digest(digest));
+        }
+    }
+    output.report(text, &document)?;
+
+    if page.lacks_states && !output.is_json && !matches!(query.only, Some(Reference::Digest(_))) {
+        output::note(format!(
+            "`roadstead history {name}@DIGEST` tells until when a former image stays."
+        ));
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -127,11 +162,18 @@ fn table(rows: &[HistoryRow], more: bool) -> String {
         .text();
     let indent = " ".repeat(table.find("TAG").unwrap_or(0));
     let mut lines: Vec<_> = table.lines().take(1).map(str::to_owned).collect();
+    let mut explained = HashSet::new();
     for (line, row) in table.lines().skip(1).zip(rows) {
         lines.push(line.to_owned());
         let parts = counted(row.parts, "more manifest", "more manifests");
         lines.extend((row.parts > 0).then(|| format!("{indent}with {parts}")));
         lines.extend(row.change.reason.iter().map(|it| format!("{indent}{it}")));
+
+        if let Some((digest, fate)) = row.change.former().zip(row.fate)
+            && explained.insert(digest)
+        {
+            lines.push(fate_lines(digest, fate));
+        }
     }
     if rows.iter().any(|it| it.is_collected) {
         lines.push("\n* collected: the image can no longer be restored".to_owned());
@@ -142,6 +184,29 @@ fn table(rows: &[HistoryRow], more: bool) -> String {
     lines.join("\n")
 }
 
+/// A long sentence has its last clause on a second line.
+fn fate_lines(digest: &Digest, fate: Fate) -> String {
+    const LONGEST_LINE: usize = 100;
+    let label = format!("  {}: ", short_digest(digest));
+    let line = format!("{label}{fate}");
+
+    match line.rsplit_once(", ") {
+        Some((first, last)) if line.len() > LONGEST_LINE && !last.starts_with("because") => {
+            format!("{first},\n{}{last}", " ".repeat(label.len()))
+        }
+        _ => line,
+    }
+}
+
+fn fate_object(fate: Fate) -> Value {
+    match fate {
+        Fate::Stored(state) => untagged::state_object(state),
+        Fate::Collected(at) => {
+            json!({"state": "collected", "since": rfc3339(at.into()), "text": fate.to_string()})
+        }
+    }
+}
+
 fn object(row: &HistoryRow) -> Value {
     let it = &row.change;
     let pushed = it.pushed.map(Into::into).or_else(|| it.time());
@@ -150,6 +215,7 @@ fn object(row: &HistoryRow) -> Value {
         "tag": it.tag().map(Tag::as_str),
         "old": it.former(),
         "collected": row.is_collected,
+        "old_image": row.fate.map(fate_object),
         "new": it.new,
         "cause": it.cause,
         "reason": it.reason,

@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use roadstead_admin::{RestoreSelection, RetentionCommand, TagSelection};
 use roadstead_config::Config;
-use roadstead_content::Journal;
-use roadstead_oci::{Digest, Name};
+use roadstead_content::{Journal, journal_time};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Digest, Name, is_name_pattern};
 use roadstead_server::storage;
 
 use crate::command_line::options::UsageError;
@@ -17,16 +18,20 @@ use crate::{admin, configuration, process, progress, retention};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArguments {
-    /// `team/app:v1`, `team/app@sha256:…`, or with --since `team/app`; without the host of the registry.
-    #[arg(value_parser = image)]
-    pub(crate) image: Image,
+    /// `team/app:v1` or `team/app@sha256:…`, without the host of the registry. With --since: `team/app`, or a pattern such as
+    /// `team/**`.
+    #[arg(value_parser = target)]
+    pub(crate) image: Target,
     /// Give the tag this image, instead of its previous one: a digest, or the 12 digits that the history shows.
     #[arg(long, value_parser = digest)]
     digest: Option<GivenDigest>,
-    /// Undo all overwrites and deletions of a period, such as 1h, or from a time on, such as 2026-01-31T12:00:05Z. New
-    /// tags stay.
+    /// Undo all overwrites and deletions of a period, such as 1h, or from a time on, such as 2026-01-31T12:00:05Z. No
+    /// tag is removed.
     #[arg(long, value_name = "PERIOD|TIME", value_parser = since)]
     since: Option<RestoreSelection>,
+    /// With --since: undo only the deletions, so that no present tag moves.
+    #[arg(long, requires = "since")]
+    deletions: bool,
     /// List the images, without changing the registry.
     #[arg(short, long)]
     dry_run: bool,
@@ -47,13 +52,15 @@ impl GivenDigest {
             Self::Short(digits) => digits,
         };
         admin::check_storage(config)?;
-        let history = process::block_on(async {
+        let (history, notes) = process::block_on(async {
             let store = storage::open_to_read(config).await?;
             let journal = Journal::new(store.context(storage::NO_DRIVER)?);
-            Ok(journal.read(name, None).await?)
+            let notes = journal.notes(name).await.unwrap_or_default();
+            Ok((journal.read(name, None).await?, notes))
         })?;
         let entries = history.entries.iter();
         let all = entries.flat_map(|it| it.former().into_iter().chain(&it.new));
+        let all = all.chain(notes.iter().map(|note| &note.digest));
         let mut found: BTreeSet<_> = all.filter(|it| it.hex().starts_with(&digits)).collect();
         ensure!(
             found.len() < 2,
@@ -94,17 +101,70 @@ pub(crate) fn image(text: &str) -> Result<Image> {
     Ok((tagged.unwrap_or(text).parse()?, named))
 }
 
+/// An argument that names an image, a repository, or several repositories.
+#[derive(Debug, Clone)]
+pub(crate) enum Target {
+    Image(Image),
+    Pattern(String),
+}
+
+pub(crate) fn target(text: &str) -> Result<Target> {
+    if !text.contains('*') {
+        return image(text).map(Target::Image);
+    }
+    ensure!(
+        is_name_pattern(text),
+        "a pattern selects whole repositories: write for example 'team/**', without a host, tag or digest"
+    );
+    Ok(Target::Pattern(text.to_owned()))
+}
+
+fn only_deletions(since: RestoreSelection) -> RestoreSelection {
+    let from = match since {
+        RestoreSelection::Since(age) => journal_time().minus(age),
+        RestoreSelection::SinceTime(time) => time,
+        other => return other,
+    };
+    RestoreSelection::Deletions(from..=Timestamp(u64::MAX))
+}
+
 pub(crate) fn run(
-    it: RestoreArguments,
+    arguments: RestoreArguments,
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
     const FORMS: &str =
         "write REPO:TAG [--digest DIGEST], REPO@DIGEST, or REPO --since PERIOD|TIME";
     let config = &configuration::load_for_command(path)?;
-    let (TagSelection { repository, tag }, named) = it.image;
+    let RestoreArguments {
+        image,
+        digest,
+        mut since,
+        deletions,
+        dry_run,
+    } = arguments;
+    if deletions {
+        since = since.map(only_deletions);
+    }
+
+    let (TagSelection { repository, tag }, named) = match image {
+        Target::Image(image) => image,
+        Target::Pattern(pattern) => {
+            let (Some(since), None) = (since, digest) else {
+                bail!(UsageError(
+                    "a pattern needs --since, and takes no --digest".to_owned()
+                ));
+            };
+            return send(
+                &RetentionCommand::UndoInRepositories(vec![pattern], since, dry_run),
+                config,
+                output,
+            );
+        }
+    };
+
     let whole = |digest: GivenDigest| digest.resolve(config, &repository);
-    let selection = match (tag, (named, it.digest), it.since) {
+    let selection = match (tag, (named, digest), since) {
         (Some(tag), (digest, None) | (None, digest), None) => {
             RestoreSelection::Tag(tag, digest.map(whole).transpose()?)
         }
@@ -112,18 +172,52 @@ pub(crate) fn run(
         (None, (None, None), Some(since)) => since,
         _ => bail!(UsageError(FORMS.to_owned())),
     };
-    let command = RetentionCommand::Undo(repository, selection, it.dry_run);
-    send(&command, config, output)
+    send(
+        &RetentionCommand::Undo(repository, selection, dry_run),
+        config,
+        output,
+    )
 }
 
-pub(crate) fn forget(image: Image, path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
-    let (TagSelection { repository, .. }, Some(digest)) = image else {
-        bail!(UsageError("write REPO@DIGEST".to_owned()));
-    };
+pub(crate) fn forget(
+    targets: &[Target],
+    dry_run: bool,
+    path: Option<PathBuf>,
+    output: &Output,
+) -> Result<ExitCode> {
+    if let [Target::Image((TagSelection { repository, .. }, Some(digest)))] = targets {
+        let config = &configuration::load_for_command(path)?;
+        let digest = digest.clone().resolve(config, repository)?;
+        let command = if dry_run {
+            RetentionCommand::PreviewForget
+        } else {
+            RetentionCommand::Forget
+        };
+        return send(&command(repository.clone(), digest), config, output);
+    }
+
+    let mut patterns = Vec::new();
+    for target in targets {
+        patterns.push(match target {
+            Target::Pattern(pattern) => pattern.clone(),
+            Target::Image((
+                TagSelection {
+                    repository,
+                    tag: None,
+                },
+                None,
+            )) => repository.to_string(),
+            Target::Image(_) => bail!(UsageError(
+                "write REPO@DIGEST for one image, or name whole repositories".to_owned()
+            )),
+        });
+    }
     let config = &configuration::load_for_command(path)?;
-    let digest = digest.resolve(config, &repository)?;
-    let command = RetentionCommand::Forget(repository, digest);
-    send(&command, config, output)
+    send(
+        &RetentionCommand::ForgetRepositories(patterns, dry_run),
+        config,
+        output,
+    )
 }
 
 fn send(command: &RetentionCommand, config: &Config, output: &Output) -> Result<ExitCode> {

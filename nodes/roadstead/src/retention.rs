@@ -96,9 +96,9 @@ async fn restorable(config: &Config) -> Result<Value> {
     let objects = retention.restorable().await?.into_iter().map(|it| {
         json!({
             "repository": it.repository,
-            "tag": it.tag.as_str(),
+            "tag": it.listed_tag(),
             "digest": it.digest,
-            "removed": output::rfc3339(it.removed.into()),
+            "removed": output::rfc3339(it.at.into()),
             "until": output::rfc3339(it.until.into()),
         })
     });

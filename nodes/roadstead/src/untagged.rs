@@ -2,14 +2,15 @@
 
 use anyhow::Result;
 use roadstead_config::Config;
-use roadstead_content::{UntaggedImage, UsageCounter};
+use roadstead_content::{FreedBytes, UntaggedImage, UsageCounter};
 use roadstead_oci::Name;
-use roadstead_repository::Hold;
+use roadstead_repository::{Hold, ImageState};
 use roadstead_retention::UntaggedDecision;
 use roadstead_server::storage;
-use roadstead_util::{Age, system_clock};
+use roadstead_util::{Age, day_in_words};
 use serde_json::{Value, json};
 
+use crate::table::{Table, size};
 use crate::{output, progress};
 
 async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {
@@ -21,15 +22,75 @@ async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {
         .await?)
 }
 
-fn describe(hold: Hold) -> String {
-    match hold {
-        Hold::Restorable(left) => format!("untagged, and restorable for another {}", Age(left)),
-        Hold::InUse(left) => format!("untagged, and in use for another {}", Age(left)),
+fn describe(state: ImageState) -> String {
+    match state.hold {
+        Hold::Dated(date) => {
+            let kind = if state.is_deleted {
+                "deleted"
+            } else {
+                "untagged"
+            };
+            let hold = if date.is_in_use() {
+                "in use"
+            } else {
+                "restorable"
+            };
+            format!(
+                "{kind}, and {hold} for another {} ({state})",
+                Age(date.left())
+            )
+        }
         Hold::Attached => "attached to an image in another repository".to_owned(),
         Hold::Damage => "untagged, and kept: damaged content may need it".to_owned(),
         Hold::Released => "untagged, and left to the garbage collection".to_owned(),
         _ => "untagged".to_owned(),
     }
+}
+
+/// The fields by which all commands describe an image without a tag.
+pub(crate) fn state_object(state: ImageState) -> Value {
+    let (name, date) = match state.hold {
+        Hold::Dated(date) if date.is_in_use() => ("inuse", Some(date)),
+        Hold::Dated(date) => ("restorable", Some(date)),
+        Hold::Tagged => ("tagged", None),
+        Hold::Attached => ("attached", None),
+        Hold::Damage => ("damage", None),
+        Hold::Released => ("released", None),
+        _ => ("unused", None),
+    };
+    json!({
+        "state": name,
+        "deleted": state.is_deleted,
+        "since": state.since.and_then(|since| output::rfc3339(since.into())),
+        "until": date.and_then(|date| output::rfc3339(date.until.into())),
+        "because": date.map(|date| date.reason.event),
+        "text": state.to_string(),
+    })
+}
+
+/// How much becomes free when. Empty if no image has a date.
+pub(crate) fn schedule_table(schedule: &[FreedBytes]) -> String {
+    if schedule.is_empty() {
+        return String::new();
+    }
+    let table = Table::of(schedule)
+        .left("FREE FROM", |day| day_in_words(day.from))
+        .right("ANY COLLECTION", |day| size(day.garbage))
+        .right("WITH -m OR A RULE", |day| size(day.garbage + day.untagged));
+    format!("\n\n{}", table.text())
+}
+
+pub(crate) fn schedule_objects(schedule: &[FreedBytes]) -> Value {
+    let object = |day: &FreedBytes| json!({"from": output::rfc3339(day.from.into()), "garbage": day.garbage, "untagged": day.untagged});
+    schedule.iter().map(object).collect()
+}
+
+pub(crate) async fn count_schedule(config: &Config) -> Result<Vec<FreedBytes>> {
+    progress::step("counting the images without a tag");
+    let store = progress::metered(storage::open_unclaimed(config).await?);
+    let counter = UsageCounter::of_one_listing(store).await?;
+    counter.count().await?;
+    Ok(counter.count_untagged(config).await?.schedule)
 }
 
 /// Prints a line for each untagged image in the storage.
@@ -46,23 +107,12 @@ pub(crate) async fn print_all(config: &Config) -> Result<()> {
 
 /// An object for each untagged image in the storage.
 pub(crate) async fn objects(config: &Config) -> Result<Value> {
-    let now = system_clock()();
     let objects = list(config).await?.into_iter().map(|(name, image)| {
-        let (state, left) = match image.state {
-            Hold::Restorable(left) => ("restorable", Some(left)),
-            Hold::InUse(left) => ("inuse", Some(left)),
-            Hold::Attached => ("attached", None),
-            Hold::Damage => ("damage", None),
-            Hold::Released => ("released", None),
-            _ => ("unused", None),
-        };
-        json!({
-            "repository": name,
-            "digest": image.digest,
-            "state": state,
-            "pushed": image.pushed.and_then(output::rfc3339),
-            "until": left.and_then(|left| output::rfc3339(now.checked_add(left)?)),
-        })
+        let mut object = state_object(image.state);
+        object["repository"] = json!(name);
+        object["digest"] = json!(image.digest);
+        object["pushed"] = json!(image.pushed.and_then(output::rfc3339));
+        object
     });
     Ok(objects.collect())
 }
@@ -78,7 +128,7 @@ pub(crate) fn previewed(name: &str, decided: &[UntaggedDecision], json: bool) ->
             (Some(reason), true) => {
                 let object = json!({
                     "repository": name,
-                    "tag": decision.tag().map(|tag| tag.to_string()),
+                    "tag": decision.tag(),
                     "untagged": true,
                     "digest": digest.as_str(),
                     "decision": "remove",

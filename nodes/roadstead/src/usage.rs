@@ -18,7 +18,7 @@ use crate::{admin, configuration, process, progress, untagged};
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArguments {
-    /// List the images without a tag instead, and why each stays.
+    /// List the images without a tag instead, with why and until when each stays.
     #[arg(long)]
     untagged: bool,
     /// Add the parts of each size that no tag needs: untagged, restorable and in use.
@@ -145,7 +145,15 @@ fn storage_table(counted: &CountedSpace) -> String {
     rows.extend(parts.map(|(label, bytes)| [label.to_owned(), size(bytes)]));
     let table = columns(&rows, [false, true]);
     let free = counted.disk.map(|disk| format!("\n\nFree space: {disk}"));
-    format!("\n{table}{}", free.unwrap_or_default())
+    let schedule = counted
+        .untagged
+        .as_ref()
+        .map(|report| untagged::schedule_table(&report.schedule));
+    format!(
+        "\n{table}{}{}",
+        schedule.unwrap_or_default(),
+        free.unwrap_or_default()
+    )
 }
 
 fn object(counted: &CountedSpace) -> Value {
@@ -169,6 +177,7 @@ fn object(counted: &CountedSpace) -> Value {
     let all = json!({
         "bytes": report.total.bytes,
         "storage": counted.untagged.as_ref().map(|it| it.storage),
+        "schedule": counted.untagged.as_ref().map(|report| untagged::schedule_objects(&report.schedule)),
         "disk": counted.disk,
         "repositories": repositories.collect::<Value>(),
         "namespaces": namespaces.collect::<Value>(),

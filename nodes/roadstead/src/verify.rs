@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_config::{Config, DriverKind};
-use roadstead_content::mirror_scope;
+use roadstead_content::{Journal, mirror_scope};
 use roadstead_oci::Name;
 use roadstead_replication::offer_repairs;
 use roadstead_server::storage;
@@ -29,6 +29,9 @@ use output::HashProgressPrinter;
 const DAMAGED: u8 = 1;
 const UNCHECKED: u8 = 2;
 
+/// The default of `storage.filesystem.maxthreads`.
+const BACKUP_THREADS: usize = 100;
+
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArguments {
     /// Also hash every blob. An interrupted check continues where it ended.
@@ -43,6 +46,9 @@ pub(crate) struct VerifyArguments {
     /// With --repair: also give this repository the content that only its manifests name, which may be private to another one. May be repeated.
     #[arg(long, requires = "repair", value_name = "REPOSITORY")]
     trust: Vec<Name>,
+    /// Check a copy of the storage in this directory, without writing to it. A copy without any image fails.
+    #[arg(long, conflicts_with = "repair", value_name = "DIRECTORY")]
+    pub(crate) backup: Option<PathBuf>,
 }
 
 pub(crate) fn run(
@@ -50,13 +56,25 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     form: &Output,
 ) -> Result<ExitCode> {
-    let checked = configuration::load_for_command(path).and_then(|config| {
+    let checked = configuration::load_for_command(path).and_then(|mut config| {
+        if let Some(directory) = &options.backup {
+            config.storage.driver = DriverKind::Filesystem {
+                root: std::path::absolute(directory)?,
+                max_threads: BACKUP_THREADS,
+            };
+            config.storage.read_only = true;
+        }
         let _progress = progress::start("opening the storage");
         process::run_command(&config, async |instance| {
             verify_and_repair(options, &config, instance).await
         })
     });
     let (report, repaired) = checked.context("could not check the storage")?;
+    let is_empty = report.manifests == 0 && report.findings.is_empty();
+    ensure!(
+        options.backup.is_none() || !is_empty,
+        "the backup has no image; check the path from which it was copied"
+    );
     output::print(&report, &repaired, form.is_json)?;
     Ok(if !report.findings.is_empty() {
         ExitCode::from(DAMAGED)
@@ -126,6 +144,14 @@ async fn verify_and_repair(
         progress::wait("the registry reads the findings", KNOWN_WITHIN);
         tokio::time::sleep(KNOWN_WITHIN).await;
     }
+
+    // No registry has to learn of a missing tag, or of damage in a backup.
+    report.is_announced |= report.findings.is_empty() || options.backup.is_some();
+    let mirrors = mirror_scope(config);
+    interrupted
+        .run_until_cancelled(Journal::verify(&store, &mirrors, &mut report))
+        .await
+        .context("interrupted")?;
     Ok((report, repaired))
 }
 

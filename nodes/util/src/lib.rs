@@ -47,7 +47,7 @@ pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;
 pub use split::split_at_last;
 pub use supervisor::{FailureStreak, Supervisor, spawn_worker};
-pub use time_format::{Age, TimeFormat, format_seconds, parse_time};
+pub use time_format::{Age, TimeFormat, day_in_words, format_seconds, parse_time};
 pub use time_scale::{scaled, shorten_times};
 pub use user::root_acts_as_other_user;
 pub use walk::walk_children_first;

@@ -50,6 +50,30 @@ impl TimeFormat {
     }
 }
 
+/// A day in a sentence, in UTC: `3 May`. Another year is named, and so is the time of day if it comes within two days.
+pub fn day_in_words(time: impl Into<SystemTime>) -> String {
+    day_seen_from(time.into(), crate::system_clock()())
+}
+
+fn day_seen_from(time: SystemTime, now: SystemTime) -> String {
+    let Some(time_of_day) = TimeFormat::MinuteOfDay.checked(time) else {
+        return "a day beyond the calendar".to_owned();
+    };
+    let date = OffsetDateTime::from(time);
+    let day = format!("{} {}", date.day(), date.month());
+
+    if time
+        .duration_since(now)
+        .is_ok_and(|ahead| ahead.as_secs() < 2 * DAY)
+    {
+        format!("{day} at {time_of_day}")
+    } else if date.year() == OffsetDateTime::from(now).year() {
+        day
+    } else {
+        format!("{day} {}", date.year())
+    }
+}
+
 /// Reads RFC 3339.
 pub fn parse_time(text: &str) -> Option<SystemTime> {
     OffsetDateTime::parse(text, &Rfc3339).ok().map(Into::into)
@@ -127,6 +151,19 @@ mod tests {
         }
         let early = UNIX_EPOCH - Duration::from_millis(1);
         assert_eq!(TimeFormat::Second.of(early), "1969-12-31T23:59:59Z");
+    }
+
+    #[test]
+    fn a_day_in_words_has_the_detail_that_its_distance_needs() {
+        let now = parse_time("2026-05-03T12:00:00Z").unwrap();
+        for (time, words) in [
+            ("2026-05-03T11:00:00Z", "3 May"),
+            ("2026-05-04T08:30:00Z", "4 May at 08:30 UTC"),
+            ("2026-06-02T11:00:00Z", "2 June"),
+            ("2025-12-31T11:00:00Z", "31 December 2025"),
+        ] {
+            assert_eq!(day_seen_from(parse_time(time).unwrap(), now), words);
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     /// Variables of the nodes.
     pub(super) variables: Vec<(String, String)>,
     /// The program of new nodes.
-    pub(super) program: PathBuf,
+    pub(crate) program: PathBuf,
     home: TempDir,
 }
 

@@ -22,7 +22,7 @@ file=docker/registry/v2/blobs/sha256/${layer:7:2}/${layer:7}/data
 dd if=/dev/zero "of=/var/lib/registry/$file" bs=1000 count=1 conv=notrunc status=none
 refused "is damaged: its bytes do not match its digest" source /guide/blocks/verify.sh
 printed "affects: team/app:v1" "problems found: 1"
-cp --archive "/backup/$file" "/var/lib/registry/$file"
+cp --archive "/backup/registry/$file" "/var/lib/registry/$file"
 follow verify
 
 : >/var/lib/registry/docker/registry/v2/repositories/team/app/_layers/sha256/"${layer:7}"/link
@@ -37,7 +37,7 @@ weed server -dir=/srv/store -ip=127.0.0.1 -master.telemetry=false -master.volume
     >/guide/store.log 2>&1 3>&- &
 rclone config create store s3 provider=SeaweedFS env_auth=true endpoint=http://127.0.0.1:8333 >/guide/out 2>&1
 eventually rclone copy /guide/content store:my-bucket/elsewhere
-rclone copy /backup store:my-bucket/root
+rclone copy /backup/registry store:my-bucket/root
 rm --recursive /backup /var/lib/registry/*
 bucket="s3: {bucket: my-bucket, rootdirectory: /root, region: us-east-1, regionendpoint: 'http://127.0.0.1:8333'}"
 settings="${settings/filesystem: \{rootdirectory: \/var\/lib\/registry\}/$bucket}" configure

@@ -20,7 +20,7 @@ same "$(layers)" 3
 follow top
 printed Untagged Garbage
 same "$(layers)" 2
-follow free-more
+follow free-more.2
 same "$(layers)" 1
 
 configure keep-it-free
@@ -28,25 +28,16 @@ push ci/app:1
 for number in {2..21}; do
     crane mutate --label "build=$number" --tag "$registry/ci/app:$number" "$registry/ci/app:1"
 done &>/guide/out
-follow free-more.2
+follow free-more.3
 same "$(tags ci/app)" "$(seq 2 21 | sort | xargs)"
+follow free-more
+printed "1 image forgotten"
 follow keep-it-free.2
-/usr/local/bin/roadstead garbage-collect --cancel
 
 configure garbage-collection.2
 crane delete "$registry/team/app@$(digest team/app:latest)"
+roadstead history forget team/app
 age
 restart
-# The collection takes a day, so the reader interrupts the command.
-roadstead() {
-    if [ "$*" != garbage-collect ]; then
-        command roadstead "$@"
-        return
-    fi
-    command roadstead "$@" >/guide/progress 2>&1 &
-    eventually grep --quiet "will be freed after 1d" /guide/progress
-    kill $!
-}
 follow garbage-collection
-printed "3 blobs and 0 manifests eligible for deletion"
-eventually grep --quiet "garbage collection: cancelled" /guide/log
+printed "3 blobs and 0 manifests eligible for deletion" "^freed "

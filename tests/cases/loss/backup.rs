@@ -3,9 +3,11 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use roadstead_tests::registry::{command, program};
 use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_until};
 
 use super::DEADLINE;
+use crate::retention::runs::has_any;
 
 /// Says that it has copied, and ends when the test has answered.
 const PAUSING_RSYNC: &str = r#"#!/bin/sh
@@ -14,9 +16,8 @@ touch copied
 while [ -e copied ]; do sleep 0.02; done
 "#;
 
-#[test]
-fn a_tag_that_moves_during_the_documented_backup_has_a_whole_image_in_it() {
-    let (registry, home) = (Registry::roadstead(Options::default()), scratch());
+/// Runs the manual's script, and `meanwhile` after each of its copies. Returns whether the script has succeeded.
+fn back_up(registry: &Registry, home: &Path, mut meanwhile: impl FnMut(u64)) -> bool {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/backup.md");
     let page = std::fs::read_to_string(page).expect("the page");
     let (_, section) = page.split_once("\n## Backup\n").expect("the section");
@@ -24,35 +25,82 @@ fn a_tag_that_moves_during_the_documented_backup_has_a_whole_image_in_it() {
     let script = script
         .trim_start_matches("sh")
         .replace("/var/lib/registry", &registry.root().display().to_string())
-        .replace("/backup", "backup");
-    let rsync = home.path().join("rsync");
+        .replace("to=/backup", &format!("to={}", home.display()))
+        .replace(
+            "roadstead verify",
+            &format!("{} verify", program().display()),
+        )
+        .replace("config.yml", &registry.config().display().to_string());
+
+    let rsync = home.join("rsync");
     std::fs::write(&rsync, PAUSING_RSYNC).expect("a script");
     std::fs::set_permissions(&rsync, std::fs::Permissions::from_mode(0o755)).expect("a mode");
-    let backup = Run::new("sh").args(["-ec", &script]).dir(home.path());
-    let backup = backup.env("PATH", format!("{}:/usr/bin:/bin", home.path().display()));
+    let backup = Run::new("sh")
+        .args(["-c", &script])
+        .dir(home)
+        .deadline(DEADLINE);
+    let backup = backup.env("PATH", format!("{}:/usr/bin:/bin", home.display()));
+    let backup = std::thread::spawn(|| backup.output());
 
-    let mut images = Vec::new();
-    let mut move_tag = || {
-        let image = Image::new(images.len() as u64).build();
-        registry.repository("team/app").push("latest", &image);
-        images.push(image);
-    };
-    move_tag();
-    let (backup, copied) = (
-        std::thread::spawn(|| backup.ok()),
-        home.path().join("copied"),
-    );
+    let copied = home.join("copied");
+    let mut copies = 0;
     wait_until("the backup has ended", DEADLINE, || {
         if copied.is_file() {
-            move_tag();
+            copies += 1;
+            meanwhile(copies);
             std::fs::remove_file(&copied).expect("the backup goes on");
         }
         backup.is_finished()
     });
-    backup.join().expect("the backup succeeds");
-    assert!(images.len() > 2, "the tag has moved between the passes");
+    assert!(copies > 3, "the script has made its copies");
+    backup.join().expect("the script ends").status.success()
+}
 
-    let restored = Registry::roadstead(Options::default().root(home.path().join("backup")));
-    let repository = restored.repository("team/app");
-    repository.assert_serves("latest", &images[0]);
+#[test]
+fn a_tag_that_moves_during_the_documented_backup_has_a_whole_image_in_it() {
+    let registry = Registry::roadstead(Options::default());
+    let home = scratch();
+    let app = registry.repository("team/app");
+    app.push("latest", &Image::new(0).build());
+
+    assert!(back_up(&registry, home.path(), |copy| {
+        app.push("latest", &Image::new(copy).build());
+        app.push(&format!("v{copy}"), &Image::new(copy).build());
+    }));
+
+    let restored = Registry::roadstead(Options::default().root(home.path().join("registry")));
+    restored
+        .repository("team/app")
+        .assert_serves("latest", &Image::new(0).build());
+}
+
+#[test]
+fn a_backup_that_a_collection_breaks_fails_and_leaves_the_last_one() {
+    roadstead_tests::shorten_protocol_times();
+    let registry = Registry::roadstead(Options::default());
+    let home = scratch();
+    let backup = home.path().join("registry");
+    let app = registry.repository("team/app");
+    let [first, second] = [1, 2].map(|seed| Image::new(seed).build());
+    app.push("latest", &first);
+    assert!(back_up(&registry, home.path(), drop));
+
+    let after_the_links = |copy| {
+        if copy == 3 {
+            app.push("latest", &second);
+            command()
+                .args(["garbage-collect", "--now", "-m"])
+                .arg(registry.config())
+                .ok();
+        }
+    };
+    assert!(!back_up(&registry, home.path(), after_the_links));
+    assert!(has_any(&backup, first.blobs()));
+
+    assert!(back_up(&registry, home.path(), drop));
+    assert!(!has_any(&backup, first.blobs()));
+    let restored = Registry::roadstead(Options::default().root(backup));
+    restored
+        .repository("team/app")
+        .assert_serves("latest", &second);
 }

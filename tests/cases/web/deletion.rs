@@ -234,8 +234,16 @@ fn undo_restores_exactly_its_deletion() {
     let history = visitor.get("/ui/-/history/shop/api:v2").expect_status(200);
     assert_in_order(&history, &["/ui/-/restore", &digest, "Restore"]);
     let fields = [("name", "shop/api"), ("tag", "v2"), ("digest", &digest)];
-    visitor
+    let question = visitor
         .submit(&history, "/ui/-/restore", &fields)
+        .expect_status(200);
+    let present = image(2).root().digest.to_string();
+    assert_in_order(&question, &["Set v2 back to", &present, &digest]);
+    repository.assert_serves("v2", &image(2));
+
+    let sure = [&fields[..], &[("replaces", &present)]].concat();
+    visitor
+        .submit(&question, "/ui/-/restore", &sure)
         .expect_status(303);
     repository.assert_serves("v2", &one);
 

@@ -151,6 +151,7 @@ pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
         ("put", "/_manifests/"),
         ("put", "docker/"),
         ("put", "roadstead/retention/"),
+        ("put", "-notes-"),
         ("list", "docker/"),
         ("list", "/sha256/"),
         ("delete", "docker/"),

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::settings::{Settings, one_of};
 use crate::site::Site;
 use crate::workload::{Action, Workload};
 use crate::world::{self, Address, clock, host, trace};
-use crate::{inspection, operator, status};
+use crate::{dump, inspection, operator, status};
 
 /// The requests and faults of a round begin within these milliseconds, while the jobs run that the skip has made due.
 const BEGIN_WITHIN: u64 = 3_000;
@@ -52,6 +53,7 @@ pub(crate) struct Plan {
     /// In each round, also during the recovery: machines with a limited lifetime are no fault.
     replaces_nodes: bool,
     rolls_back: bool,
+    pub(crate) dump: Option<PathBuf>,
 }
 
 impl Plan {
@@ -65,6 +67,7 @@ impl Plan {
             percent_lasting: one_of(&[0, 10, 30]),
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
             rolls_back: chance::one_in(4),
+            dump: None,
             settings,
         }
     }
@@ -199,7 +202,9 @@ impl History {
         }
         inspection::check(&site);
         inspection::confirm_pulls(&site, round);
+        self.dump();
         world::skip(self.plan.settings.pace).await;
+        self.dump();
     }
 
     /// Returns the faults that end in this round.
@@ -305,6 +310,12 @@ impl History {
             }
         };
         join_all(site.cluster.nodes().into_iter().map(check)).await;
+    }
+
+    fn dump(&self) {
+        if let Some(directory) = &self.plan.dump {
+            dump::write(&self.site, &self.plan.settings, directory).expect("a copy of the bucket");
+        }
     }
 
     /// Lets time pass until all garbage is gone: by the schedule if there is one, else by a cron job.

@@ -11,6 +11,7 @@ mod client;
 mod cluster;
 mod costs;
 mod counts;
+mod dump;
 mod faults;
 mod history;
 mod image;
@@ -24,6 +25,7 @@ mod status;
 mod workload;
 mod world;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -70,6 +72,10 @@ struct Options {
     /// With --costs: a tenth of the repositories, garbage and history
     #[arg(long, requires = "costs")]
     small: bool,
+
+    /// Copy the bucket below this absolute path before and after each skip of time, for `compare`
+    #[arg(long, requires = "seed")]
+    dump: Option<PathBuf>,
 
     /// Print the result as JSON
     #[arg(long, requires = "seed")]
@@ -132,6 +138,7 @@ fn simulate(seed: u64, options: &Options) -> ExitCode {
     plan.settings.nodes = overrides.nodes.unwrap_or(plan.settings.nodes);
     plan.faults = overrides.faults.clone().unwrap_or(plan.faults);
     plan.actions = overrides.actions.clone().unwrap_or(plan.actions);
+    plan.dump.clone_from(&options.dump);
     let description = plan.to_string();
     if options.show.is_some() {
         println!("{description}");

@@ -78,14 +78,11 @@ impl CollectTotals {
 }
 
 fn remedies(held: HeldManifests) -> Vec<String> {
+    const FORGET: &str = "name their repositories to `roadstead history forget`";
     let kinds = [
         (held.unused, "untagged", "add --delete-untagged"),
-        (
-            held.restorable,
-            "restorable",
-            "shorten history.undo and retention.undo",
-        ),
-        (held.in_use, "in use", "shorten retention.inuse"),
+        (held.restorable, "restorable", FORGET),
+        (held.in_use, "in use", FORGET),
     ];
     let kinds = kinds.into_iter().filter(|it| it.0 > 0);
     let sentence = |(count, kind, remedy)| {

@@ -36,8 +36,8 @@ pub use mailbox::responder::{MAILBOX_INTERVAL, serve_mailbox};
 pub use mailbox::{Mailbox, is_posted, post_command};
 pub use replies::{AdminError, OnReply};
 pub use retention::{
-    ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage, RetentionCommand,
-    RetentionFingerprint, RetentionReply, TagSelection,
+    ForgottenImage, ImageReference, InvalidRetentionCommand, RestoreSelection, RestoredImage,
+    RetentionCommand, RetentionFingerprint, RetentionReply, TagSelection,
 };
 pub use scheduler::{Job, JobProgress, NextRun, Schedule, Scheduler, StopReason, Turn};
 pub use socket::AdminSocket;
@@ -81,8 +81,15 @@ impl AdminCommand {
 
     /// Whether the next leader continues it. Otherwise the client asks the operator to repeat it.
     fn is_resumed(&self) -> bool {
-        // A second restoration of a tag would undo the first.
-        let is_undo = matches!(self, Self::Retention(RetentionCommand::Undo(..)));
+        // A second restoration of a tag would undo the first, and a second `forget` would take later images.
+        let is_undo = matches!(
+            self,
+            Self::Retention(
+                RetentionCommand::Undo(..)
+                    | RetentionCommand::UndoInRepositories(..)
+                    | RetentionCommand::ForgetRepositories(..)
+            )
+        );
         !is_undo
             && !matches!(
                 self,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use roadstead_content::short_digest;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_util::{Age, counted};
+use roadstead_util::{Age, counted, format_size};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,32 @@ pub enum RetentionCommand {
     Undo(Name, RestoreSelection, bool),
     /// Ends the undo of an image.
     Forget(Name, Digest),
+    /// Its dry run.
+    PreviewForget(Name, Digest),
+    /// Leaves the images without a tag in the matching repositories to the next collection; with `true`, as a dry run.
+    ForgetRepositories(Vec<String>, bool),
+    /// As `Undo`, in each matching repository.
+    UndoInRepositories(Vec<String>, RestoreSelection, bool),
+}
+
+impl RetentionCommand {
+    pub fn is_dry_run(&self) -> bool {
+        matches!(
+            self,
+            Self::Undo(.., true)
+                | Self::UndoInRepositories(.., true)
+                | Self::PreviewForget(..)
+                | Self::ForgetRepositories(_, true)
+        )
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgottenImage {
+    pub repository: Name,
+    pub digest: Digest,
+    /// Why it was kept until now, as a sentence.
+    pub state: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,9 +132,32 @@ pub enum RetentionReply {
     Image(RestoredImage),
     #[display("{_0}@{_1} can no longer be restored")]
     Forgotten(Name, Digest),
+    #[display("{}@{} is left to the garbage collection", _0.repository, _0.digest)]
+    GivenUp(ForgottenImage),
+    /// The number of images; in a dry run, also their size.
+    #[display("{} forgotten; `roadstead garbage-collect --now` frees the space", counted(*_0, "image", "images"))]
+    ForgetEnded(usize, Option<u64>),
 }
 
 impl RetentionReply {
+    pub fn line_of_dry_run(&self) -> String {
+        match self {
+            Self::Image(image) => image.line(true),
+            Self::Forgotten(name, digest) => format!("{name}@{digest} would be forgotten"),
+            Self::GivenUp(ForgottenImage {
+                repository,
+                digest,
+                state,
+            }) => format!("{repository}@{digest} would be forgotten ({state})"),
+            Self::ForgetEnded(images, bytes) => format!(
+                "{} would be forgotten; a garbage collection would then free up to {}",
+                counted(*images, "image", "images"),
+                format_size(bytes.unwrap_or_default())
+            ),
+            other => other.to_string(),
+        }
+    }
+
     /// The text of the next reply. `untagged` counts the removed untagged images, since `RunEnded` has only tags.
     pub fn line(&self, untagged: &mut usize) -> String {
         *untagged += usize::from(matches!(self, Self::UntaggedRemoved(..)));
@@ -117,7 +166,9 @@ impl RetentionReply {
         };
         let (tags, undo) = (counted(*tags, "tag", "tags"), Age(*undo));
         let images = counted(*untagged, "untagged image", "untagged images");
-        format!("{tags} and {images} removed; they can be restored for {undo}")
+        format!(
+            "{tags} and {images} removed; they can be restored for {undo} from the loss of their tag"
+        )
     }
 }
 

@@ -49,6 +49,8 @@ pub struct Announcement {
     pub(crate) lacks_storage: bool,
     /// It has not started read-only. Nodes of 1.1.0 do not tell.
     pub(crate) runs_jobs: bool,
+    /// The epoch of its lease. Nodes of 1.1.0 do not tell, and need undo lists in place of the journal's notes.
+    pub(crate) reads_notes_under: Option<u64>,
     /// The free space of its directory, if it is low.
     pub low_space: Option<String>,
     pub report: NodeReport,
@@ -86,6 +88,7 @@ impl Announcement {
             lacks_storage: observed.lacks_storage,
             low_space: observed.low_space,
             failed_start: None,
+            reads_notes_under: backend.lease.epoch(),
         }
     }
 }

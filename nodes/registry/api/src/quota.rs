@@ -175,7 +175,7 @@ async fn untagged(content: &Content, largest: &[(Name, SpaceUsage)]) -> Option<(
 /// No list of tags leads to these images, as to the platforms of a deleted index.
 fn unused(read: &RepositoryImages) -> Option<String> {
     let mut images = read.untagged();
-    images.retain(|it| it.state == Hold::Unused);
+    images.retain(|it| it.state.hold == Hold::Unused);
     let named = images.iter().take(NAMED_UNTAGGED);
     let mut named: Vec<_> = named.map(|it| it.digest.to_string()).collect();
     if images.len() > NAMED_UNTAGGED {

@@ -3,6 +3,7 @@
 mod damage;
 pub(crate) mod gc_guard;
 pub(crate) mod links;
+mod notes;
 pub(crate) mod removal;
 
 use std::sync::Arc;
@@ -78,6 +79,7 @@ pub struct Backend {
     pub refusals: Arc<WriteRefusals>,
     /// The read-only mode that operators switch on and off at the debug address.
     refuses_writes: Arc<AtomicBool>,
+    note_readers: Arc<notes::NoteReaders>,
 }
 
 impl Backend {
@@ -169,6 +171,7 @@ impl Backend {
             problems: Problems::current(),
             refusals,
             refuses_writes,
+            note_readers: Arc::default(),
         }
     }
 

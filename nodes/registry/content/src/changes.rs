@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
-use roadstead_repository::RemovedTag;
+use roadstead_repository::ImageNote;
 use roadstead_webhooks::Actor;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,8 @@ pub enum Cause {
     Eviction,
     /// Another program changed the link, which thus differs from the journal. Only readers of the journal use this cause.
     Outside,
+    /// A garbage collection has removed an image that never had a tag. Readers make this row from a note.
+    Collection,
 }
 
 impl Cause {
@@ -56,6 +58,7 @@ impl Cause {
             Self::PeerDeletion => "deletion replicated",
             Self::Retention => "removed by retention",
             Self::Eviction => "evicted",
+            Self::Collection => "collected",
             Self::Outside => "changed outside Roadstead",
         }
     }
@@ -109,7 +112,7 @@ pub struct TagUpdate<'a> {
     /// The manifest of a push, with its bytes.
     pub pushed: Option<(&'a Manifest, &'a [u8])>,
     /// The tags that can be restored afterwards.
-    pub undo: &'a [RemovedTag],
+    pub undo: &'a [ImageNote],
     /// The removal to announce to other nodes: of the manifest that loses tags, or [`any_tags`](crate::Tags::any_tags).
     pub announced: Option<Digest>,
 }
@@ -140,7 +143,7 @@ pub struct LinkChange {
     pub reason: Option<String>,
     /// The repository had all layers of the pushed or deleted manifest, so a restoration may link them again.
     pub is_complete: bool,
-    /// The manifests in the index whose tag retention has removed, if the site replicates.
+    /// The manifests in the index whose tag retention has removed, if the site replicates; or those in a deleted index.
     pub parts: Vec<Digest>,
 }
 

@@ -40,6 +40,7 @@ impl Content {
         let backend = &self.backend;
         let mut new = ImageReader::new(&backend.store, &self.manifests.reader, &backend.config);
         new.index = Some(Arc::clone(&self.referrers.0));
+        new.journal = Arc::clone(&backend.journal);
         new
     }
 
@@ -49,6 +50,9 @@ impl Content {
         let tags = Tags::new(backend.clone());
         let subjects = SubjectIndex::new(backend.clone(), reader.clone());
         let quotas = Quotas::new(&backend, reader.clone());
+        let pulls = Arc::new(PullRecorder::for_retention(Arc::clone(store), config));
+        backend.listeners.add(&pulls);
+
         Arc::new(Self {
             blobs: Blobs::new(backend.clone()),
             uploads: Uploads::new(backend.clone(), Arc::clone(&quotas)),
@@ -63,7 +67,7 @@ impl Content {
             referrers: Referrers(subjects),
             catalog: Catalog(backend.clone()),
             quotas,
-            pulls: Arc::new(PullRecorder::for_retention(Arc::clone(store), config)),
+            pulls,
             maintenance: Maintenance::new(backend.clone()),
             backend,
         })

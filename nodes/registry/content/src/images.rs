@@ -1,22 +1,29 @@
 //! Finds out why each manifest of a repository is kept, for reports. It applies the rule of the garbage collection.
 
+mod history;
+mod states;
+
 use std::collections::HashMap;
 use std::slice;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
 use futures::future::try_join_all;
 use roadstead_config::Config;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{
-    CollectError, DigestId, Hold, HoldPeriods, HoldRecords, Inventory, ManifestGraph, ManifestKey,
-    MarkRules, MirrorScope, PresentManifests, RepositoryView, holds, walk,
+    CollectError, DigestId, Hold, HoldPeriods, HoldRecords, ImageNote, ImageState, Inventory,
+    ManifestGraph, ManifestKey, MarkRules, MirrorScope, PresentManifests, RepositoryView, holds,
+    walk,
 };
-use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::{Driver, StoreError};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::error::RegistryError;
+use crate::journal::Journal;
+use crate::journal::listing::JournalListing;
 use crate::manifest_reader::ManifestReader;
 use crate::mirror_scope::{hold_periods, mirror_scope};
 use crate::referrers::SubjectIndex;
@@ -41,6 +48,9 @@ pub struct ImageReader {
     mirrors: MirrorScope,
     periods: HoldPeriods,
     records: OnceCell<HoldRecords>,
+    pub(crate) journal: Arc<Journal>,
+    /// Once it is read, it spares each repository its own listings.
+    journals: OnceCell<JournalListing>,
 }
 
 #[derive(Debug)]
@@ -59,7 +69,7 @@ pub struct RepositoryImages {
 pub struct UntaggedImage {
     pub pushed: Option<SystemTime>,
     pub digest: Digest,
-    pub state: Hold,
+    pub state: ImageState,
     pub subjects: Vec<Digest>,
 }
 
@@ -74,6 +84,8 @@ impl ImageReader {
             mirrors: mirror_scope(config),
             periods: hold_periods(config),
             records: OnceCell::new(),
+            journal: Arc::new(Journal::new(Arc::clone(store))),
+            journals: OnceCell::new(),
         }
     }
 
@@ -82,8 +94,72 @@ impl ImageReader {
     }
 
     pub(crate) async fn try_records(&self) -> Result<&HoldRecords, CollectError> {
-        let read = || HoldRecords::read(&*self.store, self.periods);
-        self.records.get_or_try_init(read).await
+        let read = || async {
+            let mut records = HoldRecords::without_pulls(&*self.store, self.periods).await?;
+            records.read_pulls(&*self.store, self.periods).await?;
+            Ok(records)
+        };
+        self.records.get_or_try_init(read).boxed().await
+    }
+
+    /// Lists the journals of all repositories. Call it before reading most of them.
+    pub async fn journals(&self) -> Result<&JournalListing, StoreError> {
+        let read = || JournalListing::read(&*self.store, Some(&self.journal));
+        self.journals.get_or_try_init(read).boxed().await
+    }
+
+    pub(crate) async fn stored_notes(&self, name: &Name) -> Result<Vec<ImageNote>, CollectError> {
+        match self.journals.get() {
+            Some(journals) => journals.notes(&*self.store, name).await,
+            None => self.journal.notes(name).await,
+        }
+    }
+
+    async fn add_dates(&self, images: &mut RepositoryImages) -> Result<(), RegistryError> {
+        let Some(name) = &images.view.name else {
+            return Ok(());
+        };
+        let records = self.records().await?;
+        let history = match self.journals.get() {
+            Some(journals) => journals.history(&*self.store, name).await?,
+            None => self.journal.read(name, None).await?,
+        };
+
+        let facts = history.facts(&images.view, self.stored_notes(name).await?);
+        records.add_to(&mut images.view, &mut images.inventory.digests, facts);
+        Ok(())
+    }
+
+    /// As [`report`](Self::report), and finds the deleted images even if all present ones have a tag.
+    pub async fn report_with_deleted(
+        &self,
+        name: &Name,
+    ) -> Result<RepositoryImages, RegistryError> {
+        let mut images = self.report(name).await?;
+        let records = self.records().await?;
+        let may_have_deleted = self
+            .journals
+            .get()
+            .is_none_or(|journals| journals.may_keep_deleted(name, records));
+
+        if may_have_deleted && !images.view.is_mirror && images.view.without_tag().next().is_none()
+        {
+            self.add_dates(&mut images).boxed().await?;
+            self.add_implied(&mut images).await?;
+        }
+        Ok(images)
+    }
+
+    async fn add_implied(&self, images: &mut RepositoryImages) -> Result<(), RegistryError> {
+        match images
+            .inventory
+            .add_implied(&*self.store, slice::from_mut(&mut images.view))
+            .await
+        {
+            Ok(dangling) => images.is_damaged |= !dangling.is_empty(),
+            Err(error) => images.view.unreadable.push(error.into_entry()?),
+        }
+        Ok(())
     }
 
     /// Reads a repository, and finds why each manifest is kept. If all manifests have a tag, none is read.
@@ -125,8 +201,12 @@ impl ImageReader {
         let (store, mut inventory) = (&*self.store, Inventory::default());
         let (paths, mirrors) = (walk::repositories(store).await?, &self.mirrors);
         let mut views = inventory.read_repositories(store, paths, mirrors).await?;
+        self.journals()
+            .await?
+            .add_to(store, records, mirrors, &mut inventory, &mut views)
+            .boxed()
+            .await?;
         for view in &mut views {
-            records.add_to(view, &mut inventory.digests);
             inventory.mark_fetched(store, view).await?;
             self.load_indexed(&mut inventory, view).await;
         }
@@ -186,20 +266,27 @@ impl ImageReader {
 
     /// Reads the remaining manifests, and finds the holds.
     pub async fn decide(&self, images: &mut RepositoryImages) -> Result<(), RegistryError> {
-        let (store, inventory, view) = (&*self.store, &mut images.inventory, &mut images.view);
-        self.records().await?.add_to(view, &mut inventory.digests);
-        let unread = inventory.unread(view.revisions.iter().map(|it| it.content));
-        self.load(inventory, &unread).await?;
-        let views = slice::from_mut(view);
-        inventory.read_manifests(store, views).await?;
+        let store = &*self.store;
+        self.add_dates(images).boxed().await?;
+
+        let unread = images.inventory.unread(
+            images
+                .view
+                .revisions
+                .iter()
+                .map(|revision| revision.content),
+        );
+        self.load(&mut images.inventory, &unread).await?;
+        images
+            .inventory
+            .read_manifests(store, slice::from_mut(&mut images.view))
+            .await?;
         // Skips mirrors: missing manifests are normal there, and a collection keeps all that a mirror has.
-        if !views[0].is_mirror {
-            match inventory.add_implied(store, views).await {
-                Ok(dangling) => images.is_damaged |= !dangling.is_empty(),
-                Err(error) => views[0].unreadable.push(error.into_entry()?),
-            }
+        if !images.view.is_mirror {
+            self.add_implied(images).await?;
         }
-        images.graph = ManifestGraph::new(views, inventory);
+
+        images.graph = ManifestGraph::new(slice::from_ref(&images.view), &images.inventory);
         images.is_damaged |= images.view.has_unreadable();
         // Other repositories are listed only for a referrer to which no tag leads.
         images.apply_rule();
@@ -253,23 +340,5 @@ impl RepositoryImages {
         roots.sort_unstable();
         roots.dedup();
         roots
-    }
-
-    /// The manifests without a tag that belong to no other one, the oldest first.
-    pub fn untagged(&self) -> Vec<UntaggedImage> {
-        let (parts, mut tops) = (self.graph.below(self.view.linked()), Vec::new());
-        for (revision, hold) in self.view.revisions.iter().zip(&self.holds) {
-            if *hold != Hold::Tagged && !parts.contains(&revision.name) {
-                let subjects = self.inventory.refs(revision.content).subjects().iter();
-                tops.push(UntaggedImage {
-                    pushed: revision.modified,
-                    digest: self.inventory.digest(revision.name),
-                    state: *hold,
-                    subjects: subjects.map(|id| self.inventory.digest(*id)).collect(),
-                });
-            }
-        }
-        tops.sort_unstable();
-        tops
     }
 }

@@ -1,20 +1,25 @@
-//! The journal of tag changes: the history, the push times, and the pending changes of replication.
+//! The journal of tag changes: the history, the push times, the undo, and the pending changes of replication.
 //!
 //! ```text
 //! Tags::apply ──▶ queue in memory ──▶ batch ──▶ (replication's log) ──▶ segments of each repository
 //! ```
 //! An entry leaves a place only after it has reached the next one, and readers look in this order: so they miss none.
+//! Beside its segments, each repository has [notes](roadstead_repository::ImageNote).
 
 pub(crate) mod activity;
 pub(crate) mod batches;
 pub(crate) mod entry;
+mod facts;
+mod files;
 pub(crate) mod history;
+pub(crate) mod listing;
+mod missing_tags;
+mod notes;
 pub(crate) mod page;
 pub(crate) mod rows;
 mod segments;
 mod writer;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -23,12 +28,13 @@ use parking_lot::Mutex;
 use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_repository::StoreCopy;
+use roadstead_repository::{ImageNote, StoreCopy};
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::FailureStreak;
 
 use activity::Activity;
-use batches::{PendingChange, changes_in};
+use batches::{KnownBatches, changes_in};
+use files::{JournalFiles, directory};
 use history::History;
 use segments::Wanted;
 
@@ -44,13 +50,15 @@ pub struct Journal {
     replicates: bool,
     /// `history.undo`: an entry that was superseded within this time stays, whatever the limits of the history.
     undo: Duration,
+    /// The same for notes, to which `retention.undo` may apply.
+    longest_undo: Duration,
     refuses_writes: Arc<AtomicBool>,
     queue: writer::Queue,
     /// Failed compactions of single repositories are no problem, since their history stays complete.
     failures: FailureStreak,
     pub activity: Activity,
-    /// A cache of the batches that were read, by file name. A batch never changes.
-    known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
+    known: KnownBatches,
+    unsaved_notes: Mutex<Vec<ImageNote>>,
 }
 
 pub fn now() -> Timestamp {
@@ -63,18 +71,25 @@ impl Journal {
             store,
             replicates: false,
             undo: Duration::ZERO,
+            longest_undo: Duration::ZERO,
             refuses_writes: Arc::default(),
             queue: writer::Queue::default(),
             failures: FailureStreak::default(),
             activity: Activity::default(),
-            known: Mutex::default(),
+            known: KnownBatches::default(),
+            unsaved_notes: Mutex::default(),
         }
     }
 
     pub(crate) fn for_writing(self, config: &Config, refuses: &Arc<AtomicBool>) -> Arc<Self> {
+        let undo = config.history.undo.unwrap_or_default();
         Arc::new(Self {
             replicates: config.replication.is_some(),
-            undo: config.history.undo.unwrap_or_default(),
+            undo,
+            longest_undo: config
+                .retention
+                .as_ref()
+                .map_or(undo, |retention| retention.undo.max(undo)),
             refuses_writes: Arc::clone(refuses),
             ..self
         })
@@ -96,7 +111,13 @@ impl Journal {
         let edits = changes_in(&batches).filter(|it| it.repository == *name);
         entries.extend(edits.flat_map(|it| it.entries.clone()));
         entries.retain(|it| tag.is_none() || it.tag() == tag);
-        entries.extend(Box::pin(self.read_segments(name, tag, wanted)).await?);
+
+        let files = JournalFiles::list(&*self.store, directory(name)?).await?;
+        entries.extend(
+            Box::pin(files.read_segments(&*self.store, tag, wanted))
+                .await?
+                .entries,
+        );
         Ok(History::new(name, entries))
     }
 

@@ -18,7 +18,7 @@ pub fn mirror_scope(config: &Config) -> MirrorScope {
     }
 }
 
-/// How long pulls and undo lists keep images.
+/// How long pulls and the undo keep images.
 pub fn hold_periods(config: &Config) -> HoldPeriods {
     if config.suspects.retention().is_some() || config.suspects.collection().is_some() {
         return HoldPeriods::default();
@@ -29,7 +29,7 @@ pub fn hold_periods(config: &Config) -> HoldPeriods {
         .undo
         .map_or(HoldPeriod::Stored, HoldPeriod::Written);
     let Some(retention) = &config.retention else {
-        // The lists may stem from a longer `retention.undo`.
+        // The notes may stem from a longer `retention.undo`.
         let undo = config
             .history
             .undo

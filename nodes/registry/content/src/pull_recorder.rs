@@ -11,6 +11,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use lru::LruCache;
 use parking_lot::Mutex;
 use roadstead_auth::Granted;
@@ -18,7 +20,8 @@ use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::{
-    HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls, has_had_retention,
+    HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls, UnsavedUse,
+    has_had_retention,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
@@ -26,6 +29,7 @@ use roadstead_util::{Clock, Worker, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::{ChangeListener, ContentChange};
 use crate::journal::activity::Activity;
 use crate::mirror_scope::hold_periods;
 
@@ -81,6 +85,8 @@ pub struct PullRecorder {
     /// The period in force by the names of the files, and when they were listed.
     listed_period: Mutex<Option<(HoldPeriod, Instant)>>,
     appended_files: AtomicU64,
+    /// When this process last made earlier pulls void.
+    voided: Mutex<Option<Instant>>,
     /// Held during a merge, which would otherwise undo another one in `saved`. Appending does not wait for it.
     saving: tokio::sync::Mutex<()>,
 }
@@ -113,6 +119,7 @@ impl PullRecorder {
             saved: Mutex::new((Arc::new(PullTimes::new(format)), None)),
             listed_period: Mutex::default(),
             appended_files: AtomicU64::new(0),
+            voided: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
         }
     }
@@ -304,14 +311,30 @@ impl PullRecorder {
     }
 
     /// The manifests that are in use by pulls which are not saved yet. Call it before reading the saved pulls.
-    pub fn unsaved_uses(&self) -> Vec<ManifestKey> {
+    pub fn unsaved_uses(&self) -> Vec<UnsavedUse> {
         let in_use = self.in_use();
-        let soon = Some(Timestamp::from((self.clock)()).plus(in_use / 2));
-        let (saved, unsaved) = (self.saved(), self.unsaved.lock());
-        let uses = unsaved.iter();
-        let uses = uses.filter(|(_, it)| it.pins && it.at.elapsed() < in_use);
-        let uses = uses.filter(|(key, _)| saved.find(**key).pinned_until < soon);
-        uses.map(|(key, _)| *key).collect()
+        let unsaved = self.unsaved.lock();
+        let uses = unsaved
+            .iter()
+            .filter(|(_, pull)| pull.pins && pull.at.elapsed() < in_use);
+        uses.map(|(key, pull)| UnsavedUse {
+            key: *key,
+            at: Some(pull.at),
+        })
+        .collect()
+    }
+
+    /// The deletion of an index and `history forget` make earlier pulls void. A repeated pull then matters, and is saved at once.
+    pub fn expect_repetitions(&self) {
+        *self.voided.lock() = Some(Instant::now());
+    }
+
+    /// Saves the pulls by digest now, also repeated ones, so that a collection knows their times.
+    pub async fn save_for_collection(&self) {
+        if !self.unsaved_uses().is_empty() {
+            let _or_counted_as_unsaved =
+                timeout(LAST_SAVE_WITHIN, self.save_recent().boxed()).await;
+        }
     }
 
     fn has_unsaved(&self) -> bool {
@@ -332,6 +355,15 @@ impl PullRecorder {
         {
             return true;
         }
+        let counts_repetitions = !in_use.is_zero()
+            && self
+                .voided
+                .lock()
+                .is_some_and(|voided| voided.elapsed() < SAVE_INTERVAL);
+        if counts_repetitions && unsaved.values().any(|pull| pull.pins) {
+            return true;
+        }
+
         let now = Timestamp::from((self.clock)());
         // Until such a pull is saved, other nodes' web UI shows no pull or an old one, and peers do not keep the image.
         let is_news = |(key, pull): (&ManifestKey, &RecentPull)| {
@@ -375,6 +407,19 @@ impl PullRecorder {
         let own = self.unsaved.lock().get(&key).copied();
         let own = own.and_then(|pull| (self.clock)().checked_sub(pull.at.elapsed()));
         own.max(self.saved.lock().0.find(key).pulled.map(SystemTime::from))
+    }
+}
+
+impl ChangeListener for PullRecorder {
+    fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
+        if let ContentChange::Tags(_, changes) = change
+            && changes
+                .iter()
+                .any(|change| change.reference.tag().is_none() && !change.parts.is_empty())
+        {
+            self.expect_repetitions();
+        }
+        async {}.boxed()
     }
 }
 

@@ -4,7 +4,7 @@ mod breakdown;
 mod counter;
 pub(crate) mod quotas;
 
-pub use breakdown::{HeldBytes, SpaceReport};
+pub use breakdown::{FreedBytes, HeldBytes, SpaceReport};
 pub use counter::UsageCounter;
 pub use quotas::QuotaStatus;
 pub(crate) use quotas::Quotas;

@@ -89,6 +89,7 @@ fn policy() -> MarkPolicy<'static> {
         mirrors: &MirrorScope::None,
         periods: HoldPeriods::default(),
         unsaved_uses: &[],
+        journal: None,
         may_be_empty: false,
     }
 }

@@ -9,6 +9,7 @@
 mod emptied;
 mod extent;
 mod mark;
+mod notes;
 mod offline;
 mod online;
 mod plan;

@@ -1,21 +1,23 @@
 //! Collects a store that no registry serves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use roadstead_content::{Backend, hold_periods};
-use roadstead_oci::Reference;
+use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
     CollectError, CollectEvent, CollectOptions, Depth, HeldManifests, HoldPeriods, Inventory,
-    ManifestKey, MirrorScope,
+    ManifestKey, MirrorScope, UnsavedUse,
 };
 use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 use roadstead_webhooks::{Actor, EventKind, EventTarget};
 
 use crate::emptied::remove_emptied;
 use crate::extent::MarkExtent;
+use crate::notes::NoteWriter;
 use crate::online::{end_abandoned_uploads, open_uploads};
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
 use crate::remove::{ManifestsByRepository, TagIndexEntries, note_collected};
@@ -65,13 +67,9 @@ pub async fn carry_out_offline(
         } else {
             end_abandoned_uploads(backend).await
         };
-        for event in uploads
-            .into_iter()
-            .chain([CollectEvent::Held(summary.held)])
-        {
-            print(event);
-        }
+        uploads.into_iter().for_each(&mut *print);
     }
+    print(CollectEvent::Held(summary.held));
 
     let objects = summary.blobs + summary.manifests + summary.layer_links;
     print(CollectEvent::Removed {
@@ -92,6 +90,10 @@ pub async fn collect(
     print: CollectOutput<'_>,
 ) -> Result<CollectSummary, CollectError> {
     let mut inventory = Inventory::default();
+    let unsaved_uses = unsaved_uses.iter().map(|key| UnsavedUse {
+        key: *key,
+        at: None,
+    });
     let policy = MarkPolicy {
         untagged: options.delete_untagged,
         grace: Duration::ZERO,
@@ -100,7 +102,8 @@ pub async fn collect(
         limit: usize::MAX,
         mirrors,
         periods,
-        unsaved_uses,
+        unsaved_uses: &unsaved_uses.collect::<Vec<_>>(),
+        journal: node.map(|node| &*node.journal),
         may_be_empty: false,
     };
     let (depth, extent) = (Depth::WholeTrees, MarkExtent::All);
@@ -207,12 +210,33 @@ impl OfflineCollection<'_> {
                 .clone()
                 .zip(Some(it.digest.clone()))
         };
-        note_collected(self.store, removed.filter_map(named).collect()).await;
+        let manifests: Vec<_> = removed.filter_map(named).collect();
+        note_collected(self.store, manifests.clone()).await;
 
         if !self.options.dry_run {
+            Box::pin(self.write_notes(manifests.into_iter().collect())).await;
             remove_emptied(self.store, &plan.result.emptied).await;
         }
         Ok(summary)
+    }
+
+    async fn write_notes(&self, mut manifests: BTreeSet<(Name, Digest)>) {
+        let plan = self.plan;
+        let notes = NoteWriter {
+            store: self.store,
+            journal: self.node.map(|node| &*node.journal),
+        };
+        notes.missing_tags(&plan.result.missing_tags).await;
+
+        let links = plan.layers.iter().chain(&plan.revisions);
+        let repositories = links
+            .filter_map(|link| plan.repositories[link.repository].name.clone())
+            .collect();
+        let blobs = plan.blobs.iter().map(|blob| &blob.digest).collect();
+        for (digest, names) in notes.find_deleted(repositories, &blobs).await {
+            manifests.extend(names.into_iter().map(|name| (name, digest.clone())));
+        }
+        notes.collected(self.inventory, &manifests).await;
     }
 
     /// Sends the same events as a running registry.

@@ -8,16 +8,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
+use roadstead_content::{Journal, JournalListing};
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
     CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods,
-    HoldRecords, Inventory, ManifestKey, MarkRules, MirrorScope, RemovedTagList, RepositoryView,
-    holds, keep_moved_since,
+    HoldRecords, ImageNote, Inventory, MarkRules, MirrorScope, RepositoryView, UnsavedUse, holds,
+    keep_moved_since, restorable_indexes,
 };
-use roadstead_storage_driver::{Driver, Intercepted, StorePath, layout};
+use roadstead_storage_driver::{Driver, Intercepted, StorePath};
 
 use crate::extent::{MarkExtent, ObjectFilter, object_key};
 use incomplete::FoundParts;
@@ -42,7 +43,9 @@ pub struct MarkPolicy<'a> {
     pub mirrors: &'a MirrorScope,
     pub periods: HoldPeriods,
     /// Manifests in use whose pulls are not in the store: a full bucket saves none.
-    pub unsaved_uses: &'a [ManifestKey],
+    pub unsaved_uses: &'a [UnsavedUse],
+    /// The journal of this process, which may have changes that a full bucket has refused.
+    pub journal: Option<&'a Journal>,
     /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
     /// no such disks, and none of its directories outlives its content.
     pub may_be_empty: bool,
@@ -66,6 +69,8 @@ pub struct MarkResult {
     pub emptied: Vec<StorePath>,
     pub damaged: Vec<DamagedEntry>,
     pub held: HeldManifests,
+    /// Tags that the journal has and the storage lacks, and that no earlier collection has noted.
+    pub missing_tags: Vec<ImageNote>,
 }
 
 impl MarkResult {
@@ -146,6 +151,11 @@ impl RemovalPlan {
         damaged.extend(dangling);
         let holds = holds(&views, inventory, &rules);
         let held = HeldManifests::count(&views, &holds);
+        let missing_tags = views
+            .iter_mut()
+            .flat_map(|view| std::mem::take(&mut view.roots.missing_tags))
+            .collect();
+        let needed = deleted_indexes(&views, &holds, depth);
         let kept = holds
             .iter()
             .map(|holds| holds.iter().map(|it| *it != Hold::Released).collect());
@@ -156,6 +166,7 @@ impl RemovalPlan {
                 has_met_push: !pushes.is_empty(),
                 damaged,
                 held,
+                missing_tags,
                 ..MarkResult::default()
             },
             ..Self::default()
@@ -166,7 +177,7 @@ impl RemovalPlan {
             rules,
             policy,
             extent,
-            needed: DigestSet::default(),
+            needed,
             has_unneeded_links: false,
             parts: FoundParts::default(),
             plan,
@@ -198,6 +209,21 @@ impl RemovalPlan {
     }
 }
 
+/// The deleted indexes whose bytes stay. While clients push, such an index goes after its platforms, since a pull may rescue those.
+fn deleted_indexes(views: &[RepositoryView], holds: &[Vec<Hold>], depth: Depth) -> DigestSet {
+    let mut needed = DigestSet::default();
+    for (id, hold) in views
+        .iter()
+        .zip(holds)
+        .flat_map(|(view, holds)| restorable_indexes(view, holds))
+    {
+        if hold != Hold::Released || depth == Depth::TopOnly {
+            needed.add(id);
+        }
+    }
+    needed
+}
+
 /// All repositories, with their records and manifests.
 async fn read_views(
     store: &dyn Driver,
@@ -211,23 +237,28 @@ async fn read_views(
     let mut views = inventory.read_repositories(&listed, paths, mirrors).await?;
     drop(listed);
 
-    // After the tags: retention lists a tag before it removes it.
-    if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
-        let mut records = HoldRecords::read(store, policy.periods).await?;
+    // After the tags, since the loss of a tag is noted before it happens.
+    let mut records = HoldRecords::without_pulls(store, policy.periods).await?;
+    let journals = JournalListing::read(store, policy.journal).await?;
+    let has_undo = !records.undo.history.present().is_zero();
+    if policy.untagged || has_undo || journals.has_notes() || !records.listed.is_empty() {
+        records.read_pulls(store, policy.periods).await?;
         records.add_unsaved_uses(policy.unsaved_uses, policy.periods);
-        // In a bucket, a deleted repository may have no directory left.
-        let listed: BTreeSet<_> = views.iter().flat_map(|it| &it.name).collect();
-        let gone = records.undoable.keys().filter(|it| !listed.contains(it));
-        let gone = gone.map(layout::repository).collect();
-        views.extend(inventory.read_repositories(store, gone, mirrors).await?);
-        for view in &mut views {
-            records.add_to(view, &mut inventory.digests);
-            // Where untagged manifests stay anyway, an unreadable tag keeps no layers, and needs no warning.
-            if policy.untagged && !view.is_mirror {
-                view.unreadable.splice(..0, view.unreadable_tags.drain(..));
-            }
-        }
+        journals
+            .add_to(store, &records, mirrors, inventory, &mut views)
+            .boxed()
+            .await?;
     }
+    drop((records, journals));
+
+    // Where untagged manifests stay anyway, an unreadable tag keeps no layers, and needs no warning.
+    for view in views
+        .iter_mut()
+        .filter(|view| policy.untagged && !view.is_mirror)
+    {
+        view.unreadable.splice(..0, view.unreadable_tags.drain(..));
+    }
+
     inventory.read_manifests(store, &mut views).await?;
     let inventory = &*inventory;
     let reads = side_by_side(views.iter_mut().map(|view| async move {

@@ -168,13 +168,9 @@ impl Jobs {
             let job = ReplicationJob(replication);
             tasks.spawn_graceful("replication", scheduler.clone().run(job));
         }
-        let job = UndoListJob(retention.clone());
+        let job = UndoListJob::new(retention.clone());
         tasks.spawn_graceful("undo lists", scheduler.clone().run(job));
-        let retaining = scheduler.run(RetentionJob::new(retention.clone()));
-        tasks.spawn_graceful("retention", async move {
-            retaining.await;
-            retention.prepare_exit().await;
-        });
+        tasks.spawn_graceful("retention", scheduler.run(RetentionJob::new(retention)));
 
         for socket in sockets {
             let answering = socket.serve(dispatcher.clone(), dispatcher.drain.clone());

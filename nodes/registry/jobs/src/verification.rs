@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_admin::{Job, NextRun, Schedule, StopReason, Turn};
-use roadstead_content::{Backend, mirror_scope};
+use roadstead_content::{Backend, Journal, mirror_scope};
 use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_telemetry::metrics::VerifyMetrics;
 use roadstead_util::Worker;
@@ -86,6 +86,10 @@ impl Verification {
         };
         let content = config.verify.content.then_some(ContentCheck::Scheduled);
         let mut report = Box::pin(verifier.run(content, &count)).await?;
+        let checking = Journal::verify(store, &self.backend.mirrored, &mut report);
+        stop.run_until_cancelled(checking)
+            .await
+            .ok_or(VerifyError::Interrupted)?;
         roadstead_replication::offer_repairs(config, &mut report.findings);
         run.finish(&**store).await?;
         metrics.ran();

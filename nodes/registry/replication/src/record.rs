@@ -148,7 +148,7 @@ pub(crate) struct Listed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loser {
     pub(crate) digest: Digest,
-    /// The end of the undo by the setting of that time. The undo lists tell the end that holds now.
+    /// The end of the undo by the setting of that time. The journal's notes tell the end that holds now.
     pub(crate) until: Timestamp,
 }
 

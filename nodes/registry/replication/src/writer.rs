@@ -17,7 +17,7 @@ use roadstead_config::RetentionSettings;
 use roadstead_content::{Backend, RegistryError, hold_periods};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::Digest;
-use roadstead_repository::{ListKind, RemovedTag, store_time};
+use roadstead_repository::{ImageNote, NoteKind, store_time};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ const SPARE_FILES: u64 = 200;
 /// The record of a removed link stays this long, and as long as a peer has an image there.
 const REMEMBERED: Duration = Duration::from_hours(90 * 24);
 
-/// Losers in the record of a tag. The undo lists keep the images of all.
+/// Losers in the record of a tag. The journal's notes keep the images of all.
 const LOSERS: usize = 100;
 
 /// Requests to the store at a time.
@@ -67,7 +67,7 @@ struct Step<'a> {
     writer: &'a ReplicationWriter,
     head: Head,
     changes: BTreeMap<ImageKey, Record>,
-    undo: Vec<RemovedTag>,
+    undo: Vec<ImageNote>,
     _turn: MutexGuard<'a, ()>,
 }
 
@@ -248,14 +248,11 @@ impl Step<'_> {
             .map(|it| it.undo)
             .or(config.history.undo);
         let until = time.plus(undo.unwrap_or(RetentionSettings::DEFAULT_UNDO));
-        let entry = state
-            .digest()
-            .and_then(|it| RemovedTag::new(name, key.tag().cloned(), it, time));
-        let pushed = Timestamp(state.time);
-        self.undo.extend(entry.map(|it| RemovedTag {
-            pushed,
+        self.undo.extend(state.digest().map(|digest| ImageNote {
+            tag: key.tag().cloned(),
+            pushed: Timestamp(state.time),
             until,
-            ..it
+            ..ImageNote::new(NoteKind::Removal, name, digest, time)
         }));
         until
     }
@@ -272,12 +269,10 @@ impl Step<'_> {
         winner.losers.drain(..excess);
     }
 
-    /// Writes the undo list, and then the records.
+    /// Writes the notes for the undo, and then the records.
     async fn save(&mut self) -> Result<(), RegistryError> {
         let (writer, undo) = (self.writer, std::mem::take(&mut self.undo));
-        ListKind::Retention
-            .record(&*writer.backend().store, &undo)
-            .await?;
+        Box::pin(writer.backend().write_notes(&undo)).await?;
         // Manifests come before tags, so that a peer learns of referrers before it writes their image's tag.
         let mut changes = std::mem::take(&mut self.changes).into_iter();
         loop {

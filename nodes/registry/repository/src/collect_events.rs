@@ -90,8 +90,8 @@ impl HeldManifests {
         for hold in holds.iter().flatten() {
             match hold {
                 Hold::Unused => held.unused += 1,
-                Hold::Restorable(_) => held.restorable += 1,
-                Hold::InUse(_) => held.in_use += 1,
+                Hold::Dated(date) if date.is_in_use() => held.in_use += 1,
+                Hold::Dated(_) => held.restorable += 1,
                 _ => {}
             }
         }

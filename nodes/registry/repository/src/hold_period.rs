@@ -1,4 +1,4 @@
-//! The periods for which pulls and undo lists keep images. Only a period that the operator has written shortens a stored end.
+//! The periods for which pulls and the undo keep images. Only a period that the operator has written shortens a stored end.
 
 use std::time::Duration;
 

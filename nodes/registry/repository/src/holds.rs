@@ -86,14 +86,6 @@ pub fn holds(views: &[RepositoryView], inventory: &Inventory, rules: &MarkRules)
 }
 
 fn own_holds(view: &RepositoryView, inventory: &Inventory, rules: &MarkRules) -> Vec<Hold> {
-    let mut named = images_in_use(view, inventory);
-    named.extend(&view.roots.held);
-    let undoable = view.roots.undoable.iter();
-    named.extend(undoable.map(|(id, left)| (Hold::Restorable(*left), *id)));
-    // Sorts the strongest hold last, so that it replaces a manifest's other holds in the map.
-    named.sort_unstable();
-    named.extend(view.roots.tagged.iter().map(|id| (Hold::Tagged, *id)));
-    let named: HashMap<_, _> = named.into_iter().map(|(hold, id)| (id, hold)).collect();
     // Retention's release holds unless the link is newer, which means a new push. Referrers are released with their subject.
     let is_released = |revision: &Revision| {
         let released = &view.roots.released;
@@ -102,6 +94,31 @@ fn own_holds(view: &RepositoryView, inventory: &Inventory, rules: &MarkRules) ->
         times.is_some_and(|(pushed, removed)| pushed <= *removed)
             || subjects.any(|id| released.contains_key(id))
     };
+
+    let mut named = images_in_use(view, inventory);
+    named.extend(&view.roots.held);
+    named.extend(&view.roots.removed_parts);
+    named.extend(
+        view.roots
+            .undoable
+            .iter()
+            .map(|(id, date)| (Hold::Dated(*date), *id)),
+    );
+
+    // A signature follows its image.
+    for revision in &view.revisions {
+        if let Some(date) = view.roots.pushed.get(&revision.name)
+            && inventory.refs(revision.content).subjects().is_empty()
+        {
+            named.push((Hold::Dated(*date), revision.name));
+        }
+    }
+
+    // Sorts the strongest hold last, so that it replaces a manifest's other holds in the map.
+    named.sort_unstable();
+    named.extend(view.roots.tagged.iter().map(|id| (Hold::Tagged, *id)));
+    let named: HashMap<_, _> = named.into_iter().map(|(hold, id)| (id, hold)).collect();
+
     // An online collection keeps a repository with an invalid name: nodes need the name to announce a removal.
     let is_nameless = view.name.is_none() && rules.depth == Depth::TopOnly;
     let hold = |revision: &Revision| match named.get(&revision.name) {
@@ -123,7 +140,25 @@ fn images_in_use(view: &RepositoryView, inventory: &Inventory) -> Vec<(Hold, Dig
             indexes.entry(*child).or_default().push(revision.name);
         }
     }
-    let (mut pending, mut found) = (view.roots.in_use.clone(), Vec::new());
+
+    let deleted = view.roots.deleted_indexes.iter();
+    let deleted: HashSet<_> = deleted.flat_map(|index| &index.parts).collect();
+    let has_other_index = |id| {
+        indexes
+            .get(id)
+            .into_iter()
+            .flatten()
+            .any(|index| !deleted.contains(index))
+    };
+    let mut pending = view.roots.in_use.clone();
+    pending.extend(
+        view.roots
+            .pulled_before_deletion
+            .iter()
+            .filter(|(_, id)| has_other_index(id)),
+    );
+
+    let mut found = Vec::new();
     pending.sort_unstable();
     while let Some((hold, id)) = pending.pop() {
         found.push((hold, id));
@@ -131,6 +166,22 @@ fn images_in_use(view: &RepositoryView, inventory: &Inventory) -> Vec<(Hold, Dig
         pending.extend(above.into_iter().map(|index| (hold, index)));
     }
     found
+}
+
+/// The deleted indexes whose platforms are all there, each with the weakest hold among them. Such an index keeps its bytes for as
+/// long, so that it can be restored. It does not if tags keep all its platforms, since that would never end.
+pub fn restorable_indexes(view: &RepositoryView, holds: &[Hold]) -> Vec<(DigestId, Hold)> {
+    if view.roots.deleted_indexes.is_empty() {
+        return Vec::new();
+    }
+
+    let ids = view.revisions.iter().map(|revision| revision.name);
+    let holds: HashMap<_, _> = ids.zip(holds).collect();
+    let indexes = view.roots.deleted_indexes.iter().filter_map(|index| {
+        let weakest = **index.parts.iter().map(|part| holds.get(part)).min()??;
+        (weakest != Hold::Tagged).then_some((index.id, weakest))
+    });
+    indexes.collect()
 }
 
 /// The selected manifests, and those that only they keep, such as their platforms and signatures.
@@ -166,9 +217,7 @@ pub fn manifests_to_delete(
     others.extend(tags.iter().filter(|it| stays(it.1)).map(|it| it.0));
     // A platform stays if it had a tag of its own that can still be restored. Being in use does not keep it: each pull of
     // the selected index has also pulled a platform.
-    let held = view.roots.held.iter();
-    let held = held.filter(|(hold, _)| !matches!(hold, Hold::InUse(_)));
-    others.extend(held.map(|it| it.1));
+    others.extend(view.roots.held.iter().map(|(_, id)| *id));
     others.retain(|id| !selected.contains(id));
     let mut deleted = &reached - &held_by(others);
     deleted.extend(selected);

@@ -40,7 +40,7 @@ impl Inventory {
     /// Adds the implied manifests one level below the known ones. Returns whether it has found more.
     fn find_implied(&self, view: &mut RepositoryView) -> bool {
         let (linked, implied) = (view.linked(), &mut view.implied);
-        let before = implied.all.len() + view.roots.undoable.len();
+        let before = implied.all.len();
         let lacks = |id: &DigestId| !linked.contains(id);
         implied.tagged = view.roots.tagged.iter().copied().filter(lacks).collect();
         let pushed = view.revisions.iter().filter(|it| !it.is_fetched);
@@ -50,13 +50,17 @@ impl Inventory {
         implied.all.extend(&implied.tagged);
         // A deleted index has no link, so the graph cannot pass its hold on: its manifests get its undo time here.
         let undoable = &mut view.roots.undoable;
-        for (id, left) in undoable.clone().into_iter().filter(|it| lacks(&it.0)) {
+        let mut has_later_dates = false;
+        for (id, date) in undoable.clone().into_iter().filter(|(id, _)| lacks(id)) {
             implied.all.insert(id);
             for child in self.refs(id).manifests() {
-                undoable.entry(*child).or_insert(left);
+                if undoable.get(child) < Some(&date) {
+                    undoable.insert(*child, date);
+                    has_later_dates = true;
+                }
             }
         }
-        implied.all.len() + undoable.len() > before
+        has_later_dates || implied.all.len() > before
     }
 
     /// The children of implied manifests stay, and so do their referrers in any repository.
@@ -67,8 +71,8 @@ impl Inventory {
     ) -> Result<Vec<DamagedEntry>, CollectError> {
         for id in &view.implied.all {
             let has_tag = view.implied.tagged.contains(id);
-            if let Some(left) = view.roots.undoable.get(id).filter(|_| !has_tag) {
-                view.roots.subjects.push((Hold::Restorable(*left), *id));
+            if let Some(date) = view.roots.undoable.get(id).filter(|_| !has_tag) {
+                view.roots.subjects.push((Hold::Dated(*date), *id));
                 continue;
             }
             let hold = if has_tag { Hold::Tagged } else { Hold::Damage };

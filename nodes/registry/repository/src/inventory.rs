@@ -54,6 +54,11 @@ impl Inventory {
         self.manifests.get(&content).unwrap_or(&self.no_refs)
     }
 
+    /// Whether the manifest was missing or damaged when it was read.
+    pub fn is_unreadable(&self, content: DigestId) -> bool {
+        self.damaged.contains_key(&content)
+    }
+
     /// All files of all repositories, if the store is a bucket that lists them in few requests.
     pub async fn list_tree(&mut self, store: &dyn Driver) -> Result<ListedTree, CollectError> {
         if self.lists_by_directory {
@@ -139,6 +144,7 @@ impl Inventory {
         let name = repository_name(&path).parse::<Name>().ok();
         Ok(RepositoryView {
             is_mirror: name.as_ref().is_some_and(|it| mirrors.contains(it)),
+            is_absent: false,
             name,
             path,
             revisions,

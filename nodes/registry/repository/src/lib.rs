@@ -2,12 +2,14 @@
 
 mod blobs;
 mod collect_events;
+mod dates;
 mod digest_ids;
 mod fetched;
 mod graph;
 mod hold_period;
 mod holdings;
 mod holds;
+mod image_state;
 mod implied;
 mod inventory;
 pub mod links;
@@ -15,6 +17,7 @@ mod listing;
 pub mod manifests;
 mod mirrored;
 mod node_files;
+mod notes;
 mod present;
 mod pull_times;
 mod records;
@@ -22,40 +25,47 @@ mod references;
 mod refusal;
 mod removed_tags;
 mod revisions;
+mod store_clock;
 mod store_copy;
 mod stored;
 mod tag_history;
 mod tags;
+mod undo_periods;
 mod unsaved_pulls;
 mod view;
 pub mod walk;
 
 pub use blobs::BlobDirectory;
 pub use collect_events::{CollectEvent, CollectOptions, HeldManifests};
+pub use dates::{DatedEvent, ImageEvent, KeptUntil};
 pub use digest_ids::{DigestId, DigestIds, DigestSet};
 pub use fetched::FetchRecord;
 pub use graph::ManifestGraph;
 pub use hold_period::{HoldPeriod, HoldPeriods};
 pub use holdings::{MirrorHoldings, UnmanagedContent};
-pub use holds::{Depth, MarkRules, holds, manifests_to_delete};
+pub use holds::{Depth, MarkRules, holds, manifests_to_delete, restorable_indexes};
+pub use image_state::ImageState;
 pub use implied::halves;
 pub use inventory::Inventory;
 pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
 pub use node_files::{Departed, NodeFiles};
+pub use notes::{ImageNote, NoteKind};
 pub use present::PresentManifests;
 pub use pull_times::{
     ManifestKey, ManifestUse, PullFiles, PullFormat, PullTimes, has_had_retention,
 };
-pub use records::HoldRecords;
+pub use records::{HoldRecords, JournalFacts, RecordedEvent, RecordedTag, UnsavedUse};
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
-pub use removed_tags::{ListKind, RemovedTag, RemovedTagList, removed_tags, store_time};
+pub use removed_tags::{ListKind, RemovedTag, RemovedTagList, removed_tags};
 pub use revisions::{
     last_change, layer_digests, list_revisions, read_revisions, revision_times, revisions_like,
 };
+pub use store_clock::store_time;
 pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;
 pub use tag_history::{keep_moved_since, read_index};
 pub use tags::{TagEntry, list_tags, read_tags, tag_names, tag_names_of_each};
+pub use undo_periods::{UndoPeriod, UndoPeriods};
 pub use unsaved_pulls::UnsavedPulls;
 pub use view::{Hold, ImpliedManifests, RepositoryView, Revision, Roots};

@@ -1,130 +1,135 @@
-//! What the records of retention say about manifests without a tag.
+//! Finds the date of each manifest without a tag: from the journal, the pulls and the periods.
 
-use std::collections::{HashMap, HashSet};
-use std::time::{Duration, SystemTime};
+mod dating;
+
+use std::collections::HashMap;
+use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::Driver;
+use tokio::time::Instant;
 
-use crate::digest_ids::DigestIds;
+use crate::dates::ImageEvent;
 use crate::hold_period::HoldPeriods;
+use crate::notes::ImageNote;
 use crate::pull_times::{ManifestKey, ManifestUse, PullTimes};
 use crate::refusal::CollectError;
-use crate::removed_tags::{ListKind, RemovedTag, removed_tags, store_time};
+use crate::removed_tags::removed_tags;
+use crate::store_clock::store_time;
 use crate::store_copy::StoreCopy;
-use crate::view::{Hold, RepositoryView};
+use crate::undo_periods::UndoPeriods;
 
-/// The records that keep or release images without a tag, at one moment.
+/// The records that apply to all repositories, at one moment.
 #[derive(Debug, Default)]
 pub struct HoldRecords {
-    pub removed: HashMap<Name, Vec<RemovedTag>>,
-    /// The overwrites and deletions of clients, here or at a peer, while they can be undone.
-    pub undoable: HashMap<Name, Vec<RemovedTag>>,
-    /// The manifests of `history forget`. Their use counts no more, since a leaked image has usually been pulled.
-    forgotten: HashMap<Name, Vec<RemovedTag>>,
+    pub undo: UndoPeriods,
+    /// The entries of the undo lists, which release 1.1.0 has in place of notes.
+    pub listed: HashMap<Name, Vec<ImageNote>>,
     pub pulls: PullTimes,
     copy: StoreCopy,
-    now: Timestamp,
+    pub now: Timestamp,
+}
+
+/// A pull by digest that a process could not save yet.
+#[derive(Debug, Clone, Copy)]
+pub struct UnsavedUse {
+    pub key: ManifestKey,
+    /// `None` counts as now.
+    pub at: Option<Instant>,
+}
+
+/// What the journal says about the images of one repository.
+#[derive(Debug, Default)]
+pub struct JournalFacts {
+    pub events: Vec<RecordedEvent>,
+    /// The tags whose link is gone or has another image, although no entry says so.
+    pub unexplained: Vec<RecordedTag>,
+    pub notes: Vec<ImageNote>,
+}
+
+/// A push, a loss of a tag or a deletion, by the clock of its node.
+#[derive(Debug, Clone)]
+pub struct RecordedEvent {
+    pub digest: Digest,
+    pub event: ImageEvent,
+    pub at: Timestamp,
+    /// `history.undo` at that time. `None` if retention has removed the tag, since its note has the period.
+    pub undo: Option<Duration>,
+}
+
+/// A tag as its last entry has left it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordedTag {
+    pub digest: Digest,
+    pub tag: Tag,
+    pub at: Timestamp,
 }
 
 impl HoldRecords {
-    pub async fn read(store: &dyn Driver, periods: HoldPeriods) -> Result<Self, CollectError> {
-        let (mut records, lists) = (Self::default(), removed_tags(store, periods).await?);
-        records.pulls = PullTimes::load(store, periods.in_use).await?;
-        if !lists.is_empty() || records.pulls.manifests() > 0 {
-            records.now = store_time(store).await?.into();
-        }
-        for list in lists {
-            for tag in list.tags {
-                let listed = match list.kind {
-                    ListKind::Retention if !tag.is_deletion() => &mut records.removed,
-                    ListKind::Forgotten => &mut records.forgotten,
-                    _ if records.now < tag.until => &mut records.undoable,
-                    ListKind::Retention | ListKind::Undo => continue,
-                };
-                listed.entry(tag.repository.clone()).or_default().push(tag);
+    /// Reads all but the pulls. Call it before reading the journal, to which the leader moves the undo lists.
+    pub async fn without_pulls(
+        store: &dyn Driver,
+        periods: HoldPeriods,
+    ) -> Result<Self, CollectError> {
+        let mut records = Self {
+            undo: UndoPeriods::read(store, periods).await?,
+            now: store_time(store).await?.into(),
+            ..Self::default()
+        };
+        for list in removed_tags(store).await? {
+            for note in list.notes() {
+                records
+                    .listed
+                    .entry(note.repository.clone())
+                    .or_default()
+                    .push(note);
             }
-        }
-        if records.removed.keys().any(|it| records.may_release(it)) {
-            records.copy = StoreCopy::find(store).await?;
         }
         Ok(records)
     }
 
-    /// Counts these manifests as pulled by digest just now. Without a period, they are kept for a day.
-    pub fn add_unsaved_uses(&mut self, keys: &[ManifestKey], periods: HoldPeriods) {
-        let period = periods
-            .in_use
-            .duration()
-            .unwrap_or(Duration::from_hours(24));
-        let used = ManifestUse {
-            pinned_until: Some(self.now.plus(period)),
-            ..ManifestUse::default()
-        };
-        self.pulls.add(keys.iter().map(|key| (*key, used)));
+    /// Completes the records for [`add_to`](Self::add_to).
+    pub async fn read_pulls(
+        &mut self,
+        store: &dyn Driver,
+        periods: HoldPeriods,
+    ) -> Result<(), CollectError> {
+        self.pulls = PullTimes::load(store, periods.in_use).await?;
+        self.copy = StoreCopy::find(store).await?;
+        // Otherwise a pull that was saved meanwhile would seem to come from the future.
+        self.now = store_time(store).await?.into();
+        Ok(())
     }
 
-    /// Whether the undo of any removed tag of this repository has ended, so that its image may be garbage.
-    pub fn may_release(&self, name: &Name) -> bool {
-        let mut removed = self.removed.get(name).into_iter().flatten();
-        removed.any(|tag| tag.until <= self.now)
+    /// Adds pulls by digest that are not in the store. Without a period, they keep their manifests for a day.
+    pub fn add_unsaved_uses(&mut self, uses: &[UnsavedUse], periods: HoldPeriods) {
+        let period = match self.pulls.period() {
+            Duration::ZERO => periods
+                .in_use
+                .duration()
+                .unwrap_or(Duration::from_hours(24)),
+            period => period,
+        };
+        let uses = uses.iter().map(|unsaved| {
+            let pulled = self
+                .now
+                .minus(unsaved.at.map(|at| at.elapsed()).unwrap_or_default());
+            (
+                unsaved.key,
+                ManifestUse {
+                    pinned_until: Some(pulled.plus(period)),
+                    ..ManifestUse::default()
+                },
+            )
+        });
+        self.pulls.add(uses);
     }
 
-    /// The manifests whose undo `history forget` has ended, except those with a newer link: they were pushed again.
-    fn forgotten_in(&self, view: &RepositoryView, digests: &DigestIds) -> HashSet<Digest> {
-        let Some(listed) = view.name.as_ref().and_then(|it| self.forgotten.get(it)) else {
-            return HashSet::new();
-        };
-        let mut times: HashMap<_, _> = listed.iter().map(|it| (&it.digest, it.removed)).collect();
-        for revision in &view.revisions {
-            let (digest, written) = (digests.digest(revision.name), revision.modified);
-            if written.is_none_or(|it| times.get(&digest) < Some(&it.into())) {
-                times.remove(&digest);
-            }
-        }
-        times.into_keys().cloned().collect()
-    }
-
-    pub fn add_to(&self, view: &mut RepositoryView, digests: &mut DigestIds) {
-        let Some(name) = &view.name else { return };
-        let left = |until: Timestamp| {
-            (until > self.now).then(|| Duration::from_millis(until.0 - self.now.0))
-        };
-        let forgotten = self.forgotten_in(view, digests);
-        let in_use = |digest: &Digest| {
-            let used = self.pulls.find(ManifestKey::of(name, digest));
-            let until = used.pinned_until.max(used.marked_until);
-            left(until.filter(|_| !forgotten.contains(digest))?).map(Hold::InUse)
-        };
-        let roots = &mut view.roots;
-        for tag in self.undoable.get(name).into_iter().flatten() {
-            let longest = roots.undoable.entry(digests.id(&tag.digest)).or_default();
-            *longest = left(tag.until).unwrap_or_default().max(*longest);
-        }
-        for tag in self.removed.get(name).into_iter().flatten() {
-            // A platform that is in use keeps its index, and so the signatures of the index.
-            let used = tag.released.iter().filter_map(in_use).max();
-            if let Some(hold) = left(tag.until).map(Hold::Restorable).or(used) {
-                roots.held.push((hold, digests.id(&tag.digest)));
-                continue;
-            }
-            let removed = SystemTime::from(tag.removed);
-            for digest in &tag.released {
-                let last = roots.released.entry(digests.id(digest)).or_insert(removed);
-                *last = removed.max(*last);
-            }
-        }
-        for revision in &view.revisions {
-            let used = in_use(&digests.digest(revision.name));
-            roots.in_use.extend(used.zip(Some(revision.name)));
-            // A link whose time stems from a copy of the store was not pushed again, so its manifest stays released.
-            if let Some(written) = revision.modified
-                && self.copy.contains(written.into())
-                && let Some(released) = roots.released.get_mut(&revision.name)
-            {
-                *released = written.max(*released);
-            }
-        }
+    /// The notes of a repository's journal and of the undo lists, the oldest first, with the ends that apply now.
+    pub fn complete(&self, name: &Name, mut notes: Vec<ImageNote>) -> Vec<ImageNote> {
+        notes.extend(self.listed.get(name).into_iter().flatten().cloned());
+        self.undo.apply(&mut notes);
+        notes
     }
 }

@@ -1,4 +1,4 @@
-//! Undo lists: removed tags, whose images stay until they can no longer be restored.
+//! Undo lists: the form in which release 1.1.0 reads and writes [notes](ImageNote).
 //!
 //! ```text
 //! /roadstead/retention/removed/[undo-|forget-]<time>-<id>
@@ -7,20 +7,16 @@
 //! ```
 //! Times are milliseconds since 1970, by the clock of the store. `<released>` has digests, separated by commas, or `-`.
 //! In a list `undo-`, `<pushed>` after `<removed>` marks the image that a push was about to give the tag.
-//!
-//! A tag is listed before it is removed, and a collection reads the lists after the tags: so it finds the image in one.
 
-use std::collections::HashMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 
-use crate::hold_period::{HoldPeriod, HoldPeriods};
-use crate::pull_times::has_had_retention;
+use crate::notes::{ImageNote, NoteKind};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::{files_in, side_by_side};
 
@@ -56,40 +52,48 @@ pub struct RemovedTag {
 }
 
 impl RemovedTag {
-    /// An entry whose undo ends now, and that releases no manifest. The caller adjusts both.
-    pub fn new(name: &Name, tag: Option<Tag>, digest: &Digest, now: Timestamp) -> Option<Self> {
-        Some(Self {
-            repository: name.clone(),
-            tag: tag.or_else(|| Self::name_of_untagged(digest))?,
-            digest: digest.clone(),
-            pushed: now,
-            removed: now,
-            until: now,
-            released: Vec::new(),
-        })
+    /// `None` if release 1.1.0 does not know this kind of note. It then only keeps more.
+    fn of(note: &ImageNote) -> Option<(ListKind, Self)> {
+        let (kind, pushed) = match note.kind {
+            NoteKind::Loss | NoteKind::MissingTag => (ListKind::Undo, note.pushed.min(note.at)),
+            NoteKind::Push => (ListKind::Undo, note.at.plus(Duration::from_millis(1))),
+            NoteKind::Removal => (ListKind::Retention, note.pushed),
+            NoteKind::Forgotten => (ListKind::Forgotten, note.noted),
+            NoteKind::DeletedIndex | NoteKind::GivenUp | NoteKind::Collected => return None,
+        };
+        let entry = Self {
+            repository: note.repository.clone(),
+            tag: note.listed_tag(),
+            digest: note.digest.clone(),
+            pushed,
+            removed: note.at,
+            until: note.until,
+            released: note.parts.clone(),
+        };
+        Some((kind, entry))
     }
 
-    /// Turns the entry into one for the image that a push is about to give the tag.
-    #[must_use]
-    pub fn into_push(mut self) -> Self {
-        self.pushed = self.removed.plus(Duration::from_millis(1));
-        self
-    }
-
-    /// Whether this entry of an [`Undo`](ListKind::Undo) list names a pushed image, which a concurrent push may overwrite.
-    pub fn is_push(&self) -> bool {
-        self.pushed > self.removed
-    }
-
-    /// Whether this entry of a [`Retention`](ListKind::Retention) list is a peer's deletion of a manifest. It releases
-    /// nothing, since the link is gone at once.
-    pub fn is_deletion(&self) -> bool {
-        self.released.is_empty() && Self::name_of_untagged(&self.digest).as_ref() == Some(&self.tag)
-    }
-
-    /// The name under which a manifest without a tag is listed, and restored.
-    pub fn name_of_untagged(digest: &Digest) -> Option<Tag> {
-        format!("untagged-{}", digest.hex().get(..12)?).parse().ok()
+    fn to_note(&self, list: ListKind) -> ImageNote {
+        // A bucket has told the time in whole seconds, so the entries of that second may lie before the removal.
+        let is_rounded = self.removed.0.is_multiple_of(1000);
+        let latest = self
+            .removed
+            .plus(Duration::from_secs(u64::from(is_rounded)));
+        let (kind, noted) = match list {
+            ListKind::Retention => (NoteKind::Removal, latest),
+            ListKind::Undo if self.pushed > self.removed => (NoteKind::Push, self.removed),
+            ListKind::Undo => (NoteKind::Loss, latest),
+            ListKind::Forgotten => (NoteKind::Forgotten, self.pushed),
+        };
+        ImageNote {
+            noted,
+            tag: Some(self.tag.clone())
+                .filter(|tag| *tag != ImageNote::name_of_untagged(&self.digest)),
+            pushed: self.pushed,
+            until: self.until,
+            parts: self.released.clone(),
+            ..ImageNote::new(kind, &self.repository, &self.digest, self.removed)
+        }
     }
 
     fn encode(&self) -> String {
@@ -133,14 +137,12 @@ impl RemovedTag {
     }
 }
 
-/// An undo list: a file with removed tags. It gains entries only when the lists of clients' changes are merged.
+/// An undo list: a file with removed tags.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemovedTagList {
-    path: StorePath,
+    pub path: StorePath,
     pub kind: ListKind,
     pub tags: Vec<RemovedTag>,
-    /// The present settings give an entry a longer undo than the file says.
-    pub is_extended: bool,
 }
 
 impl RemovedTagList {
@@ -150,11 +152,7 @@ impl RemovedTagList {
     }
 
     /// Reads a list. `None` if another node has removed it.
-    pub async fn read(
-        store: &dyn Driver,
-        path: StorePath,
-        periods: HoldPeriods,
-    ) -> Result<Option<Self>, CollectError> {
+    pub async fn read(store: &dyn Driver, path: StorePath) -> Result<Option<Self>, CollectError> {
         let damaged = || CollectRefusal::DamagedList.at(&path);
         let content = match store.get_optional(&path, LIST_LIMIT).await {
             Err(StoreError::TooLarge { .. }) => return Err(damaged()),
@@ -166,36 +164,28 @@ impl RemovedTagList {
         let lines = std::str::from_utf8(&content).ok();
         let lines = lines.and_then(|text| text.strip_prefix(HEADER));
         let tags = lines.ok_or_else(damaged)?.lines().map(RemovedTag::decode);
-        let mut tags: Vec<RemovedTag> = tags.collect::<Option<_>>().ok_or_else(damaged)?;
+        let tags = tags.collect::<Option<_>>().ok_or_else(damaged)?;
         let kind = ListKind::of(&path);
-        let period = if kind == ListKind::Undo {
-            periods.history
-        } else {
-            periods.undo
-        };
-        let mut is_extended = false;
-        for tag in &mut tags {
-            let until = period.end(tag.removed, tag.until);
-            // 0 marks an entry that another one has ended.
-            is_extended |= until > tag.until && tag.until != Timestamp(0);
-            tag.until = until;
-        }
-        Ok(Some(Self {
-            path,
-            kind,
-            tags,
-            is_extended,
-        }))
+        Ok(Some(Self { path, kind, tags }))
     }
 
-    /// Replaces the file by these tags; without any, removes it.
-    pub async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
-        if self.tags.is_empty() {
-            return store.remove_if_exists(&self.path).await;
+    pub fn notes(&self) -> Vec<ImageNote> {
+        self.tags
+            .iter()
+            .map(|entry| entry.to_note(self.kind))
+            .collect()
+    }
+
+    /// Writes these notes as lists.
+    pub async fn write(store: &dyn Driver, notes: &[ImageNote]) -> Result<(), StoreError> {
+        for kind in [ListKind::Retention, ListKind::Undo, ListKind::Forgotten] {
+            let entries = notes.iter().filter_map(RemovedTag::of);
+            let entries: Vec<_> = entries
+                .filter_map(|(own, entry)| (own == kind).then_some(entry))
+                .collect();
+            kind.record(store, &entries).await?;
         }
-        let mut content = HEADER.to_owned();
-        content.extend(self.tags.iter().map(RemovedTag::encode));
-        store.put_one(&self.path, content.into()).await
+        Ok(())
     }
 }
 
@@ -237,93 +227,27 @@ impl ListKind {
     }
 }
 
-/// Reads all lists in the order of their names, and adjusts the end of each undo to the present settings.
-pub async fn removed_tags(
-    store: &dyn Driver,
-    mut periods: HoldPeriods,
-) -> Result<Vec<RemovedTagList>, CollectError> {
-    let (mut lists, mut before) = (Vec::new(), Vec::new());
+/// Reads all lists, in the order of their names.
+pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, CollectError> {
+    let mut lists = Vec::new();
+    let mut before = Vec::new();
     loop {
         let paths = RemovedTagList::paths(store).await?;
         if paths == before {
-            break;
-        }
-        if paths
-            .iter()
-            .any(|path| ListKind::of(path) == ListKind::Retention)
-        {
-            periods.undo = Box::pin(period_of_removals(store, periods)).await?;
+            return Ok(lists);
         }
 
-        let reads = paths.clone().into_iter();
-        let reads = side_by_side(reads.map(|it| RemovedTagList::read(store, it, periods)));
-        let read: Vec<_> = reads.try_collect().await?;
-        (lists, before) = (read.into_iter().flatten().collect(), paths);
-        // A list that is gone may have been merged into another one after that was read.
-        if lists.len() == before.len() {
-            break;
+        let reads = paths
+            .clone()
+            .into_iter()
+            .map(|path| RemovedTagList::read(store, path));
+        let read: Vec<_> = side_by_side(reads).try_collect().await?;
+        lists = read.into_iter().flatten().collect();
+
+        // A leader of 1.1.0 may have merged a list that is gone into one that was read before.
+        if lists.len() == paths.len() {
+            return Ok(lists);
         }
+        before = paths;
     }
-    end_forgotten(&mut lists);
-    end_pushes(&mut lists);
-    Ok(lists)
-}
-
-/// Expires a push's entry once the loss of its image is listed. That entry decides, since `retention.undo` may be shorter.
-fn end_pushes(lists: &mut [RemovedTagList]) {
-    let key = |it: &RemovedTag| (it.repository.clone(), it.tag.clone(), it.digest.clone());
-    let (mut pushes, mut losses) = (HashMap::<_, Vec<_>>::new(), Vec::new());
-    for list in lists.iter_mut().filter(|it| it.kind != ListKind::Forgotten) {
-        for tag in &mut list.tags {
-            if list.kind == ListKind::Undo && tag.is_push() {
-                pushes.entry(key(tag)).or_default().push(tag);
-            } else {
-                losses.push(&*tag);
-            }
-        }
-    }
-    for loss in losses {
-        let pushes = pushes.get_mut(&key(loss)).into_iter().flatten();
-        for push in pushes.filter(|it| it.removed <= loss.removed) {
-            push.until = Timestamp(0);
-        }
-    }
-}
-
-fn end_forgotten(lists: &mut [RemovedTagList]) {
-    let key = |it: &RemovedTag| (it.repository.clone(), it.digest.clone());
-    let ended = lists.iter().filter(|it| it.kind == ListKind::Forgotten);
-    let ended = ended.flat_map(|it| &it.tags);
-    let ended: HashMap<_, _> = ended.map(|it| (key(it), it.removed)).collect();
-    for tag in lists.iter_mut().flat_map(|it| &mut it.tags) {
-        if ended.get(&key(tag)) >= Some(&tag.pushed.min(tag.removed)) {
-            tag.until = Timestamp(0);
-        }
-    }
-}
-
-/// Without `retention`, a written `history.undo` also decides for the tags that replication has replaced. That is safe
-/// only if the storage has never had that section: its entries are in the same lists, and may have a longer period.
-async fn period_of_removals(
-    store: &dyn Driver,
-    periods: HoldPeriods,
-) -> Result<HoldPeriod, StoreError> {
-    if let (HoldPeriod::AtLeast(_), HoldPeriod::Written(_)) = (periods.undo, periods.history)
-        && !has_had_retention(store).await?
-    {
-        return Ok(periods.history);
-    }
-    Ok(periods.undo)
-}
-
-/// A name that no other writer chooses.
-pub(crate) fn new_file_in(directory: &StorePath) -> Result<StorePath, StoreError> {
-    Ok(directory.join(&uuid::Uuid::new_v4().simple().to_string())?)
-}
-
-/// The present time, by the clock of the store.
-pub async fn store_time(store: &dyn Driver) -> Result<SystemTime, StoreError> {
-    let seen = store.versions(&[own::REMOVED_TAGS.join("time")?]).await?;
-    let no_time = || StoreError::other("reading the storage's clock".to_owned(), "no answer");
-    seen.first().map(FileVersion::at).ok_or_else(no_time)
 }

@@ -13,7 +13,7 @@ use roadstead_machine::Timestamp;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
-use crate::removed_tags::{new_file_in, store_time};
+use crate::store_clock::store_time;
 
 const HEADER: &str = "roadstead copy 1 ";
 const LIMIT: usize = 1024;
@@ -55,7 +55,7 @@ impl StoreCopy {
             }
             return Ok(());
         }
-        let witness = new_file_in(&own::COPY_WITNESSES)?;
+        let witness = own::COPY_WITNESSES.join(&uuid::Uuid::new_v4().simple().to_string())?;
         let content = "the time of this file shows copies\n".into();
         store.put_one(&witness, content).await?;
         let Some(written) = store.stat(&witness).await?.modified else {

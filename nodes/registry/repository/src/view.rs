@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::StorePath;
+use roadstead_storage_driver::{StorePath, layout};
 
+use crate::dates::KeptUntil;
 use crate::digest_ids::DigestId;
+use crate::notes::ImageNote;
 use crate::refusal::DamagedEntry;
 
-/// The reason to keep a manifest, from the weakest to the strongest. A duration is the time that is left.
+/// The reason to keep a manifest, from the weakest to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hold {
     /// No reason: the only value with which a collection removes a manifest.
@@ -24,8 +27,8 @@ pub enum Hold {
     Mirrored,
     /// A tag, a link or a manifest that is lost or unreadable may lead to it.
     Damage,
-    InUse(Duration),
-    Restorable(Duration),
+    /// The later date is the stronger hold.
+    Dated(KeptUntil),
     /// In a report: its subject or its tagged index is in another repository.
     Attached,
     Tagged,
@@ -37,6 +40,7 @@ pub struct RepositoryView {
     /// `None` for an invalid name, which no request can reach.
     pub name: Option<Name>,
     pub is_mirror: bool,
+    pub is_absent: bool,
     pub revisions: Vec<Revision>,
     /// A tag with an invalid name keeps its manifest, too.
     pub tags: Arc<BTreeMap<String, Digest>>,
@@ -65,28 +69,84 @@ pub struct Revision {
 pub struct Roots {
     pub tagged: Vec<DigestId>,
     pub(crate) held: Vec<(Hold, DigestId)>,
-    /// Overwritten or deleted by clients, with the time that is left to undo that. They may have no link.
-    pub undoable: HashMap<DigestId, Duration>,
+    /// Like `held`, but these go along when their image is deleted in the web UI.
+    pub(crate) removed_parts: Vec<(Hold, DigestId)>,
+    /// Overwritten or deleted by clients. They may have no link.
+    pub undoable: HashMap<DigestId, KeptUntil>,
+    /// The undo that follows a push.
+    pub(crate) pushed: HashMap<DigestId, KeptUntil>,
     /// Manifests without a link here that keep their referrers.
     pub subjects: Vec<(Hold, DigestId)>,
     /// Subjects, each with a manifest that refers to it only by the name of a tag.
     pub(crate) attachments: Vec<(DigestId, DigestId)>,
-    /// Manifests whose last tag retention removed, and when. They may go although others stay without a tag.
+    /// Manifests that may go although others stay without a tag, unless their link is newer than this.
     pub(crate) released: HashMap<DigestId, SystemTime>,
     /// Manifests that were recently pulled by digest, or that an operator has marked as in use.
     pub(crate) in_use: Vec<(Hold, DigestId)>,
+    /// The pulls of platforms from before their index was deleted. They count only if another index has the platform.
+    pub(crate) pulled_before_deletion: Vec<(Hold, DigestId)>,
+    pub(crate) deleted_indexes: Vec<DeletedIndex>,
+    /// The last push, loss of a tag or deletion of each manifest, if the journal has one.
+    pub last_changes: HashMap<DigestId, Timestamp>,
+    /// Notes that the journal does not have yet. Their undo begins once a collection stores them.
+    pub missing_tags: Vec<ImageNote>,
 }
 
-/// The manifests that a tag, an index or an undo list names, although the repository has no link to them.
+#[derive(Debug, Clone)]
+pub(crate) struct DeletedIndex {
+    pub(crate) id: DigestId,
+    /// The manifests in it that the repository had, at any depth.
+    pub(crate) parts: Vec<DigestId>,
+}
+
+impl Roots {
+    /// The roots that are left once all dates have passed.
+    #[must_use]
+    pub fn without_dates(&self) -> Self {
+        let lasting = |roots: &[(Hold, DigestId)]| {
+            roots
+                .iter()
+                .filter(|(hold, _)| !matches!(hold, Hold::Dated(_)))
+                .copied()
+                .collect()
+        };
+        Self {
+            tagged: self.tagged.clone(),
+            held: lasting(&self.held),
+            subjects: lasting(&self.subjects),
+            released: self.released.clone(),
+            deleted_indexes: self.deleted_indexes.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+/// The manifests that a tag, an index or the journal names, although the repository has no link to them.
 #[derive(Debug, Clone, Default)]
 pub struct ImpliedManifests {
     /// The manifests without a link that tags name.
     pub tagged: HashSet<DigestId>,
-    /// Also those that indexes and undo lists name, at any depth.
+    /// Also those that indexes and the journal name, at any depth.
     pub all: HashSet<DigestId>,
 }
 
 impl RepositoryView {
+    /// A repository that only the journal knows.
+    pub fn absent(name: &Name) -> Self {
+        Self {
+            path: layout::repository(name),
+            name: Some(name.clone()),
+            is_mirror: false,
+            is_absent: true,
+            revisions: Vec::new(),
+            tags: Arc::default(),
+            roots: Roots::default(),
+            unreadable: Vec::new(),
+            unreadable_tags: Vec::new(),
+            implied: ImpliedManifests::default(),
+        }
+    }
+
     pub fn linked(&self) -> HashSet<DigestId> {
         self.revisions.iter().map(|it| it.name).collect()
     }

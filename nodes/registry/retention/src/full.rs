@@ -1,4 +1,4 @@
-//! A run in a storage that refuses its records, as a full one does. Only `undo: 0s` lets it remove tags without an undo list.
+//! A run in a storage that refuses its records, as a full one does. Only `undo: 0s` lets it remove tags without a note.
 
 use roadstead_admin::RetentionReply;
 use roadstead_config::RetentionSettings;
@@ -31,7 +31,7 @@ pub(crate) fn advice(
 }
 
 impl Retention {
-    /// Whether a run continues although it could not write an undo list. Warns that it then frees no images.
+    /// Whether a run continues although it could not write its notes. Warns that it then frees no images.
     pub(crate) fn goes_on_unlisted(
         &self,
         name: &Name,

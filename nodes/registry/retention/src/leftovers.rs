@@ -1,18 +1,19 @@
 //! Decides about content that the rules for tags do not cover: attachments without their image, and untagged images.
 
 use std::collections::HashSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::Config;
-use roadstead_content::{ImageReader, RegistryError, UntaggedImage};
+use roadstead_content::{ImageReader, JournalListing, RegistryError, UntaggedImage};
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_repository::{Hold, ManifestKey};
+use roadstead_repository::{Hold, ImageNote, ManifestKey, NoteKind};
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_tag_rules::{
     Decision, ImmutableTags, KeepReason, LeftoverRules, RemoveReason, TaggedImage,
     cosign_subject_of, subject_of,
 };
+use tokio::sync::OnceCell;
 
 /// Whether an image is anywhere in the registry: its signatures may be in a repository of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +41,15 @@ pub(crate) struct Leftovers {
     settings: Arc<LeftoverSettings>,
     /// The beginning of the walk.
     now: SystemTime,
-    /// By retention, in any repository.
-    released: OnceLock<HashSet<Digest>>,
+    traces: OnceCell<Traces>,
+}
+
+/// What the notes of all repositories say about images that may be gone.
+#[derive(Debug, Default)]
+struct Traces {
+    /// Deleted, but within their undo.
+    restorable: HashSet<Digest>,
+    released: HashSet<Digest>,
 }
 
 /// The decision about an image without a tag.
@@ -56,8 +64,8 @@ pub struct UntaggedDecision {
 
 impl UntaggedDecision {
     /// The tag under which the image can be restored.
-    pub fn tag(&self) -> Option<Tag> {
-        roadstead_repository::RemovedTag::name_of_untagged(&self.image.digest)
+    pub fn tag(&self) -> Tag {
+        ImageNote::name_of_untagged(&self.image.digest)
     }
 }
 
@@ -82,26 +90,50 @@ impl Leftovers {
             reader,
             settings: Arc::clone(settings),
             now,
-            released: OnceLock::new(),
+            traces: OnceCell::new(),
         }
+    }
+
+    async fn read_traces(&self) -> Result<Traces, RegistryError> {
+        let store = &*self.reader.store;
+        let records = self.reader.records().await?;
+        let is_restorable = |note: &ImageNote| {
+            records.now < note.until && (note.is_deletion() || note.kind == NoteKind::MissingTag)
+        };
+        let is_trace = |note: &ImageNote| is_restorable(note) || !note.released().is_empty();
+
+        let mut traces = Traces::default();
+        for note in JournalListing::read(store, None)
+            .await?
+            .all_notes(store, records, &is_trace)
+            .await?
+        {
+            traces.released.extend(note.released().iter().cloned());
+            traces
+                .restorable
+                .extend(is_restorable(&note).then_some(note.digest));
+        }
+        Ok(traces)
     }
 
     /// Where an image is that this repository lacks.
     async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
         let (store, records) = (&*self.reader.store, self.reader.records().await?);
-        let is_undoable = records
-            .undoable
-            .values()
-            .flatten()
-            .any(|it| it.digest == *image);
-        if self.reader.present.contains(store, image).await? || is_undoable {
+        if self.reader.present.contains(store, image).await? {
             return Ok(Presence::Present);
         }
+        let Traces {
+            restorable,
+            released,
+        } = self
+            .traces
+            .get_or_try_init(|| Box::pin(self.read_traces()))
+            .await?;
+        if restorable.contains(image) {
+            return Ok(Presence::Present);
+        }
+
         let stored = store.stat_optional(&layout::blob_data(image)).await?;
-        let released = self.released.get_or_init(|| {
-            let tags = records.removed.values().flatten();
-            tags.flat_map(|it| it.released.clone()).collect()
-        });
         let pulled = records.pulls.find(ManifestKey::of(name, image)).pulled;
         Ok(match stored.map(|stat| stat.modified) {
             Some(Some(written)) if written < self.now => Presence::Gone,
@@ -225,7 +257,14 @@ impl Leftovers {
         let mut decided = Vec::new();
         for image in images.untagged() {
             let mut removal = None;
-            if image.state == Hold::Unused && !images.is_damaged && image.pushed.is_some() {
+            // An undo goes on after the removal, so that the image does not wait for another run when it ends.
+            let is_unused = match image.state.hold {
+                Hold::Dated(date) => {
+                    !date.is_in_use() && !image.state.is_released && image.subjects.is_empty()
+                }
+                hold => hold == Hold::Unused,
+            };
+            if is_unused && !images.is_damaged && image.pushed.is_some() {
                 removal = self.reason_to_remove(name, has_images, &image).await?;
             }
             if wants_all || removal.is_some() {

@@ -1,7 +1,7 @@
 //! Retention: removes the tags that no rule of the configuration keeps.
 //!
 //! ```text
-//! read the tags ──▶ decide ──▶ list the tags that go ──▶ remove them     (... ──▶ the garbage collection removes the images)
+//! read the tags ──▶ decide ──▶ note the tags that go ──▶ remove them     (... ──▶ the garbage collection removes the images)
 //!                                      └──▶ restore, for some time
 //! ```
 //! `roadstead_tag_rules` decides; `DESIGN.md` explains why no image is lost.
@@ -18,6 +18,7 @@ mod restore;
 mod restored;
 mod run;
 mod schedule;
+mod start;
 mod state;
 mod undo_lists;
 mod unreliable_times;

@@ -1,4 +1,4 @@
-//! Removes tags, after it has listed them for a later restoration.
+//! Removes tags, after it has noted them for a later restoration.
 
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,7 @@ use roadstead_content::{
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
-use roadstead_repository::{ListKind, RemovedTag, store_time};
+use roadstead_repository::{ImageNote, NoteKind, store_time};
 use roadstead_storage_driver::{FileVersion, layout};
 use roadstead_tag_rules::Decision;
 
@@ -20,7 +20,7 @@ use crate::planner::{RepositoryDecisions, TagToRemove};
 use crate::run::RetentionOutput;
 use crate::{AT_ONCE, INTERRUPTED, Retention};
 
-/// Tags that are listed, announced, and then removed, together.
+/// Tags that are noted, announced, and then removed, together.
 const BATCH: usize = 1000;
 
 /// Manifests of an index that replication remembers: thirty platforms with their attestations.
@@ -47,7 +47,7 @@ impl Retention {
         let graph = self.content.image_reader().read_untagged(name).await?;
         let mut removed = 0;
         for batch in to_remove.chunks(BATCH) {
-            let entries = self.list_entries(name, batch, &kept, &graph).await?;
+            let entries = self.notes_for(name, batch, &kept, &graph).await?;
             removed += match self.remove_batch(name, batch, &entries, print).await {
                 Err(error) if self.goes_on_unlisted(name, &error, print) => {
                     self.remove_batch(name, batch, &[], print).await?
@@ -65,7 +65,7 @@ impl Retention {
         &self,
         name: &Name,
         batch: &[TagToRemove<'_>],
-        entries: &[RemovedTag],
+        entries: &[ImageNote],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
         let (tags, origin) = (&self.content.tags, Origin::of(Cause::Retention));
@@ -106,13 +106,13 @@ impl Retention {
         removed
     }
 
-    async fn list_entries(
+    async fn notes_for(
         &self,
         repository: &Name,
         to_remove: &[TagToRemove<'_>],
         kept: &HashSet<&Digest>,
         graph: &RepositoryImages,
-    ) -> Result<Vec<RemovedTag>, RegistryError> {
+    ) -> Result<Vec<ImageNote>, RegistryError> {
         let removed = Timestamp::from(store_time(self.store()).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
         let entries = to_remove.iter().map(|(image, _)| async move {
@@ -122,14 +122,12 @@ impl Retention {
                 let tree = self.content.manifests.reader.tree(&image.digest).await?;
                 graph.below(tree)
             };
-            Ok::<_, RegistryError>(RemovedTag {
-                repository: repository.clone(),
-                tag: image.tag.clone(),
-                digest: image.digest.clone(),
+            Ok::<_, RegistryError>(ImageNote {
+                tag: Some(image.tag.clone()),
                 pushed: Timestamp::from(image.last_push().unwrap_or(SystemTime::UNIX_EPOCH)),
-                removed,
-                until: removed.plus(undo),
-                released,
+                parts: released,
+                ..ImageNote::new(NoteKind::Removal, repository, &image.digest, removed)
+                    .with_undo(undo)
             })
         });
         let entries: Vec<_> = entries.collect();
@@ -169,7 +167,7 @@ impl Retention {
 
 /// Leaves manifests without a tag to the garbage collection, after `undo`.
 impl Retention {
-    /// Lists each image that goes like a removed tag: so the collection spares it for `undo`, and it can be restored.
+    /// No new period begins: an image's undo counts from the loss of its tag. Only if the journal lacks that, it counts from now.
     pub(crate) async fn release_untagged(
         &self,
         name: &Name,
@@ -178,7 +176,7 @@ impl Retention {
     ) -> Result<(), RegistryError> {
         let to_remove = decided
             .iter()
-            .filter_map(|it| Some((it, it.tag()?, it.removal.as_ref()?)));
+            .filter_map(|it| Some((it, it.tag(), it.removal.as_ref()?)));
         let to_remove: Vec<_> = to_remove.collect();
         if to_remove.is_empty() {
             return Ok(());
@@ -186,17 +184,19 @@ impl Retention {
         let store = self.store();
         let removed = Timestamp::from(store_time(store).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
-        let entries = to_remove.iter().map(|(it, tag, _)| RemovedTag {
-            repository: name.clone(),
-            tag: tag.clone(),
-            digest: it.image.digest.clone(),
-            pushed: Timestamp::from(it.image.pushed.unwrap_or(SystemTime::UNIX_EPOCH)),
-            removed,
-            until: removed.plus(undo),
-            released: it.manifests.clone(),
+        let notes = to_remove.iter().map(|(decision, ..)| {
+            let image = &decision.image;
+            let note = ImageNote {
+                pushed: Timestamp::from(image.pushed.unwrap_or(SystemTime::UNIX_EPOCH)),
+                since: image.state.since.unwrap_or(removed).min(removed),
+                parts: decision.manifests.clone(),
+                ..ImageNote::new(NoteKind::Removal, name, &image.digest, removed)
+            };
+            note.with_undo(undo)
         });
-        let entries: Vec<RemovedTag> = entries.collect();
-        let listed = ListKind::Retention.record(store, &entries).await;
+        let notes: Vec<_> = notes.collect();
+
+        let listed = self.content.backend.write_notes(&notes).await;
         match listed.map_err(RegistryError::from) {
             Err(error) if self.goes_on_unlisted(name, &error, print) => return Ok(()),
             listed => listed?,

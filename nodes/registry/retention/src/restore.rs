@@ -1,5 +1,6 @@
 //! Restores removed tags: their images are pushed again, from the store.
 
+mod forget;
 mod losses;
 mod undo;
 
@@ -11,7 +12,7 @@ use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelect
 use roadstead_content::{Cause, FormerManifests, ImageRestorer, Origin, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_repository::{ListKind, RemovedTag, store_time};
+use roadstead_repository::{ImageNote, NoteKind, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 
 use crate::restored::{Restoration, TAGS_IN_RECORD};
@@ -41,7 +42,16 @@ impl Retention {
                 Box::pin(self.undo((name, selection), origin, *dry_run, print)).await
             }
             RetentionCommand::Forget(name, digest) => {
-                Box::pin(self.forget(name, digest, print)).await
+                Box::pin(self.forget(name, digest, false, print)).await
+            }
+            RetentionCommand::PreviewForget(name, digest) => {
+                Box::pin(self.forget(name, digest, true, print)).await
+            }
+            RetentionCommand::ForgetRepositories(patterns, dry_run) => {
+                Box::pin(self.forget_repositories(patterns, *dry_run, print)).await
+            }
+            RetentionCommand::UndoInRepositories(patterns, selection, dry_run) => {
+                Box::pin(self.undo_in_repositories(patterns, selection, *dry_run, print)).await
             }
         };
         if ended.is_err() && self.interrupted.is_cancelled() {
@@ -51,25 +61,22 @@ impl Retention {
     }
 
     /// The tags that can be restored, each as it was removed last.
-    pub async fn restorable(&self) -> Result<Vec<RemovedTag>, RegistryError> {
+    pub async fn restorable(&self) -> Result<Vec<ImageNote>, RegistryError> {
         let store = self.store();
-        let mut lists = self.undo_lists().await?;
-        lists.retain(|it| it.kind == ListKind::Retention);
-        let now = Timestamp::from(store_time(store).await?);
-        let mut last: BTreeMap<(Name, Tag), RemovedTag> = BTreeMap::new();
-        for tag in lists.into_iter().flat_map(|list| list.tags) {
-            let key = (tag.repository.clone(), tag.tag.clone());
-            let is_last = last.get(&key).is_none_or(|it| it.removed < tag.removed);
-            if now < tag.until && is_last {
-                last.insert(key, tag);
-            }
-        }
-        let removed: Vec<RemovedTag> = last.into_values().collect();
+        let notes = self.running_undos(&self.records().await?).await?;
+        let removals = notes
+            .into_iter()
+            .filter(|note| note.kind == NoteKind::Removal);
+        let last: BTreeMap<_, _> = removals
+            .map(|note| ((note.repository.clone(), note.listed_tag()), note))
+            .collect();
+
+        let removed: Vec<ImageNote> = last.into_values().collect();
         let links = removed.iter().map(|it| {
             if it.is_deletion() {
                 return layout::revision_link(&it.repository, &it.digest);
             }
-            layout::tag_current(&it.repository, &it.tag)
+            layout::tag_current(&it.repository, &it.listed_tag())
         });
         let links: Vec<StorePath> = links.collect();
         let exist = store.which_exist(&links).await?;
@@ -83,7 +90,7 @@ impl Retention {
         let restorable = self.restorable().await?;
         let now = Timestamp::from(store_time(self.store()).await?);
         for it in &restorable {
-            let tag = TagSelection::of(&it.repository, &it.tag);
+            let tag = TagSelection::of(&it.repository, &it.listed_tag());
             let left = Duration::from_millis(it.until.0.saturating_sub(now.0));
             print(RetentionReply::Restorable(tag, it.digest.clone(), left));
         }
@@ -103,7 +110,11 @@ impl Retention {
             let former = deleted.entry(it.repository.clone()).or_default();
             former.all.insert(it.digest.clone());
         }
-        removed.retain(|tag| selected.iter().any(|it| it.has(&tag.repository, &tag.tag)));
+        removed.retain(|tag| {
+            selected
+                .iter()
+                .any(|it| it.has(&tag.repository, &tag.listed_tag()))
+        });
         let mut count = 0;
         for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
             let (manifests, name) = (&self.content.manifests, &repository[0].repository);

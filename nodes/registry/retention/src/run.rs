@@ -240,13 +240,12 @@ impl Retention {
         Ok(())
     }
 
-    /// Saves what the decisions of a run rest on: the pulls of this node, a copy of the store, and repeated pushes.
+    /// Saves what the decisions of a run rest on: the pulls of this node, and a copy of the store.
     async fn save_evidence(&self) -> Result<(), RegistryError> {
         let store = self.store();
         self.marked.lock().await.clear();
         self.content.pulls.save(&[]).await?;
-        StoreCopy::record(store).await?;
-        self.keep_pushed_again().await
+        Ok(StoreCopy::record(store).await?)
     }
 
     /// The state for a run that begins now.
@@ -275,7 +274,6 @@ impl Retention {
         state.failure = failure.map(|it| format!("The last run of retention failed: {it}"));
         state.waiting = Some(result.waiting).filter(|it| *it > 0);
         self.report(&state);
-        self.clean_up(true).await?;
         state.save(self.store()).await?;
         self.metrics.ran();
         Ok(())

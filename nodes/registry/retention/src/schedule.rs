@@ -8,13 +8,9 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_repository::store_time;
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::Problem;
-use tokio::time::timeout;
 
 use crate::Retention;
 use crate::state::{RetentionState, identity};
-
-/// A store that hangs must not delay the end of the process.
-const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct RetentionJob {
@@ -129,15 +125,5 @@ impl Retention {
             .into_iter()
             .chain(failure)
             .collect())
-    }
-
-    /// Records the images that were pushed again, since a store is often copied after a stop. Call it after the job
-    /// ends.
-    pub async fn prepare_exit(&self) {
-        if self.settings().is_some()
-            && let Ok(Err(error)) = timeout(LAST_CHECK_TIMEOUT, self.keep_pushed_again()).await
-        {
-            tracing::debug!(%error, "retention: could not look for images that were pushed again");
-        }
     }
 }

@@ -19,6 +19,8 @@ pub enum DamageKind {
     BrokenBlobLink,
     /// The link of a tag holds no digest, or a changed one.
     BrokenTag,
+    /// The history has the tag, and no deletion of it.
+    MissingTag,
 }
 
 impl DamageKind {
@@ -67,7 +69,7 @@ pub struct Finding {
     pub kind: DamageKind,
     /// `None` for content that no manifest references.
     pub repository: Option<String>,
-    /// `None` for a tag.
+    /// `None` for a broken tag.
     pub digest: Option<Digest>,
     /// The images that cannot be pulled: `team/app:v1`, or `team/app@sha256:…` for one without a tag.
     pub images: Vec<String>,
@@ -94,9 +96,10 @@ impl Finding {
             DamageKind::DamagedManifest | DamageKind::MissingManifest => {
                 Some(Repair::CopyManifest { repository, digest })
             }
-            DamageKind::BrokenBlobLink | DamageKind::BrokenManifestLink | DamageKind::BrokenTag => {
-                None
-            }
+            DamageKind::BrokenBlobLink
+            | DamageKind::BrokenManifestLink
+            | DamageKind::BrokenTag
+            | DamageKind::MissingTag => None,
         };
     }
 
@@ -115,6 +118,10 @@ impl Finding {
             (None, _) if self.ownership != Ownership::Known => {
                 "push the image again, or delete it by its digest. Only if all users of this repository may read that content: \
                  `roadstead verify --repair --trust REPOSITORY` takes it from the storage or a peer, if one has it"
+            }
+            (None, DamageKind::MissingTag) => {
+                "run `roadstead restore REPOSITORY:TAG`, or copy the repository from a backup. If you have removed the tag yourself, \
+                 `roadstead history forget REPOSITORY@DIGEST` ends this finding"
             }
             (None, DamageKind::BrokenTag) => "push the image again, or delete the tag",
             (None, _) => {
@@ -153,6 +160,10 @@ impl fmt::Display for Finding {
             DamageKind::BrokenBlobLink => {
                 write!(f, "the link to blob {digest} is missing or damaged")
             }
+            DamageKind::MissingTag => write!(
+                f,
+                "a tag of {digest} is missing, although the history has no deletion of it"
+            ),
             DamageKind::BrokenTag => f.write_str("the link of a tag is damaged"),
         }?;
         let unknown = "; the repository is not known to have had it";

@@ -113,6 +113,12 @@ impl DamageRecords {
         Ok(())
     }
 
+    /// For a report. A store in which no damage was ever announced costs one request.
+    pub async fn read_announced(&self) -> Result<(), StoreError> {
+        self.loaded.lock().await.get_or_insert(None);
+        self.refresh().await
+    }
+
     /// Whether a request has needed the records since the last call.
     pub fn take_use(&self) -> bool {
         self.is_used.swap(false, Ordering::SeqCst)

@@ -6,6 +6,7 @@ use roadstead_server::{Caller, Right};
 
 use super::RoadsteadCommand as C;
 use crate::mirror::{Images, MirrorSubcommand};
+use crate::restore::Target;
 use crate::retention::Action;
 use crate::token::TokenCommand;
 
@@ -20,7 +21,12 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
     };
     Some(match command {
         C::History(it) => it.shown().map_or(Right::Remove, Right::Pull),
-        C::Restore(it) => Right::Restore(&it.image.0.repository),
+        C::Restore(arguments) => match &arguments.image {
+            Target::Image((image, _)) => Right::Restore(&image.repository),
+            Target::Pattern(_) => Right::Administer,
+        },
+        // It would read any directory of the server.
+        C::Verify(arguments) if arguments.backup.is_some() => return None,
         C::Token {
             command: TokenCommand::Reviewed | TokenCommand::Logout { .. },
         }

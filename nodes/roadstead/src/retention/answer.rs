@@ -37,20 +37,27 @@ pub(crate) async fn run(
     command: &RetentionCommand,
     output: &Output,
 ) -> Result<()> {
-    let dry_run = matches!(command, RetentionCommand::Undo(_, _, true));
+    let dry_run = command.is_dry_run();
     let document = Mutex::new(match command {
         RetentionCommand::Restore(_) => json!({"restored": [], "failed": []}),
-        RetentionCommand::Undo(..) => json!({"dry_run": dry_run, "restored": [], "failed": []}),
-        RetentionCommand::Forget(..) => json!({"forgotten": [], "warnings": []}),
+        RetentionCommand::Undo(..) | RetentionCommand::UndoInRepositories(..) => {
+            json!({"dry_run": dry_run, "restored": [], "failed": []})
+        }
+        RetentionCommand::Forget(..)
+        | RetentionCommand::PreviewForget(..)
+        | RetentionCommand::ForgetRepositories(..) => {
+            json!({"dry_run": dry_run, "forgotten": [], "warnings": []})
+        }
         RetentionCommand::Mark(_) => json!({"marked": 0, "unknown": []}),
         _ => json!({"removed": [], "warnings": []}),
     });
     let untagged = Mutex::new(0);
     let print = |reply: Reply| {
         if !output.is_json {
-            return output::line(match reply {
-                Reply::Image(image) => image.line(dry_run),
-                other => other.line(&mut untagged.lock()),
+            return output::line(if dry_run {
+                reply.line_of_dry_run()
+            } else {
+                reply.line(&mut untagged.lock())
             });
         }
         add(&mut document.lock(), reply);
@@ -121,6 +128,11 @@ fn add(document: &mut Value, reply: Reply) {
         Reply::Image(it) if it.error.is_some() => ("failed", json!(it)),
         Reply::Image(it) => ("restored", json!(it)),
         Reply::Forgotten(name, it) => ("forgotten", json!({"repository": name, "digest": it})),
+        Reply::GivenUp(image) => ("forgotten", json!(image)),
+        Reply::ForgetEnded(_, Some(bytes)) => {
+            document["bytes"] = bytes.into();
+            return;
+        }
         Reply::UnknownImage(image) => ("unknown", json!(image)),
         Reply::Marked(images, _) => {
             document["marked"] = json!(document["marked"].as_u64().map(|it| it + images as u64));

@@ -13,9 +13,6 @@ use crate::cluster::nodes::Cluster;
 const REPOSITORIES: u64 = 100;
 const WITH_QUOTA: u64 = 30;
 
-/// The requests with which each command checks its bucket. The simulation has none.
-const OPENING: usize = 4;
-
 /// With so many tags, the repositories fill more than one page.
 const TAGS: usize = 4;
 
@@ -127,7 +124,7 @@ fn cost_few_requests(nodes: usize) {
     check(&of_commands, "requests of `usage`", &[""], 130);
 
     command().args(["status", "--config"]).arg(&config).output();
-    check(&of_commands, "requests of `status`", &[""], OPENING + 8);
+    check(&of_commands, "requests of `status`", &[""], 10);
 
     of_nodes.seen();
     command()

@@ -251,7 +251,7 @@ async fn stored_facts(
         StoredReports::read(&*store),
         retention,
         replication,
-        damage.refresh(),
+        damage.read_announced(),
         store.check_image_reads(),
     )?;
 

@@ -13,7 +13,7 @@ impl TagUpdate<'_> {
         let action = match self.origin.cause {
             C::Push | C::Import | C::TagReferrers | C::Replica | C::Restore => EventKind::Push,
             C::Deletion | C::WebDeletion | C::PeerDeletion | C::Retention => EventKind::Delete,
-            C::Repair | C::Mirror | C::Eviction | C::Outside => return,
+            C::Repair | C::Mirror | C::Eviction | C::Outside | C::Collection => return,
         };
         let Some(notifier) = notifier.filter(|_| !self.origin.is_quiet) else {
             return;
@@ -83,7 +83,14 @@ impl TagUpdate<'_> {
             Some(Cause::Eviction) if tag.is_some() => {
                 tracing::info!(audit = "mirror", %repository, tag, previous_digest, "mirror: evicted a tag");
             }
-            Some(Cause::Mirror | Cause::Eviction | Cause::Replica | Cause::Outside) | None => {
+            Some(
+                Cause::Mirror
+                | Cause::Eviction
+                | Cause::Replica
+                | Cause::Outside
+                | Cause::Collection,
+            )
+            | None => {
                 tracing::debug!(?cause, %repository, %reference, digest, previous_digest, "link changed");
             }
         }

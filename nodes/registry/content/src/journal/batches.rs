@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_PENDING};
@@ -17,7 +18,8 @@ use roadstead_storage_driver::{Driver, JsonRecord, Optional as _, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::entry::JournalEntry;
-use super::segments::{directory, hash, new_name, time_in};
+use super::files::{directory, hash, new_name, time_in};
+use super::segments::Segments;
 use super::{AT_ONCE, Activity, Journal};
 
 /// The largest batch that is read, in bytes.
@@ -81,6 +83,68 @@ pub fn changes_in(batches: &[Batch]) -> impl Iterator<Item = &PendingEdit> {
     readable.flat_map(|it| it.iter().filter_map(PendingChange::edit))
 }
 
+async fn batch_names(store: &dyn Driver, limit: usize) -> Result<Vec<String>, StoreError> {
+    let entries = store.list(&REPLICATION_PENDING, None, limit).await;
+    let entries = entries.optional()?.unwrap_or_default();
+    Ok(entries.into_iter().map(|entry| entry.name).collect())
+}
+
+/// A cache of the batches that were read, by file name. A batch never changes.
+#[derive(Default)]
+pub(super) struct KnownBatches(Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>);
+
+impl KnownBatches {
+    pub(super) async fn read(
+        &self,
+        store: &dyn Driver,
+        of: Option<&Name>,
+        limit: usize,
+    ) -> Result<Vec<Batch>, StoreError> {
+        let mut names = batch_names(store, limit).await?;
+        self.0
+            .lock()
+            .retain(|name, _| names.binary_search(name).is_ok());
+        if let Some(wanted) = of.map(hash) {
+            names.retain(|name| {
+                wanted
+                    .hex()
+                    .starts_with(name.split('-').nth(2).unwrap_or(""))
+            });
+        }
+
+        let files = stream::iter(names).map(|name| self.read_one(store, name));
+        let files: Vec<Option<Batch>> = files.buffered(AT_ONCE).try_collect().await?;
+        Ok(files.into_iter().flatten().collect())
+    }
+
+    /// `None` if it has been compacted meanwhile.
+    async fn read_one(
+        &self,
+        store: &dyn Driver,
+        name: String,
+    ) -> Result<Option<Batch>, StoreError> {
+        let known = self.0.lock().get(&name).cloned();
+        if let Some(changes) = known {
+            return Ok(Some((name, changes)));
+        }
+
+        let Ok(path) = REPLICATION_PENDING.join(&name) else {
+            return Ok(None);
+        };
+        let changes = match store.get(&path, LIMIT).await {
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            Err(StoreError::TooLarge { .. }) => None,
+            content => serde_json::from_slice(&content?).ok().map(Arc::new),
+        };
+
+        let mut known = self.0.lock();
+        if known.len() < Journal::PAGE {
+            known.insert(name.clone(), changes.clone());
+        }
+        Ok(Some((name, changes)))
+    }
+}
+
 impl Journal {
     /// Batches that are compacted together.
     pub const PAGE: usize = 1000;
@@ -132,57 +196,26 @@ impl Journal {
         Ok(())
     }
 
-    async fn batch_names(&self, limit: usize) -> Result<Vec<String>, StoreError> {
-        let entries = self.store.list(&REPLICATION_PENDING, None, limit).await;
-        let entries = entries.optional()?.unwrap_or_default();
-        Ok(entries.into_iter().map(|it| it.name).collect())
-    }
-
     /// When the oldest batch was saved.
     pub async fn oldest_batch(&self) -> Result<Option<Timestamp>, StoreError> {
-        Ok(self.batch_names(1).await?.pop().and_then(|it| time_in(&it)))
+        Ok(batch_names(&*self.store, 1)
+            .await?
+            .pop()
+            .and_then(|name| time_in(&name)))
     }
 
     /// With a repository, all batches that may concern it. Without one, the oldest [`PAGE`](Self::PAGE) batches.
     pub async fn batches(&self, of: Option<&Name>) -> Result<Vec<Batch>, StoreError> {
         let limit = of.map_or(Self::PAGE, |_| usize::MAX);
-        let mut names = self.batch_names(limit).await?;
-        self.known
-            .lock()
-            .retain(|it, _| names.binary_search(it).is_ok());
-        if let Some(wanted) = of.map(hash) {
-            names.retain(|it| wanted.hex().starts_with(it.split('-').nth(2).unwrap_or("")));
-        }
-        let files = stream::iter(names).map(|name| self.read_batch(name));
-        let files: Vec<Option<Batch>> = files.buffered(AT_ONCE).try_collect().await?;
-        Ok(files.into_iter().flatten().collect())
-    }
-
-    /// `None` if it has been compacted meanwhile.
-    async fn read_batch(&self, name: String) -> Result<Option<Batch>, StoreError> {
-        let known = self.known.lock().get(&name).cloned();
-        if let Some(changes) = known {
-            return Ok(Some((name, changes)));
-        }
-        let Ok(path) = REPLICATION_PENDING.join(&name) else {
-            return Ok(None);
-        };
-        let changes = match self.store.get(&path, LIMIT).await {
-            Err(StoreError::NotFound(_)) => return Ok(None),
-            Err(StoreError::TooLarge { .. }) => None,
-            content => serde_json::from_slice(&content?).ok().map(Arc::new),
-        };
-        let mut known = self.known.lock();
-        if known.len() < Self::PAGE {
-            known.insert(name.clone(), changes.clone());
-        }
-        Ok(Some((name, changes)))
+        self.known.read(&*self.store, of, limit).await
     }
 
     /// Compacts the batches of all nodes, unless replication does. Returns their number.
     pub async fn compact_all(&self) -> Result<usize, StoreError> {
         let is_local =
             |change: &PendingChange| change.edit().is_some_and(|edit| edit.keys.is_empty());
+
+        self.save_kept_notes().await?;
 
         let mut compacted = 0;
         let mut has_more = !self.replicates;
@@ -220,7 +253,11 @@ impl Journal {
             entries.extend_from_slice(&edit.entries);
         }
         let merges = stream::iter(added).map(|(name, entries)| async move {
-            let merged = async { self.merge(&directory(&name)?, entries).await }.await;
+            let added = Segments {
+                repository: Some(name.clone()),
+                entries,
+            };
+            let merged = async { self.merge(&directory(&name)?, added).await }.await;
             merged.err().map(|error| (name, error))
         });
         let failed: Vec<_> = merges.buffer_unordered(AT_ONCE).collect().await;

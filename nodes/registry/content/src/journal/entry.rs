@@ -1,6 +1,6 @@
 //! One change of a tag or manifest.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Reference, Tag};
@@ -34,6 +34,9 @@ pub struct JournalEntry {
     /// See [`LinkChange::is_complete`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub complete: bool,
+    /// `history.undo` at that time. It applies if the setting is missing later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) undo_ms: Option<u64>,
 }
 
 impl JournalEntry {
@@ -58,7 +61,12 @@ impl JournalEntry {
             reason: change.reason,
             pushed: origin.pushed,
             complete: change.is_complete,
+            undo_ms: None,
         }
+    }
+
+    pub(super) fn undo_period(&self) -> Duration {
+        Duration::from_millis(self.undo_ms.unwrap_or(0))
     }
 
     pub fn tag(&self) -> Option<&Tag> {

@@ -11,9 +11,9 @@ use super::entry::JournalEntry;
 use crate::changes::{Cause, LinkChange, Origin};
 
 /// A superseded entry stays this long, if it is within the next two limits, for its tag and for its repository.
-const KEPT_FOR: Duration = Duration::from_hours(90 * 24);
+pub(super) const KEPT_FOR: Duration = Duration::from_hours(90 * 24);
 const STATES_OF_TAG: usize = 100;
-const STATES_OF_REPOSITORY: usize = 100_000;
+pub(super) const STATES_OF_REPOSITORY: usize = 100_000;
 
 /// Some stores and archives keep the time of a file in whole seconds, of a coarse clock.
 const TIME_STEP: Duration = Duration::from_millis(1020);
@@ -80,7 +80,7 @@ fn follow_digests(entries: &mut [JournalEntry]) {
 }
 
 /// The last change of a tag, and those that overlapped it: the store has kept any one of them.
-fn latest(entries: &[JournalEntry]) -> impl Iterator<Item = &JournalEntry> {
+pub(super) fn latest(entries: &[JournalEntry]) -> impl Iterator<Item = &JournalEntry> {
     let (last, all) = (entries.last(), entries.iter().rev());
     all.take_while(move |it| last.is_some_and(|last| it.at > last.began || *it == last))
 }
@@ -232,6 +232,12 @@ fn outside(
 
 /// Drops the entries beyond the limits of the history. `entries` are all those of a repository, sorted.
 pub(super) fn prune(entries: &mut Vec<JournalEntry>, now: Timestamp, undo: Duration) {
+    // A process without the setting keeps what another one has promised.
+    let undo = entries
+        .iter()
+        .map(JournalEntry::undo_period)
+        .fold(undo, Duration::max);
+
     // `ends` gets the time at which each entry was superseded, the last entry first. `None` drops the entry.
     let (mut ends, guaranteed) = (Vec::new(), now.minus(undo));
     for all in entries

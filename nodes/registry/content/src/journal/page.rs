@@ -1,5 +1,6 @@
 //! A page of the history, as the command and the web UI show it. It reads the tags and manifests of its own rows only.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -7,12 +8,14 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, References, Tag};
-use roadstead_repository::list_tags;
+use roadstead_repository::{ImageNote, NoteKind, list_tags};
 use roadstead_storage_driver::{StoreError, layout};
+use roadstead_webhooks::Actor;
 
 use super::entry::JournalEntry;
-use super::rows::{self, HistoryRow, ReadManifests};
+use super::rows::{self, Fate, HistoryRow, ReadManifests};
 use super::{AT_ONCE, Journal, now};
+use crate::changes::{Cause, LinkChange, Origin};
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
 
@@ -49,12 +52,20 @@ pub struct HistoryPage {
     pub next: Option<usize>,
     /// The times of the last deletion, if it has left the repository without tags.
     pub emptied: Option<RangeInclusive<Timestamp>>,
+    /// Of the image that the query names.
+    pub fate: Option<Fate>,
+    /// The rows do not tell until when their images stay, usually since the repository is too large.
+    pub lacks_states: bool,
 }
 
 impl Journal {
     pub async fn page(&self, query: &HistoryQuery<'_>) -> Result<HistoryPage, RegistryError> {
         let mut changes = self.read(query.name, query.tag()).await?.changes();
-        changes.retain(|it| query.has(it));
+        let emptied = self.emptied(query, &changes).await?;
+        let collections = self.collections(query.name).await?;
+        add_collected(&mut changes, &collections, query);
+        changes.retain(|change| query.has(change));
+
         let batches = if query.is_grouped {
             rows::batches(&changes)
         } else {
@@ -80,11 +91,37 @@ impl Journal {
         let formers = formers.collect();
         self.read_manifests(formers, &mut manifests).await?;
         self.mark(query.name, &mut rows, &links, &manifests).await?;
+
+        let collected: HashMap<_, _> = collections
+            .iter()
+            .map(|note| (&note.digest, note))
+            .collect();
+        for row in rows.iter_mut().filter(|row| !row.is_undone) {
+            let note = row.change.former().and_then(|digest| collected.get(digest));
+            // A change by another program has no time.
+            let is_later =
+                |note: &&&ImageNote| row.change.time().is_none() || note.noted >= row.change.at;
+            row.fate = note.filter(is_later).map(|note| Fate::Collected(note.at));
+        }
+
         Ok(HistoryPage {
             rows,
             next: (end < batches.len()).then_some(end),
-            emptied: self.emptied(query, &changes).await?,
+            emptied,
+            fate: None,
+            lacks_states: false,
         })
+    }
+
+    /// The oldest first. The history does without them if their file is damaged.
+    async fn collections(&self, name: &Name) -> Result<Vec<ImageNote>, StoreError> {
+        let mut notes = self
+            .notes(name)
+            .await
+            .or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?;
+        notes.retain(|note| note.kind == NoteKind::Collected);
+        notes.sort_unstable();
+        Ok(notes)
     }
 
     /// Reads the manifests that are not known yet from the store: a cache may still have a collected manifest.
@@ -188,6 +225,36 @@ impl Journal {
     pub async fn has_tags(&self, name: &Name) -> Result<bool, StoreError> {
         Ok(!list_tags(&*self.store, name, None, 1).await?.is_empty())
     }
+}
+
+/// Adds a row for each collected image that has no other one. A platform gets one only if the query names it.
+fn add_collected(
+    changes: &mut Vec<JournalEntry>,
+    collections: &[ImageNote],
+    query: &HistoryQuery<'_>,
+) {
+    if query.tag().is_some() {
+        return;
+    }
+    let mut shown: BTreeSet<_> = changes
+        .iter()
+        .filter_map(JournalEntry::former)
+        .cloned()
+        .collect();
+    if query.only.is_none() {
+        shown.extend(collections.iter().flat_map(|note| note.parts.clone()));
+    }
+
+    let mut origin = Origin::of(Cause::Collection);
+    *origin.actor = Actor::default();
+    for note in collections
+        .iter()
+        .filter(|note| !shown.contains(&note.digest))
+    {
+        let change = LinkChange::new(Reference::Digest(note.digest.clone()), None, None);
+        changes.push(JournalEntry::new(&origin, change, note.noted, note.noted));
+    }
+    changes.sort_by_key(|change| Reverse(change.at));
 }
 
 /// The present image of each tag that was read.

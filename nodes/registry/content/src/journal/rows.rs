@@ -3,8 +3,11 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, References};
+use roadstead_repository::ImageState;
 use roadstead_tag_rules::{is_attachment, subject_of};
+use roadstead_util::day_in_words;
 
 use super::entry::JournalEntry;
 
@@ -20,6 +23,14 @@ const DEPTH: usize = 8;
 /// The manifests that were read; `None` for a collected one.
 pub(super) type ReadManifests = HashMap<Digest, Option<References>>;
 
+/// What has become of an image.
+#[derive(Debug, Clone, Copy, derive_more::Display)]
+pub enum Fate {
+    Stored(ImageState),
+    #[display("collected on {}", day_in_words(*_0))]
+    Collected(Timestamp),
+}
+
 /// A change, with those of its image's platforms and attachments.
 #[derive(Debug)]
 pub struct HistoryRow {
@@ -30,6 +41,8 @@ pub struct HistoryRow {
     pub is_collected: bool,
     /// The tag, or without one the repository, has the former image again.
     pub is_undone: bool,
+    /// Of the former image, if it is known.
+    pub fate: Option<Fate>,
 }
 
 impl HistoryRow {
@@ -39,6 +52,7 @@ impl HistoryRow {
             parts: 0,
             is_collected: false,
             is_undone: false,
+            fate: None,
         }
     }
 

@@ -1,9 +1,11 @@
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_repository::NoteKind;
 use roadstead_storage_driver::MemoryDriver;
 
+use super::batches::PendingChange;
 use super::entry::JournalEntry;
 use super::history::{prune, sort};
-use super::segments::directory;
+use super::segments::Segments;
 use super::*;
 use crate::changes::{Cause, LinkChange, Origin};
 
@@ -111,7 +113,11 @@ async fn a_merge_leaves_a_large_segment_and_may_be_repeated() {
         .map(|it| entry(&format!("v{it}"), (0, 1, 10)))
         .collect();
     for part in [&all[2..], &all[..1], &all[..3]] {
-        journal.merge(&directory, part.to_vec()).await.unwrap();
+        let added = Segments {
+            repository: Some(name()),
+            entries: part.to_vec(),
+        };
+        journal.merge(&directory, added).await.unwrap();
     }
     assert_eq!(journal.store.list_paths(&directory).await.unwrap().len(), 2);
     let one = journal.read(&name(), all[1].tag()).await.unwrap();
@@ -148,4 +154,64 @@ fn batches_and_segments_have_frozen_formats() {
         let entry: JournalEntry = serde_json::from_str(line).unwrap();
         assert_eq!(serde_json::to_string(&entry).unwrap(), line);
     }
+}
+
+#[tokio::test]
+async fn notes_and_named_segments_have_frozen_formats() {
+    let journal = Journal::new(Arc::new(MemoryDriver::new()));
+    let store = &*journal.store;
+    let golden = include_str!("../../tests/golden/journal-notes-1.txt");
+    let segment = include_str!("../../tests/golden/journal-segment-2.txt");
+    let directory = directory(&name()).unwrap();
+
+    store
+        .put_one(&directory.join("10-a-1").unwrap(), segment.into())
+        .await
+        .unwrap();
+    let listing = listing::JournalListing::read(store, None).await.unwrap();
+    assert_eq!(listing.all_names(store).await.unwrap(), [name()].into());
+    let entries = journal.read(&name(), None).await.unwrap().entries;
+    assert_eq!(entries[0].undo_period(), Duration::from_mins(1));
+
+    let file = directory.join("10-b-notes-8-50").unwrap();
+    store.put_one(&file, golden.into()).await.unwrap();
+    let notes = journal.notes(&name()).await.unwrap();
+    assert!(
+        notes
+            .iter()
+            .flat_map(serde_json::to_string)
+            .eq(golden.lines())
+    );
+
+    let (first_line, _) = golden.split_once('\n').unwrap();
+    store.put_one(&file, first_line.into()).await.unwrap();
+    journal.notes(&name()).await.expect_err("a truncated file");
+}
+
+#[test]
+fn a_removal_stays_until_its_image_is_gone_or_has_its_tag() {
+    use NoteKind::{Collected, Loss, Removal};
+    let digest = image(1).unwrap();
+    let note = |kind, day| ImageNote {
+        tag: "v1".parse().ok(),
+        parts: vec![digest.clone()],
+        ..ImageNote::new(kind, &name(), &digest, Timestamp(day * DAY))
+    };
+    let kinds_on = |day, all: &[ImageNote], present: &notes::PresentLinks| {
+        let mut all = all.to_vec();
+        notes::prune(&mut all, present, Timestamp(day * DAY), Duration::ZERO);
+        all.into_iter().map(|note| note.kind).collect::<Vec<_>>()
+    };
+
+    let mut present = notes::PresentLinks::default();
+    let collected = [note(Removal, 1), note(Collected, 900)];
+    assert_eq!(kinds_on(901, &collected, &present), [Removal, Collected]);
+    assert_eq!(kinds_on(910, &collected, &present), [Collected]);
+    assert_eq!(kinds_on(991, &collected, &present), []);
+
+    let removed = [note(Loss, 1), note(Removal, 1)];
+    present.manifests.insert(digest.clone());
+    assert_eq!(kinds_on(900, &removed, &present), [Removal]);
+    present.tags.insert("v1".to_owned(), digest.clone());
+    assert_eq!(kinds_on(2, &removed, &present), []);
 }

@@ -47,6 +47,10 @@ struct Unsaved {
 }
 
 impl Queue {
+    pub(super) fn edits(&self) -> Vec<PendingEdit> {
+        self.unsaved.lock().edits.clone()
+    }
+
     pub(super) fn entries(&self, name: &Name) -> Vec<JournalEntry> {
         let unsaved = self.unsaved.lock();
         let edits = unsaved.edits.iter().filter(|it| it.repository == *name);
@@ -112,12 +116,22 @@ impl Journal {
         else {
             return;
         };
+        let undo_ms = self
+            .undo
+            .as_millis()
+            .try_into()
+            .ok()
+            .filter(|period| *period > 0);
         let is_urgent = {
             let mut unsaved = self.queue.unsaved.lock();
             for change in changes.iter().filter(|it| has_entry(it)) {
                 let entry = JournalEntry::new(update.origin, change.clone(), began, edit.at);
                 let serial = unsaved.added;
-                edit.entries.push(JournalEntry { serial, ..entry });
+                edit.entries.push(JournalEntry {
+                    serial,
+                    undo_ms,
+                    ..entry
+                });
             }
             if edit.links() == 0 || unsaved.links >= MOST_LINKS {
                 return;

@@ -6,12 +6,13 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Child, Digest, Manifest, Name, Reference, Tag};
-use roadstead_repository::{TagEntry, read_tags};
+use roadstead_repository::{ImageNote, NoteKind, TagEntry, read_tags, store_time};
 use roadstead_storage_driver::layout;
 
 use super::Manifests;
 use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
+use crate::journal::Journal;
 use crate::missing::Missing;
 use crate::stripes::StripedLocks;
 use crate::tags::writer::{TagEdit, TagEditor};
@@ -118,9 +119,11 @@ impl Manifests {
                 let lost = own.map(TagEntry::tag).chain([None]);
                 let lost = lost.map(|it| (it, digest.clone())).collect();
                 self.tags.keep_undoable(name, lost).await?;
+                let parts = Box::pin(self.note_platforms(name, digest)).await;
                 let has_layers = self.has_layers(name, digest).await;
                 let removed = self.delete_links(editor, &under_way, tags).await;
                 let mut change = LinkChange::new(Reference::Digest(digest.clone()), None, None);
+                change.parts = parts;
                 change.is_confirmed = removed.is_ok();
                 change.is_complete = has_layers == Some(true);
                 match (&removed, origin.cause) {
@@ -133,6 +136,37 @@ impl Manifests {
             })
         });
         self.tags.apply(update, vec![edit]).await
+    }
+
+    /// Notes which platforms an index had, before it is deleted, and returns them. Without the note they are only kept for longer,
+    /// so no failure stops the deletion.
+    async fn note_platforms(&self, name: &Name, index: &Digest) -> Vec<Digest> {
+        let mut parts = self.reader.tree(index).await.unwrap_or_default();
+        parts.retain(|part| part != index);
+        if parts.is_empty() || self.backend.mirrored.contains(name) {
+            return Vec::new();
+        }
+
+        let store = &*self.backend.store;
+        let links: Vec<_> = parts
+            .iter()
+            .map(|part| layout::revision_link(name, part))
+            .collect();
+        let Ok((exist, now)) = tokio::try_join!(store.which_exist(&links), store_time(store))
+        else {
+            return Vec::new();
+        };
+        let mut exist = exist.into_iter();
+        parts.retain(|_| exist.next() == Some(true));
+
+        let notes = [ImageNote {
+            parts: parts.clone(),
+            ..ImageNote::new(NoteKind::DeletedIndex, name, index, now.into())
+        }];
+        if !parts.is_empty() && Journal::save_notes(store, &notes).await.is_err() {
+            self.backend.journal.keep_unsaved(notes.into());
+        }
+        parts
     }
 
     /// Whether the repository links all the manifest's layers: a restoration may then relink them, with no push on record.

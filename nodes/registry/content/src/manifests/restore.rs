@@ -103,6 +103,19 @@ impl<'a> ImageRestorer<'a> {
         }
     }
 
+    /// The manifests of an image that lack their link, or the link of a layer. Fails with `ManifestRefused` if a part cannot return.
+    pub async fn incomplete_parts(
+        &self,
+        former: &FormerManifests,
+        root: &Digest,
+    ) -> Result<Vec<Digest>, RegistryError> {
+        let parts = walk_children_first(root, |digest| self.check(former, digest)).await?;
+        let incomplete = parts
+            .into_iter()
+            .filter(|part| part.needs_push || !part.unlinked_layers.is_empty());
+        Ok(incomplete.map(|part| part.digest).collect())
+    }
+
     async fn restore_parts(
         &self,
         former: &FormerManifests,

@@ -40,7 +40,7 @@ impl Tags {
         tags: &[Tag],
     ) -> Result<(), RegistryError> {
         for tag in tags {
-            // Retention enters a tag in an undo list before it removes it: so the lists are read after the tag.
+            // Retention notes a tag before it removes it: so the notes are read after the tag.
             if self.is_immutable(name, tag) && !self.check_one(None, name, digest, tag).await? {
                 Box::pin(self.refuse_restorable(name, digest, tag)).await?;
             }

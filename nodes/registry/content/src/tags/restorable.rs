@@ -1,4 +1,4 @@
-//! Pushes and deletions enter the images that they displace in undo lists. While an immutable tag that retention removed
+//! Pushes and deletions note the images that they displace in the journal. While an immutable tag that retention removed
 //! can be restored, pushes cannot give it another image.
 
 use std::collections::{HashMap, HashSet};
@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_repository::{CollectError, ListKind, RemovedTag, RemovedTagList, store_time};
+use roadstead_repository::{
+    CollectError, ImageNote, ListKind, NoteKind, RemovedTagList, UndoPeriods, store_time,
+};
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::Age;
 use tokio::sync::Mutex;
@@ -20,7 +22,7 @@ use crate::mirror_scope::hold_periods;
 /// Lists that are read at a time.
 const AT_ONCE: usize = 16;
 
-/// The immutable tags in each list of removed tags, so that a push reads only new lists, and those with its tag.
+/// The immutable tags in each undo list of release 1.1.0, so that a push reads only new lists, and those with its tag.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RestorableTags(Arc<Mutex<TagsByList>>);
 
@@ -33,16 +35,16 @@ impl Tags {
         period.filter(|it| !it.is_zero() && !self.backend.mirrored.contains(name))
     }
 
-    /// Enters images in an undo list. Call it before their tags or, for untagged images, their links change.
+    /// Notes that images are about to be lost. Call it before their tags or, for untagged images, their links change.
     pub(crate) async fn keep_undoable(
         &self,
         name: &Name,
         lost: Vec<(Option<Tag>, Digest)>,
     ) -> Result<(), RegistryError> {
-        self.list_images(name, lost, Vec::new()).await
+        self.note_images(name, lost, Vec::new()).await
     }
 
-    /// Enters the images that a push displaces in an undo list, and its own, which a concurrent push may overwrite unseen.
+    /// Notes the images that a push displaces.
     pub(super) async fn keep_moves_undoable(
         &self,
         (name, digest): (&Name, &Digest),
@@ -55,10 +57,15 @@ impl Tags {
                 pushed.push((tag, digest));
             }
         }
-        self.list_images(name, lost, pushed).await
+
+        // A concurrent push may overwrite the new image unseen. Its own push keeps it then, but a node of 1.1.0 has to be told.
+        if self.undo_period(name).is_none() || self.backend.do_all_nodes_read_notes().await {
+            pushed.clear();
+        }
+        self.note_images(name, lost, pushed).await
     }
 
-    async fn list_images(
+    async fn note_images(
         &self,
         name: &Name,
         lost: Vec<(Option<Tag>, Digest)>,
@@ -68,25 +75,35 @@ impl Tags {
         let Some(period) = self.undo_period(name).filter(|_| has_images) else {
             return Ok(());
         };
-        let (store, mut entries) = (&*self.backend.store, Vec::<RemovedTag>::new());
+        let store = &*self.backend.store;
         let now = Timestamp::from(store_time(store).await?);
+        let note =
+            |kind, digest: &Digest| ImageNote::new(kind, name, digest, now).with_undo(period);
+
+        let mut notes = Vec::<ImageNote>::new();
         for (tag, digest) in lost {
             let link = layout::revision_link(name, &digest);
-            let pushed = match entries.last().filter(|it| it.digest == digest) {
+            let pushed = match notes.last().filter(|last| last.digest == digest) {
                 Some(same) => same.pushed,
-                None => store.modified(&link).await?.map_or(now, Timestamp::from),
+                None => store
+                    .modified(&link)
+                    .await?
+                    .map_or(now, Timestamp::from)
+                    .min(now),
             };
-            let (entry, pushed) = (RemovedTag::new(name, tag, &digest, now), pushed.min(now));
-            entries.extend(entry.map(|it| RemovedTag { pushed, ..it }));
+            notes.push(ImageNote {
+                tag,
+                pushed,
+                ..note(NoteKind::Loss, &digest)
+            });
         }
         for (tag, digest) in pushes {
-            let entry = RemovedTag::new(name, Some(tag), digest, now);
-            entries.extend(entry.map(RemovedTag::into_push));
+            notes.push(ImageNote {
+                tag: Some(tag),
+                ..note(NoteKind::Push, digest)
+            });
         }
-        for entry in &mut entries {
-            entry.until = now.plus(period);
-        }
-        Ok(ListKind::Undo.record(store, &entries).await?)
+        Ok(self.backend.write_notes(&notes).await?)
     }
 
     /// Fails if this absent tag can be restored with another image.
@@ -98,15 +115,26 @@ impl Tags {
     ) -> Result<(), RegistryError> {
         let mut removals = Vec::new();
         for path in self.lists_with(name, tag).await? {
-            let listed = self.read_list(&path).await?.into_iter();
-            removals.extend(listed.filter(|it| it.repository == *name && it.tag == *tag));
+            removals.extend(self.read_list(&path).await?);
         }
+        // The tags in a damaged file cannot be restored.
+        let notes = Box::pin(self.backend.journal.notes(name)).await;
+        removals.extend(notes.or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?);
+        removals.retain(|note| {
+            note.kind == NoteKind::Removal
+                && note.repository == *name
+                && note.tag.as_ref() == Some(tag)
+        });
         if removals.is_empty() {
             return Ok(());
         }
-        let now = Timestamp::from(store_time(&*self.backend.store).await?);
-        removals.retain(|it| now < it.until);
-        let last = removals.into_iter().max_by_key(|it| it.removed);
+
+        let store = &*self.backend.store;
+        let now = Timestamp::from(store_time(store).await?);
+        Box::pin(UndoPeriods::read(store, hold_periods(&self.backend.config)))
+            .await?
+            .apply(&mut removals);
+        let last = removals.into_iter().rfind(|note| now < note.until);
         let Some(last) = last.filter(|it| it.digest != *digest) else {
             return Ok(());
         };
@@ -117,7 +145,7 @@ impl Tags {
         }
         Err(RegistryError::TagRestorable {
             name: last.repository,
-            tag: last.tag,
+            tag: tag.clone(),
             current: last.digest,
             left: Age(Duration::from_millis(last.until.0 - now.0)),
         })
@@ -134,7 +162,9 @@ impl Tags {
             let lists = try_join_all(paths.iter().map(|path| self.read_list(path))).await?;
             // A list that reads as empty is not cached: it may be damaged, and be repaired later.
             for (path, list) in paths.iter().zip(lists).filter(|(_, it)| !it.is_empty()) {
-                let tags = list.into_iter().map(|it| (it.repository, it.tag));
+                let tags = list
+                    .into_iter()
+                    .filter_map(|note| Some((note.repository, note.tag?)));
                 let tags = tags.filter(|(name, tag)| self.is_immutable(name, tag));
                 known.insert(path.clone(), tags.collect());
             }
@@ -145,10 +175,9 @@ impl Tags {
     }
 
     /// Reads an undo list. A damaged one counts as empty, since none of its tags can be restored.
-    async fn read_list(&self, path: &StorePath) -> Result<Vec<RemovedTag>, RegistryError> {
-        let periods = hold_periods(&self.backend.config);
-        match RemovedTagList::read(&*self.backend.store, path.clone(), periods).await {
-            Ok(Some(list)) => Ok(list.tags),
+    async fn read_list(&self, path: &StorePath) -> Result<Vec<ImageNote>, RegistryError> {
+        match RemovedTagList::read(&*self.backend.store, path.clone()).await {
+            Ok(Some(list)) => Ok(list.notes()),
             Ok(None) | Err(CollectError::Refused { .. }) => Ok(Vec::new()),
             Err(CollectError::Store(error)) => Err(error.into()),
         }

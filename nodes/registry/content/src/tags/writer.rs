@@ -7,7 +7,6 @@ use futures::future::{BoxFuture, join_all};
 use roadstead_cache::TagChange;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
-use roadstead_repository::ListKind;
 use roadstead_storage_driver::{
     Existing, Expected, FencedPut, FileVersion, StoreError, StorePath, layout,
 };
@@ -46,10 +45,8 @@ impl Tags {
         edits: Vec<TagEdit<'a>>,
     ) -> Result<Vec<LinkChange>, RegistryError> {
         let (backend, name) = (&self.backend, update.name);
-        // 1. The undo list. A collection reads it after the tags, so it finds each image in one of them.
-        ListKind::Retention
-            .record(&*backend.store, update.undo)
-            .await?;
+        // 1. The notes. A collection reads them after the tags, so it finds each image in one of the two.
+        Box::pin(backend.write_notes(update.undo)).await?;
         // 2. The announcement of a removal. From here on no node serves these tags from its cache, so a push that finds
         //    one missing need not wait for other nodes.
         let announced = match &update.announced {

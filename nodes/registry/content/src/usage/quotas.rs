@@ -172,7 +172,7 @@ impl Quotas {
                 .get(&id)
                 .filter(|_| !count.removed.contains(&id))
             {
-                content.add(parts, *hold);
+                content.add(parts, *hold, false);
             }
         }
         Some(content.sum())

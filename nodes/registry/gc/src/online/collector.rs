@@ -117,6 +117,11 @@ impl Collector {
         self.requests(self.state.view().stamp.term).await.map(drop)
     }
 
+    /// Scripts that were written for the CNCF registry wait for their command, and must not hang for the default window of a day.
+    pub(super) fn skips_window(&self, timing: CollectTiming) -> bool {
+        timing == CollectTiming::default() && self.backend.config.omitted.gc_window
+    }
+
     /// Requests a collection, and waits for its end. A command that was read before rejoins its request.
     pub(super) async fn collect(
         &self,
@@ -154,6 +159,7 @@ impl Collector {
                 at,
                 untagged,
                 now: timing.now,
+                skips_window: self.skips_window(timing),
                 is_new: !timing.no_wait,
                 ..CollectRequest::default()
             })?;

@@ -266,6 +266,7 @@ impl Coordinator {
 
         if marked.unneeded.is_empty() {
             self.report.nothing_to_collect();
+            self.report.held(marked.held);
         }
         if scope.is_some() {
             let keys = marked.unneeded.iter().map(UnneededObject::key);
@@ -312,6 +313,7 @@ impl Coordinator {
             return Ok(None);
         };
 
+        Box::pin(self.notes().missing_tags(&marked.missing_tags)).await;
         self.report.marked(marked);
         self.report.set_backlog(marked.has_more);
         if marked.unneeded.is_empty() {
@@ -374,6 +376,7 @@ impl Coordinator {
             mirrors: evictor.repositories(),
             periods: self.collector.periods,
             unsaved_uses: &evictor.content.pulls.unsaved_uses(),
+            journal: Some(&evictor.content.backend.journal),
             may_be_empty: !evictor.is_directory(),
         };
         // A request would end without the garbage of a repository that this mark skips.

@@ -1,4 +1,4 @@
-//! `garbage-collect --now`: an ordinary run with a short wait, and without the objects of pushes in progress.
+//! `garbage-collect` with `--now`, or without a written `gc.window`: an ordinary run with a short wait, and without the objects of pushes in progress.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use super::announcement::Garbage;
 use super::coordinator::{Coordinator, POLL_INTERVAL, RESPONSE_TIME};
 use super::open_pushes;
 use super::reaping::Reaped;
+use super::requests::CollectRequest;
 use crate::{MarkExtent, MarkResult};
 
 /// Covers short pushes at nodes that remember no look-ups: after a restart, or of an earlier release.
@@ -53,10 +54,10 @@ pub(super) fn is_immediate(run: &CollectionRun) -> bool {
 }
 
 impl Coordinator {
-    /// Whether a `--now` request should run. An open run with an equally short wait finishes first.
+    /// Whether an immediate request should run. An open run with an equally short wait finishes first.
     pub(super) async fn is_immediate_due(&self, term: u64) -> Result<bool, StopReason> {
         let requests = self.collector.requests(term).await?;
-        if !requests.open.iter().any(|it| it.now) {
+        if !requests.open.iter().any(CollectRequest::is_immediate) {
             return Ok(false);
         }
         drop(requests);
@@ -68,7 +69,11 @@ impl Coordinator {
         let collector = self.collector.clone();
         let requests = collector.requests(term).await?;
         let (mut scope, mut times, mut until) = (BTreeSet::new(), Vec::new(), None);
-        for request in requests.open.iter().filter(|it| it.now) {
+        for request in requests
+            .open
+            .iter()
+            .filter(|request| request.is_immediate())
+        {
             let Some(keys) = &request.scope else { continue };
             scope.extend(keys);
             times.push(request.at);
@@ -76,8 +81,9 @@ impl Coordinator {
                 until = until.max(Some(request.at));
             }
         }
+        let ends_uploads = requests.open.iter().any(|request| request.now);
         drop(requests);
-        if let Some(event) = end_abandoned_uploads(&collector.backend).await {
+        if ends_uploads && let Some(event) = end_abandoned_uploads(&collector.backend).await {
             self.report.event(&event);
         }
         self.store.prove_fences().await?;
@@ -92,7 +98,7 @@ impl Coordinator {
             self.report_spared(found, (self.report.removed, self.report.freed));
             self.report.event(&CollectEvent::Held(held));
             let mut requests = collector.requests(term).await?;
-            let results = requests.end(None, |it| it.now && times.contains(&it.at));
+            let results = requests.end(None, |it| it.is_immediate() && times.contains(&it.at));
             collector.succeed(&mut requests, results).await;
         }
         match interrupted {

@@ -17,6 +17,8 @@ pub async fn carry_out(
     posted: Option<PostedCommand>,
     output: &Output,
 ) -> Result<(), StopReason> {
+    collector.evictor.content.pulls.save_for_collection().await;
+
     let untagged = options.delete_untagged;
     if !options.dry_run {
         return collector.collect(untagged, timing, posted, output).await;
@@ -38,6 +40,13 @@ async fn dry_run(
     let mut marked = preview
         .mark(None, MarkExtent::Survey { until }, timing.now)
         .await?;
+    if collector.skips_window(timing) {
+        marked = preview.without_young(marked).await?;
+    }
+    if !timing.now {
+        preview.report.held(marked.held);
+    }
+
     let (mut scope, found) = (
         std::mem::take(&mut marked.keys),
         (marked.unneeded.len(), marked.bytes()),
@@ -49,6 +58,8 @@ async fn dry_run(
         }
         marked = preview.without_open_pushes(marked, &mut scope).await?;
         preview.report_spared(found, (marked.unneeded.len(), marked.bytes()));
+    } else if collector.skips_window(timing) {
+        marked = preview.without_open_pushes(marked, &mut scope).await?;
     } else if !marked.unneeded.is_empty() {
         drop(marked);
         marked = preview.mark_trees(Some(&scope)).await?;

@@ -74,6 +74,7 @@ impl Coordinator {
         let objects = marked.unneeded.iter().map(|unneeded| &unneeded.object);
         let mut entries = TagIndexEntries::of_objects(&*self.store, objects).await?;
         self.remove_orphaned(&mut entries, collection).await?;
+        let deleted = self.find_deleted(&marked.unneeded).await;
 
         let may_pause = collection.run().is_some_and(|run| !is_immediate(run));
         let mut taken = 0;
@@ -88,7 +89,8 @@ impl Coordinator {
                 return Ok(Reaped::UntilListWasLost);
             };
 
-            self.remove(&reaped, &mut entries, collection).await?;
+            self.remove(&reaped, &mut entries, &deleted, collection)
+                .await?;
             taken += reaped.len();
             self.report.removed(&reaped, unneeded);
             if let Some(progress) = &self.progress {

@@ -1,5 +1,6 @@
 //! Removes the reaped objects of a run, while this node leads.
 
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,12 +11,14 @@ use roadstead_metadata_client::{
     MAX_GC_OBJECTS,
 };
 use roadstead_repository::CollectError;
+use roadstead_repository::manifests::READ_LIMIT;
 use roadstead_storage_driver::StoreError;
 use tokio::time::sleep;
 
 use super::collector::Collector;
 use super::coordinator::Coordinator;
-use crate::{TagIndexEntries, remove_objects};
+use crate::notes::{DeletedManifests, NoteWriter};
+use crate::{TagIndexEntries, UnneededObject, remove_objects};
 
 /// Attempts to remove objects before the run fails, and the pause between them.
 const ATTEMPTS: usize = 10;
@@ -36,7 +39,8 @@ impl Coordinator {
         let objects: Vec<GcObject> = run.reaping().iter().cloned().collect();
         let mut entries = TagIndexEntries::of_objects(&*self.store, &objects).await?;
         for objects in objects.chunks(MAX_GC_OBJECTS) {
-            self.remove(objects, &mut entries, collection).await?;
+            self.remove(objects, &mut entries, &DeletedManifests::new(), collection)
+                .await?;
         }
         Ok(())
     }
@@ -46,6 +50,7 @@ impl Coordinator {
         &self,
         objects: &[GcObject],
         entries: &mut TagIndexEntries,
+        deleted: &DeletedManifests,
         collection: &CollectionState,
     ) -> Result<(), StopReason> {
         if objects.is_empty() {
@@ -64,11 +69,65 @@ impl Coordinator {
                 // Before the metadata service records the removal: after a failure in between, the next leader notifies
                 // again.
                 self.report.notify_removed(objects).await;
+                // Until then no client can push them again, so each such push is later than the note.
+                self.note_collected(objects, deleted).await;
                 return self.record_removed(objects, collection).await;
             }
             sleep(RETRY_PAUSE).await;
         }
         Err(StopReason::NotRemoved(remaining.len()))
+    }
+
+    pub(super) fn notes(&self) -> NoteWriter<'_> {
+        NoteWriter {
+            store: &*self.store,
+            journal: Some(&self.collector.backend.journal),
+        }
+    }
+
+    pub(super) async fn find_deleted(&self, unneeded: &[UnneededObject]) -> DeletedManifests {
+        let mut repositories = BTreeSet::new();
+        let mut blobs = HashSet::new();
+        for UnneededObject { object, bytes, .. } in unneeded {
+            match object {
+                GcObject::Data { digest } => {
+                    blobs.extend((*bytes <= READ_LIMIT as u64).then_some(digest));
+                }
+                GcObject::Layer { repository, .. } => {
+                    repositories.insert(repository.clone());
+                }
+                GcObject::Revision { .. } => {}
+            }
+        }
+        self.notes()
+            .find_deleted(repositories, &blobs)
+            .boxed()
+            .await
+    }
+
+    /// Enters the manifests among these removed objects in the journal and the log.
+    async fn note_collected(&self, objects: &[GcObject], deleted: &DeletedManifests) {
+        let mut manifests = BTreeSet::new();
+        for object in objects {
+            match object {
+                GcObject::Revision { repository, digest } => {
+                    manifests.insert((repository.clone(), digest.clone()));
+                }
+                GcObject::Data { digest } => {
+                    let names = deleted.get(digest).into_iter().flatten();
+                    manifests.extend(names.map(|name| (name.clone(), digest.clone())));
+                }
+                GcObject::Layer { .. } => {}
+            }
+        }
+
+        for (repository, digest) in &manifests {
+            tracing::info!(%repository, %digest, "garbage collection: collected a manifest");
+        }
+        self.notes()
+            .collected(&self.inventory, &manifests)
+            .boxed()
+            .await;
     }
 
     pub(super) async fn remove_orphaned(

@@ -7,7 +7,7 @@ use roadstead_admin::AdminReply::{self, Collect};
 use roadstead_content::Backend;
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
-use roadstead_repository::{CollectEvent, DamagedEntry};
+use roadstead_repository::{CollectEvent, DamagedEntry, HeldManifests};
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
 use roadstead_util::Problems;
 use roadstead_webhooks::{Actor, EventKind, EventTarget, Notifier};
@@ -78,6 +78,13 @@ impl CollectReport {
 
     pub(super) fn event(&self, event: &CollectEvent) {
         self.print(|| Collect(event.clone()));
+    }
+
+    /// Tells the command of a plain collection about the images that a period keeps.
+    pub(super) fn held(&self, held: HeldManifests) {
+        if held.restorable + held.in_use > 0 {
+            self.event(&CollectEvent::Held(held));
+        }
     }
 
     fn print(&self, reply: impl Fn() -> AdminReply) {

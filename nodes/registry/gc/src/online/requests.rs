@@ -24,6 +24,10 @@ const OPEN_REQUESTS: usize = 8;
 pub(super) type ResultSender = oneshot::Sender<Result<(), StopReason>>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "options, which other releases read by name"
+)]
 pub(super) struct CollectRequest {
     /// Of its command in the mailbox, until that has its result.
     pub(super) id: Option<Uuid>,
@@ -32,6 +36,9 @@ pub(super) struct CollectRequest {
     /// For an earlier leader, this is an ordinary request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) now: bool,
+    /// Like `now`, it waits only for seconds, but it spares young content. For an earlier leader, it is an ordinary request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) skips_window: bool,
     /// Keys of the objects that are left to remove. `None` until the store has been surveyed.
     pub(super) scope: Option<BTreeSet<u64>>,
     /// This process has taken it, and it waits for no run yet.
@@ -55,6 +62,12 @@ pub(super) struct RequestRecord {
     pub(super) term: Option<u64>,
     #[serde(skip)]
     pub(super) is_unsaved: bool,
+}
+
+impl CollectRequest {
+    pub(super) fn is_immediate(&self) -> bool {
+        self.now || self.skips_window
+    }
 }
 
 impl RequestRecord {
@@ -122,7 +135,7 @@ impl RequestRecord {
             };
             if let Some(at) = self.open.iter().rposition(is_covered) {
                 self.open.remove(at);
-            } else if !new.now {
+            } else if !new.is_immediate() {
                 return Err(StopReason::Other(
                     "another collection is already waiting".to_owned(),
                 ));

@@ -12,7 +12,7 @@ use roadstead_metadata_client::{GcObject, SET_BACK_FROM, Timestamp, wrong_clocks
 use roadstead_util::{Age, format_size};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
-use crate::MarkExtent;
+use crate::{MarkExtent, MarkResult, UnneededObject};
 
 impl Coordinator {
     /// Records which garbage each new request covers, and applies the options and outputs of all requests to this run.
@@ -21,7 +21,14 @@ impl Coordinator {
         loop {
             let mut requests = collector.requests(term).await?;
             let new = requests.open.iter().find(|it| it.scope.is_none());
-            let Some((at, untagged, now)) = new.map(|it| (it.at, it.untagged, it.now)) else {
+            let Some(&CollectRequest {
+                at,
+                untagged,
+                now,
+                skips_window,
+                ..
+            }) = new
+            else {
                 let is_requested = requests.open.iter().any(|it| it.untagged);
                 self.settings.untagged = collector.settings.untagged || is_requested;
                 let outputs = requests.open.iter().filter_map(|it| it.output.clone());
@@ -34,8 +41,14 @@ impl Coordinator {
             drop(requests);
             self.settings.untagged = collector.settings.untagged || untagged;
             let extent = MarkExtent::Survey { until: at };
-            let marked = Box::pin(self.mark(None, extent, now)).await?;
-            let delay = self.delay(term, marked.bytes()).await?.filter(|_| !now);
+            let mut marked = Box::pin(self.mark(None, extent, now)).await?;
+            if skips_window {
+                marked = Box::pin(self.without_young(marked)).await?;
+            }
+            let delay = self
+                .delay(term, marked.bytes())
+                .await?
+                .filter(|_| !now && !skips_window);
             let mut requests = collector.requests(term).await?;
             // It may have been cancelled meanwhile.
             let new = requests.open.iter_mut().find(|it| it.scope.is_none());
@@ -53,6 +66,23 @@ impl Coordinator {
                 let _logged = collector.save(&mut requests).await;
             }
         }
+    }
+
+    /// A survey includes young layers, since those are old enough after the window. A request without that wait leaves them.
+    pub(super) async fn without_young(
+        &mut self,
+        mut surveyed: MarkResult,
+    ) -> Result<MarkResult, StopReason> {
+        if surveyed.keys.is_empty() {
+            return Ok(surveyed);
+        }
+        surveyed.unneeded = Vec::new();
+
+        let mut old = self
+            .mark(None, MarkExtent::Trees(Some(&surveyed.keys)), false)
+            .await?;
+        old.keys = old.unneeded.iter().map(UnneededObject::key).collect();
+        Ok(old)
     }
 
     /// The plan of a request that has to wait for the present run.
@@ -136,7 +166,7 @@ impl Coordinator {
         let mut requests = self.collector.requests(term).await?;
         let is_done = |request: &CollectRequest| {
             !has_more
-                && !request.now
+                && !request.is_immediate()
                 && request
                     .scope
                     .as_ref()

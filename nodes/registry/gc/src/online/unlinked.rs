@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::announcement::MOST_NAMED;
 use super::coordinator::{Coordinator, REMOVED_TOGETHER, objects_of};
+use crate::notes::DeletedManifests;
 use crate::{MarkExtent, MarkPolicy, TagIndexEntries, UnneededObject};
 
 /// Interval of the check whether all nodes have acknowledged.
@@ -55,7 +56,13 @@ impl Coordinator {
                 _early_or_fenced => return Err(StopReason::NotLeading),
             };
             let mut no_entries = TagIndexEntries::default();
-            self.remove(&reaped, &mut no_entries, &collection).await?;
+            self.remove(
+                &reaped,
+                &mut no_entries,
+                &DeletedManifests::new(),
+                &collection,
+            )
+            .await?;
             self.report.evicted(&reaped, unneeded);
             removed += reaped.len();
         }
@@ -78,6 +85,7 @@ impl Coordinator {
             mirrors: evictor.repositories(),
             periods: self.collector.periods,
             unsaved_uses: &[],
+            journal: Some(&evictor.content.backend.journal),
             may_be_empty: !evictor.is_directory(),
         };
         Ok(self.mark_by(&policy, MarkExtent::All).await?.unneeded)

@@ -9,7 +9,19 @@ use roadstead_repository::ManifestKey;
 
 /// The condemned manifests that are in use, and the indexes above them. The second mark keeps their layers and referrers.
 pub(super) async fn vetoes(content: &Content, view: &CollectionView) -> Vec<GcObject> {
-    let used: HashSet<_> = content.pulls.unsaved_uses().into_iter().collect();
+    // The marks of a single registry know all its pulls.
+    if view.stamp.is_over || content.backend.lease.is_unlimited() {
+        return Vec::new();
+    }
+
+    // A veto does not know whether a pull came before the deletion of its index. The second mark does, if the store has it.
+    content.pulls.save_for_collection().await;
+    let used: HashSet<_> = content
+        .pulls
+        .unsaved_uses()
+        .iter()
+        .map(|unsaved| unsaved.key)
+        .collect();
     if used.is_empty() {
         return Vec::new();
     }

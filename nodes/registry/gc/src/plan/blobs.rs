@@ -30,7 +30,7 @@ impl Planner<'_> {
         let emptied = &mut self.plan.result.emptied;
         let leaves_none = !emptied.is_empty() && emptied.len() == self.plan.repositories.len();
         if leaves_none && blobs > self.plan.blobs.len() {
-            // The last ones may be known only from undo lists, and have no directory.
+            // The last ones may be known only from the journal, and have no directory.
             emptied.remove(0);
         }
         Ok(())
@@ -64,7 +64,7 @@ impl Planner<'_> {
         digest: Digest,
         file: Option<&ScannedFile>,
     ) -> Result<(), CollectError> {
-        if self.plan.repositories.is_empty() && !self.policy.may_be_empty {
+        if self.plan.repositories.iter().all(|view| view.is_absent) && !self.policy.may_be_empty {
             return Err(CollectRefusal::NoRepositories.at(&layout::repositories()));
         }
         let id = self.inventory.digests.find(&digest);

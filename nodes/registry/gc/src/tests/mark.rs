@@ -166,6 +166,7 @@ impl TestStore {
             mirrors: &self.mirrors,
             periods: HoldPeriods::default(),
             unsaved_uses: &[],
+            journal: None,
             may_be_empty: false,
         };
         let marked = mark(&*self.driver, &mut self.inventory, &policy, MarkExtent::All);
@@ -304,6 +305,7 @@ async fn a_mark_can_be_restricted_to_given_objects() {
             mirrors: &MirrorScope::None,
             periods: HoldPeriods::default(),
             unsaved_uses: &[],
+            journal: None,
             may_be_empty: false,
         };
         let marked = mark(

@@ -123,6 +123,7 @@ async fn data_stays_for_links_and_for_references_of_pushed_images() {
             mirrors: &store.mirrors,
             periods: HoldPeriods::default(),
             unsaved_uses: &[],
+            journal: None,
             may_be_empty: false,
         };
         let marked = mark(

@@ -197,8 +197,8 @@ async fn lists_have_a_frozen_format() {
     };
     let tags = vec![tag("v1", &["one", "two"]), tag("v1.0", &[])];
     ListKind::Retention.record(&store, &tags).await.unwrap();
-    let mut lists = removed_tags(&store, HoldPeriods::default()).await.unwrap();
-    let [list] = lists.as_mut_slice() else {
+    let lists = removed_tags(&store).await.unwrap();
+    let [list] = lists.as_slice() else {
         panic!("one list: {lists:?}");
     };
     assert_eq!(list.tags, tags);
@@ -207,18 +207,6 @@ async fn lists_have_a_frozen_format() {
     let path = directory.join(&files[0].name).unwrap();
     let golden = include_str!("../../../repository/tests/golden/removed-tags-1.txt");
     assert_eq!(store.get(&path, 1 << 20).await.unwrap(), golden);
-    list.tags.pop();
-    list.save(&store).await.unwrap();
-    assert_eq!(
-        removed_tags(&store, HoldPeriods::default()).await.unwrap(),
-        lists
-    );
-    lists[0].tags.clear();
-    lists[0].save(&store).await.unwrap();
-    assert_eq!(
-        removed_tags(&store, HoldPeriods::default()).await.unwrap(),
-        []
-    );
 }
 
 #[tokio::test]

@@ -343,6 +343,7 @@ async fn a_mark_costs_listings_and_later_ones_nothing_else() {
             mirrors: &MirrorScope::None,
             periods: HoldPeriods::default(),
             unsaved_uses: &[],
+            journal: None,
             may_be_empty: false,
         };
         let marked = mark(&store, &mut inventory, &policy, MarkExtent::All)

@@ -1,4 +1,4 @@
-//! Follows a peer's deletions: within the deletion limit, and after the undo list has their images.
+//! Follows a peer's deletions: within the deletion limit, and after the journal has a note of each.
 //!
 //! Tags and manifests go at once, as after a client's deletion. A manifest stays while a tag or an index of this site needs it.
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError, hold_periods};
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_repository::{ListKind, removed_tags};
+use roadstead_repository::{HoldRecords, NoteKind};
 
 use super::ReplicationWriter;
 use crate::commands::{Answer, Request, RequestOutcome};
@@ -164,10 +164,17 @@ impl ReplicationWriter {
         let mut record = step.reconcile(&image, self.read_link(&image).await?.as_ref(), now());
         let (present, time) = (record.state.clone(), self.store_time().await?);
         let backend = self.backend();
-        let mut lists = removed_tags(&*backend.store, hold_periods(&backend.config)).await?;
-        lists.retain(|it| it.kind == ListKind::Retention);
-        let listed = lists.into_iter().flat_map(|it| it.tags);
-        let kept = listed.filter(|it| it.repository == *name && it.tag == *tag && time < it.until);
+        let records = Box::pin(HoldRecords::without_pulls(
+            &*backend.store,
+            hold_periods(&backend.config),
+        ))
+        .await?;
+        let notes = records
+            .complete(name, backend.journal.notes(name).await?)
+            .into_iter();
+        let kept = notes.filter(|note| {
+            note.kind == NoteKind::Removal && note.tag.as_ref() == Some(tag) && time < note.until
+        });
         let kept: HashMap<_, _> = kept.map(|it| (it.digest, it.pushed)).collect();
         let loser = record.losers.iter().rfind(|it| {
             let is_meant = digest.is_none_or(|wanted| *wanted == it.digest);

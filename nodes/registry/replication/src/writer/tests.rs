@@ -8,7 +8,6 @@ use roadstead_config::Config;
 use roadstead_content::{Cause, Content, ManifestPush, Origin, PendingChange, TagMoves};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Manifest, Reference};
-use roadstead_repository::removed_tags;
 use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, MemoryDriver};
 use roadstead_tokens::Logins;
@@ -201,14 +200,8 @@ async fn a_push_that_replication_overwrote_is_restorable_also_after_a_crash() {
     let (writer, _leading) = leader(&store).await;
     let lost = image("client").digest;
     assert_eq!(record(&writer).losers[0].digest, lost);
-    assert_eq!(
-        removed_tags(&*store, roadstead_repository::HoldPeriods::default())
-            .await
-            .unwrap()[0]
-            .tags[0]
-            .digest,
-        lost
-    );
+    let notes = writer.backend().journal.notes(&latest().0).await.unwrap();
+    assert_eq!(notes[0].digest, lost);
 
     // The status of a killed leader may lack the conflict.
     let (writer, _leading) = leader(&store).await;

@@ -1,14 +1,12 @@
-use std::sync::Arc;
-
+use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name, References};
-use roadstead_storage_driver::layout;
 
 use super::*;
+use crate::dates::{DatedEvent, ImageEvent, KeptUntil};
 use crate::refusal::CollectRefusal;
-use crate::view::Hold::{Attached, BelowTop, Damage, InUse, Released, Restorable, Tagged, Unused};
-use crate::view::ImpliedManifests;
+use crate::view::DeletedIndex;
+use crate::view::Hold::{Attached, BelowTop, Damage, Released, Tagged, Unused};
 
-const HOUR: Duration = Duration::from_hours(1);
 const UNTAGGED: MarkRules = MarkRules {
     untagged: true,
     ..MarkRules::PLAIN
@@ -38,17 +36,20 @@ fn repository<const N: usize>(
     });
     let name: Name = "a".parse().unwrap();
     let view = RepositoryView {
-        path: layout::repository(&name),
-        name: Some(name),
-        is_mirror: false,
         revisions: revisions.into(),
-        tags: Arc::default(),
-        roots: Roots::default(),
-        unreadable: Vec::new(),
-        unreadable_tags: Vec::new(),
-        implied: ImpliedManifests::default(),
+        ..RepositoryView::absent(&name)
     };
     (view, ids)
+}
+
+fn dated(event: ImageEvent, until: u64) -> Hold {
+    Hold::Dated(KeptUntil {
+        until: Timestamp(until),
+        reason: DatedEvent {
+            at: Timestamp(1),
+            event,
+        },
+    })
 }
 
 /// An index, its two platforms, and its signature.
@@ -81,9 +82,14 @@ fn each_manifest_has_the_strongest_hold_that_reaches_it() {
     view.unreadable_tags
         .push(CollectRefusal::TornLink.entry(&"v1"));
     assert_eq!(of(&view, UNTAGGED), [Damage; 4]);
-    view.roots.in_use = vec![(InUse(2 * HOUR), one), (InUse(HOUR), other)];
-    assert_eq!(of(&view, UNTAGGED), [InUse(2 * HOUR); 4]);
-    let undo = Restorable(HOUR);
+    view.roots.in_use = vec![
+        (dated(ImageEvent::Pulled, 20), one),
+        (dated(ImageEvent::Pulled, 10), other),
+    ];
+    assert_eq!(of(&view, UNTAGGED), [dated(ImageEvent::Pulled, 20); 4]);
+    view.roots.held = vec![(dated(ImageEvent::LostTag, 15), index)];
+    assert_eq!(of(&view, UNTAGGED), [dated(ImageEvent::Pulled, 20); 4]);
+    let undo = dated(ImageEvent::LostTag, 30);
     (view.roots.held, view.roots.tagged) = (vec![(undo, index)], vec![one]);
     assert_eq!(of(&view, UNTAGGED), [undo, Tagged, undo, undo]);
 }
@@ -117,9 +123,38 @@ fn a_deletion_takes_only_the_parts_that_nothing_else_holds() {
     ];
     let (mut view, [index, used, tagged, restorable, _shared, _, signature]) =
         repository(&mut inventory, manifests);
-    view.roots.in_use.push((InUse(HOUR), used));
-    view.roots.held.push((Restorable(HOUR), restorable));
+    view.roots
+        .in_use
+        .push((dated(ImageEvent::Pulled, 10), used));
+    view.roots
+        .held
+        .push((dated(ImageEvent::LostTag, 10), restorable));
     let tags = [(index, None), (tagged, None), (signature, Some(index))];
     let deleted = manifests_to_delete(&view, &inventory, &[index], &tags);
     assert_eq!(deleted, [index, used, signature].into());
+}
+
+#[test]
+fn earlier_pulls_keep_only_the_platforms_that_another_index_has() {
+    let mut inventory = Inventory::default();
+    let (mut view, [own, shared, _other_index, deleted]) = repository(
+        &mut inventory,
+        [
+            ('a', "", ""),
+            ('b', "", ""),
+            ('j', "b", ""),
+            ('i', "ab", ""),
+        ],
+    );
+    view.revisions.pop();
+    view.roots.deleted_indexes = vec![DeletedIndex {
+        id: deleted,
+        parts: vec![own, shared],
+    }];
+    let pulled = dated(ImageEvent::Pulled, 10);
+    view.roots.pulled_before_deletion = vec![(pulled, own), (pulled, shared)];
+
+    let plain = holds(std::slice::from_ref(&view), &inventory, &MarkRules::PLAIN).concat();
+    assert_eq!(plain, [Unused, pulled, pulled]);
+    assert_eq!(restorable_indexes(&view, &plain), [(deleted, Unused)]);
 }

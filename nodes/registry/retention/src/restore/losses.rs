@@ -6,7 +6,7 @@ use std::time::Duration;
 use roadstead_content::{Cause, FormerManifests, JournalEntry};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Tag};
-use roadstead_repository::{ListKind, RemovedTag};
+use roadstead_repository::{ImageNote, NoteKind};
 
 /// Clients delete an image and its signatures by separate requests, in any order, with shorter pauses than this.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -33,11 +33,20 @@ impl Loss {
         }
     }
 
-    pub(crate) fn listed(entry: &RemovedTag) -> Self {
-        let tag = (!entry.is_deletion()).then(|| entry.tag.clone());
+    /// As `retention restore` offers it.
+    pub(crate) fn listed(note: &ImageNote) -> Self {
         Self {
-            pushed: Some(entry.pushed),
-            ..Self::new(tag, &entry.digest, entry.removed)
+            tag: (!note.is_deletion()).then(|| note.listed_tag()),
+            ..Self::noted(note)
+        }
+    }
+
+    /// A note does not tell a deletion from an overwrite. It counts as a deletion, whose undo moves no present tag.
+    fn noted(note: &ImageNote) -> Self {
+        Self {
+            pushed: Some(note.pushed),
+            deleter: Some((Cause::Outside, String::new())),
+            ..Self::new(note.tag.clone(), &note.digest, note.at)
         }
     }
 
@@ -51,12 +60,9 @@ impl Loss {
     }
 }
 
-/// The losses of a repository, the oldest first. They come from the journal, and from the undo lists where the journal
-/// lacks them: after an earlier release, or a node that crashed before it wrote its entry.
-pub(crate) fn find(
-    journal: &[JournalEntry],
-    listed: &[(ListKind, RemovedTag)],
-) -> (Vec<Loss>, FormerManifests) {
+/// The losses of a repository, the oldest first. They come from the entries, and from the notes where an entry is
+/// missing: after an earlier release, or a node that crashed before it wrote its entry.
+pub(crate) fn find(journal: &[JournalEntry], notes: &[ImageNote]) -> (Vec<Loss>, FormerManifests) {
     let (mut former, mut pushes) = (FormerManifests::default(), HashMap::new());
     let mut losses: Vec<_> = journal.iter().filter_map(Loss::recorded).collect();
     for entry in journal {
@@ -70,16 +76,23 @@ pub(crate) fn find(
     let is_pushed_since = |digest: &Digest, time| pushes.get(digest).is_some_and(|it| *it > time);
     let key = |it: &Loss| (it.tag.clone(), it.digest.clone());
     let recorded: HashSet<_> = losses.iter().map(key).collect();
-    for (kind, entry) in listed {
-        let mut loss = Loss::listed(entry);
-        loss.tag
-            .take_if(|it| RemovedTag::name_of_untagged(&entry.digest).as_ref() == Some(it));
-        if *kind == ListKind::Forgotten && !is_pushed_since(&entry.digest, entry.pushed) {
-            former.forgotten.insert(loss.digest);
-        } else if *kind == ListKind::Undo && entry.is_push() {
-            former.all.insert(loss.digest);
-        } else if *kind != ListKind::Forgotten && !recorded.contains(&key(&loss)) {
-            losses.push(loss);
+    for note in notes {
+        let loss = Loss::noted(note);
+        match note.kind {
+            NoteKind::Forgotten | NoteKind::GivenUp
+                if !is_pushed_since(&note.digest, note.noted) =>
+            {
+                former.forgotten.insert(loss.digest);
+            }
+            NoteKind::Push | NoteKind::DeletedIndex => {
+                former.all.insert(loss.digest);
+            }
+            NoteKind::Loss | NoteKind::Removal if !recorded.contains(&key(&loss)) => {
+                losses.push(loss);
+            }
+            // Its entry is the proof that this repository had the image.
+            NoteKind::MissingTag if pushes.contains_key(&note.digest) => losses.push(loss),
+            _ => {}
         }
     }
     losses.retain(|it| it.tag.is_some() || !is_pushed_since(&it.digest, it.at));

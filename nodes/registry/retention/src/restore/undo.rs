@@ -1,4 +1,4 @@
-//! `roadstead restore` and `roadstead history forget`: they work from the history of a repository.
+//! `roadstead restore`: it works from the history of a repository.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -7,10 +7,11 @@ use futures::future::try_join_all;
 use roadstead_admin::{RestoreSelection as Selection, RetentionReply};
 use roadstead_content::{
     Cause, FormerManifests, History, ImageRestorer, Origin, RegistryError, journal_time,
+    short_digest,
 };
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name, Reference};
-use roadstead_repository::{ListKind, RemovedTag, store_time};
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_repository::HoldRecords;
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
 
@@ -18,9 +19,35 @@ use super::losses::{self, Loss, first_of_each, tags_of, with_or_after};
 use crate::run::RetentionOutput;
 use crate::{AT_ONCE, Retention};
 
-const NO_MATCH: RegistryError = RegistryError::Unsupported(
+pub(super) const NO_MATCH: RegistryError = RegistryError::Unsupported(
     "the history has nothing to undo for this request; `roadstead history` lists the changes",
 );
+
+/// What a repository has lost, and what it provably had.
+pub(super) struct RecordedLosses {
+    history: History,
+    losses: Vec<Loss>,
+    pub(super) former: FormerManifests,
+}
+
+/// Numbers of images.
+#[derive(Default)]
+struct Outcome {
+    selected: usize,
+    restored: usize,
+}
+
+impl Outcome {
+    fn into_result(self) -> Result<(), RegistryError> {
+        match self.selected {
+            0 => Err(NO_MATCH),
+            all if all == self.restored => Ok(()),
+            _ => Err(RegistryError::Unsupported(
+                "some images could not be restored",
+            )),
+        }
+    }
+}
 
 impl Retention {
     /// Restores each selected image that is whole, and fails if one is not.
@@ -31,50 +58,168 @@ impl Retention {
         dry_run: bool,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        let recorded = self.read_losses(name, &self.records().await?).await?;
+        Box::pin(self.undo_losses(&recorded, selection, origin, dry_run, print))
+            .await?
+            .into_result()
+    }
+
+    /// The same in all matching repositories, also in emptied ones.
+    pub(super) async fn undo_in_repositories(
+        &self,
+        patterns: &[String],
+        selection: &Selection,
+        dry_run: bool,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let reader = self.content.image_reader();
+        let records = self.records().await?;
+        // The period must not move on while the first repositories are restored.
+        let selection = match selection {
+            Selection::Since(age) => &Selection::SinceTime(journal_time().minus(*age)),
+            other => other,
+        };
+
+        let mut total = Outcome::default();
+        for name in self
+            .unless_interrupted(self.matching_repositories(&reader, patterns))
+            .await??
+        {
+            let recorded = self.read_losses(&name, &records).await?;
+            let outcome = Box::pin(self.undo_losses(
+                &recorded,
+                selection,
+                Origin::of(Cause::Restore),
+                dry_run,
+                print,
+            ))
+            .await?;
+            total.selected += outcome.selected;
+            total.restored += outcome.restored;
+        }
+        total.into_result()
+    }
+
+    async fn undo_losses(
+        &self,
+        recorded: &RecordedLosses,
+        selection: &Selection,
+        origin: Origin,
+        dry_run: bool,
+        print: RetentionOutput<'_>,
+    ) -> Result<Outcome, RegistryError> {
+        let RecordedLosses {
+            history,
+            losses,
+            former,
+        } = recorded;
         let backend = &self.content.backend;
-        if backend.mirrored.contains(name) || (backend.is_read_only() && !dry_run) {
+        if backend.mirrored.contains(&history.name) || (backend.is_read_only() && !dry_run) {
             let refusal = "the repository accepts no pushes: it is read-only, or a mirror";
             return Err(RegistryError::Unsupported(refusal));
         }
-        let (history, losses, former) = self.read_losses(name).await?;
-        let mut restorer = ImageRestorer::new(&self.content.manifests, name, origin);
-        (restorer.former, restorer.dry_run) = (Some(&former), dry_run);
+
+        let mut restorer = ImageRestorer::new(&self.content.manifests, &history.name, origin);
+        restorer.former = Some(former);
+        restorer.dry_run = dry_run;
         restorer.overwrites = matches!(
             selection,
             Selection::Tag(..) | Selection::Since(_) | Selection::SinceTime(_)
         );
-        let selecting = self.select(&restorer, selection, &history, &losses);
-        let mut images = self.unless_interrupted(selecting).await??;
-        let first = images.first().ok_or(NO_MATCH)?.clone();
-        self.date(&history, &mut images).await?;
-        let mut count = self.restore_images(&restorer, &images, print).await?;
-        if count > 0 && matches!(selection, Selection::Tag(..) | Selection::Digest(_)) {
+
+        let mut images = self
+            .unless_interrupted(self.select(&restorer, selection, history, losses))
+            .await??;
+        if let Selection::Tag(tag, None) = selection
+            && let Some(present) = Box::pin(self.incomplete_image(&restorer, tag, recorded)).await?
+        {
+            print(RetentionReply::Warning(mending_notice(
+                &history.name,
+                tag,
+                images.first(),
+            )));
+            images = vec![present];
+        }
+        let Some(first) = images.first().cloned() else {
+            return Ok(Outcome::default());
+        };
+
+        self.date(history, &mut images).await?;
+        let mut restored = self.restore_images(&restorer, &images, print).await?;
+
+        if restored > 0 && matches!(selection, Selection::Tag(..) | Selection::Digest(_)) {
             restorer.overwrites = false;
-            let attached = self.attachments(&first, &losses).await?;
+            let attached = self.attachments(&first, losses).await?;
             let mut attached = self.still_lost(&restorer, attached).await?;
-            self.date(&history, &mut attached).await?;
+            self.date(history, &mut attached).await?;
+
             // The signatures follow despite an interruption: repeating the restoration of a tag would undo it.
             let mut whole = self.clone();
             whole.interrupted = tokio_util::sync::CancellationToken::new();
-            count += whole.restore_images(&restorer, &attached, print).await?;
+            restored += whole.restore_images(&restorer, &attached, print).await?;
             images.extend(attached);
         }
-        let failure = RegistryError::Unsupported("some images could not be restored");
-        (count == images.len()).then_some(()).ok_or(failure)
+        Ok(Outcome {
+            selected: images.len(),
+            restored,
+        })
     }
 
-    async fn read_losses(
+    /// The tag's present image, if it lacks a platform or a layer. The loss has no tag, so that the tag stays as it is.
+    async fn incomplete_image(
+        &self,
+        restorer: &ImageRestorer<'_>,
+        tag: &Tag,
+        recorded: &RecordedLosses,
+    ) -> Result<Option<Loss>, RegistryError> {
+        let Some(present) = self.content.backend.tagged(restorer.name, tag).await? else {
+            return Ok(None);
+        };
+        // The operator wants to be rid of this image.
+        if recorded.former.forgotten.contains(&present) {
+            return Ok(None);
+        }
+
+        let parts = match restorer.incomplete_parts(&recorded.former, &present).await {
+            Ok(parts) if !parts.is_empty() => parts,
+            // The restoration fails with this reason.
+            Err(RegistryError::ManifestRefused(_)) => Vec::new(),
+            Err(error @ (RegistryError::Store(_) | RegistryError::Metadata(_))) => {
+                return Err(error);
+            }
+            // It is whole, or blocked.
+            Ok(_) | Err(_) => return Ok(None),
+        };
+
+        // The signatures that went with the first of these parts return, too.
+        let first = recorded
+            .losses
+            .iter()
+            .find(|loss| loss.tag.is_none() && parts.contains(&loss.digest));
+        let loss = first
+            .cloned()
+            .unwrap_or_else(|| Loss::new(None, &present, journal_time()));
+        Ok(Some(Loss {
+            digest: present,
+            ..loss
+        }))
+    }
+
+    pub(super) async fn read_losses(
         &self,
         name: &Name,
-    ) -> Result<(History, Vec<Loss>, FormerManifests), RegistryError> {
-        let history = self.content.backend.journal.read(name, None).await?;
-        let mut listed = Vec::new();
-        for list in self.undo_lists().await? {
-            let own = list.tags.into_iter().filter(|it| it.repository == *name);
-            listed.extend(own.map(|it| (list.kind, it)));
-        }
-        let (losses, former) = losses::find(&history.entries, &listed);
-        Ok((history, losses, former))
+        records: &HoldRecords,
+    ) -> Result<RecordedLosses, RegistryError> {
+        let journal = &self.content.backend.journal;
+        let history = journal.read(name, None).await?;
+        let notes = records.complete(name, journal.notes(name).await?);
+
+        let (losses, former) = losses::find(&history.entries, &notes);
+        Ok(RecordedLosses {
+            history,
+            losses,
+            former,
+        })
     }
 
     async fn select(
@@ -119,7 +264,8 @@ impl Retention {
                 first_of_each(&mut losses.iter().filter(|it| it.at >= *time))
             }
             Selection::Deletions(times) => {
-                let deleted = losses.iter().filter(|it| it.deleter.is_some());
+                // A tag that was pushed again between two deletions gets its later image.
+                let deleted = losses.iter().rev().filter(|it| it.deleter.is_some());
                 first_of_each(&mut deleted.filter(|it| times.contains(&it.at)))
             }
             Selection::WebDeletion(times) => {
@@ -198,42 +344,17 @@ impl Retention {
         }
         Ok(())
     }
+}
 
-    /// Ends the undo period of a manifest, of the indexes that would keep it, and of its platforms and referrers.
-    pub(super) async fn forget(
-        &self,
-        name: &Name,
-        digest: &Digest,
-        print: RetentionOutput<'_>,
-    ) -> Result<(), RegistryError> {
-        let (backend, reader) = (&self.content.backend, &self.content.manifests.reader);
-        let all = Vec::from_iter(self.read_losses(name).await?.2.all);
-        let is_served = backend.linked_manifest(name, digest).await?.is_some();
-        if !is_served && !all.contains(digest) {
-            return Err(NO_MATCH);
-        }
-        let mut ended = reader.tree(digest).await?;
-        for others in all.chunks(AT_ONCE) {
-            let trees = try_join_all(others.iter().map(|it| reader.tree(it))).await?;
-            let named = try_join_all(others.iter().map(|it| reader.references(it))).await?;
-            for ((other, tree), named) in others.iter().zip(trees).zip(named) {
-                if tree.contains(digest) || named.is_some_and(|it| it.subjects.contains(digest)) {
-                    ended.push(other.clone());
-                }
-            }
-        }
-        let (now, pushed) = (store_time(self.store()).await?.into(), journal_time());
-        let entries = ended
-            .iter()
-            .filter_map(|it| RemovedTag::new(name, None, it, now));
-        let entries: Vec<_> = entries.map(|it| RemovedTag { pushed, ..it }).collect();
-        ListKind::Forgotten.record(self.store(), &entries).await?;
-        tracing::info!(audit = "forget", repository = %name, %digest, "history: ended the undo of an image");
-        print(RetentionReply::Forgotten(name.clone(), digest.clone()));
-        if is_served {
-            let text = "the repository still has the image: delete it, and collect garbage";
-            print(RetentionReply::Warning(text.to_owned()));
-        }
-        Ok(())
+fn mending_notice(name: &Name, tag: &Tag, previous: Option<&Loss>) -> String {
+    let notice = format!(
+        "the present image of {name}:{tag} lacks parts, so the tag stays, and that image is to be mended"
+    );
+    match previous {
+        Some(previous) => format!(
+            "{notice}; for the previous image, add --digest {}",
+            short_digest(&previous.digest)
+        ),
+        None => notice,
     }
 }

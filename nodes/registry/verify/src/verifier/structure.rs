@@ -327,7 +327,8 @@ impl<'a> RepositoryCheck<'a> {
             DamageKind::DamagedManifest
             | DamageKind::MissingManifest
             | DamageKind::BrokenManifestLink
-            | DamageKind::BrokenTag => {
+            | DamageKind::BrokenTag
+            | DamageKind::MissingTag => {
                 !self.unlinked.contains(digest)
                     || self.tags.contains_key(digest)
                     || self.stored.manifests.emptied.binary_search(digest).is_ok()

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::SystemTime;
 
 use roadstead_oci::{Digest, Tag};
-use roadstead_repository::Hold;
+use roadstead_repository::ImageState;
 
 use crate::views::marks::{ImageTags, SomeTags};
 use crate::views::repository::ImageOrder;
@@ -21,7 +21,7 @@ pub(super) struct ListedImage {
     /// `latest`, versions from the most exact, and the others from the newest.
     pub(super) tags: Vec<(Option<SystemTime>, Tag)>,
     pub(super) immutable: SomeTags,
-    pub(super) untagged: Option<Hold>,
+    pub(super) untagged: Option<ImageState>,
 }
 
 #[derive(Debug, Default)]

@@ -168,7 +168,7 @@ pub(super) async fn history(
         rows: ROWS,
         is_grouped: true,
     };
-    let page = Box::pin(visit.backend().journal.page(&query)).await?;
+    let page = Box::pin(visit.api.registry.content.image_reader().history(&query)).await?;
     Ok(render(&HistoryView {
         frame: &visit.frame,
         name,

@@ -14,6 +14,7 @@ use super::deletion::in_background;
 use super::form::Form;
 use super::{PageError, PageResult, Visit, message, redirect};
 use crate::format::plain;
+use crate::views::history::RestoreQuestion;
 
 /// Failures that the page names.
 const NAMED: usize = 5;
@@ -32,6 +33,23 @@ pub(super) async fn answer(visit: &Visit, body: Incoming) -> PageResult {
     if !visit.backend().lease.is_held() {
         return Ok(error::no_lease());
     }
+
+    // It asks again if the tag has moved since the question.
+    if let RestoreSelection::Tag(tag, Some(restored)) = &selection
+        && let Some(present) = &visit.backend().read_tag(&name, tag).await?
+        && present != restored
+        && form.field("replaces") != present.as_str()
+    {
+        let question = RestoreQuestion {
+            frame: &visit.frame,
+            name: &name,
+            tag,
+            present,
+            restored,
+        };
+        return Ok(super::page(&question));
+    }
+
     let (retention, page) = (visit.api.registry.retention.clone(), format!("/{name}"));
     let mut origin = visit.request.origin(Cause::Restore);
     // The restoration goes on without the visitor.

@@ -37,7 +37,7 @@ pub(super) async fn preview(visit: &Visit, web: &Web) -> Result<String, PageErro
     let mut removed = retention.restorable().await?;
     let viewer = visit.viewer();
     removed.retain(|it| viewer.may_read(Some(&it.repository)));
-    removed.retain(|it| format!("{}:{}", it.repository, it.tag).contains(filter));
+    removed.retain(|it| format!("{}:{}", it.repository, it.listed_tag()).contains(filter));
     let differences = timeout(COMPARED_WITHIN, retention.differences()).await;
     let differences = differences.ok().and_then(Result::ok).unwrap_or_default();
     let is_paused = !differences.is_empty() || visit.backend().is_read_only();

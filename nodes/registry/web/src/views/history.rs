@@ -2,7 +2,7 @@
 
 use askama::Template;
 use roadstead_content::HistoryPage;
-use roadstead_oci::{Name, Tag};
+use roadstead_oci::{Digest, Name, Tag};
 
 use crate::frame::Frame;
 
@@ -16,6 +16,17 @@ pub(crate) struct HistoryView<'a> {
     pub is_first: bool,
     pub shows_actors: bool,
     pub may_restore: bool,
+}
+
+/// Asks before a restoration takes a tag from its present image.
+#[derive(Debug, Template)]
+#[template(path = "restore-question.html")]
+pub(crate) struct RestoreQuestion<'a> {
+    pub frame: &'a Frame,
+    pub name: &'a Name,
+    pub tag: &'a Tag,
+    pub present: &'a Digest,
+    pub restored: &'a Digest,
 }
 
 impl HistoryView<'_> {

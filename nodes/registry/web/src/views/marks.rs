@@ -115,11 +115,11 @@ impl ImageTags {
 /// Why an untagged image should stay.
 pub(super) fn hold(state: Option<Hold>) -> Option<String> {
     match state? {
-        Hold::Restorable(left) => Some(format!(
+        Hold::Dated(date) if date.is_in_use() => Some("in use: pulled by digest".to_owned()),
+        Hold::Dated(date) => Some(format!(
             "its tag can be restored for {}",
-            format::duration(left)
+            format::duration(date.left())
         )),
-        Hold::InUse(_) => Some("in use: pulled by digest".to_owned()),
         Hold::Attached => Some("attached to an image in another repository".to_owned()),
         Hold::Damage => Some("kept: damaged content may need it".to_owned()),
         Hold::Released => Some("goes with the next garbage collection".to_owned()),

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use askama::Template;
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_repository::Hold;
+use roadstead_repository::ImageState;
 use roadstead_util::Age;
 
 use super::marks::{Attached, ImageTags};
@@ -90,7 +90,7 @@ pub(crate) struct ImageRow {
     pub(crate) digest: Digest,
     pub(crate) tags: ImageTags,
     pub(crate) pushed: Option<SystemTime>,
-    pub(crate) untagged: Option<Hold>,
+    pub(crate) untagged: Option<ImageState>,
     /// The page did not wait for the manifest, so the fields below are empty.
     pub(crate) is_unread: bool,
     /// `None` if no pull is recorded.

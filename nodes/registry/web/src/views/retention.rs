@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use askama::Template;
 use roadstead_config::RetentionRule;
-use roadstead_repository::RemovedTag;
+use roadstead_repository::ImageNote;
 use roadstead_retention::{Removals, ScheduledRun, TagCount};
 
 use super::query;
@@ -70,7 +70,7 @@ pub(crate) struct RetentionView<'a> {
     pub later: Option<DecisionList>,
     /// Text that the names of the removed tags contain.
     pub filter: String,
-    pub restorable: &'a [RemovedTag],
+    pub restorable: &'a [ImageNote],
     /// The number of restorable tags, including those that the page has no room for.
     pub all_restorable: usize,
 }
@@ -93,8 +93,8 @@ impl Answer {
 }
 
 /// `team/app:v1`, and the time until which it can be restored.
-fn restorable_image(removed: &RemovedTag) -> (String, SystemTime) {
-    let image = format!("{}:{}", removed.repository, removed.tag);
+fn restorable_image(removed: &ImageNote) -> (String, SystemTime) {
+    let image = format!("{}:{}", removed.repository, removed.listed_tag());
     (image, removed.until.into())
 }
 

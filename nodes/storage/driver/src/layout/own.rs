@@ -99,6 +99,8 @@ pub const VERIFY_COMMAND: StorePath = StorePath::literal("/roadstead/verify/comm
 pub const VERIFY_SCHEDULE: StorePath = StorePath::literal("/roadstead/verify/schedule");
 /// The last scheduled verification.
 pub const VERIFY_RUN: StorePath = StorePath::literal("/roadstead/verify/run");
+/// When the backup from which this storage stems began and ended. The manual's scripts write it.
+pub const BACKUPS: StorePath = StorePath::literal("/roadstead/backups");
 
 // Retention
 
@@ -110,7 +112,9 @@ pub const RETENTION_DOUBTS: StorePath = StorePath::literal("/roadstead/retention
 pub const RETENTION_NODES: StorePath = StorePath::literal("/roadstead/retention/nodes");
 /// The last pulls of manifests.
 pub const PULL_TIMES: StorePath = StorePath::literal("/roadstead/retention/pulls");
-/// Lists of removed tags, which can be restored.
+/// The periods of undo with which a server has last started.
+pub const UNDO_PERIODS: StorePath = StorePath::literal("/roadstead/retention/undo");
+/// The undo lists of release 1.1.0.
 pub const REMOVED_TAGS: StorePath = StorePath::literal("/roadstead/retention/removed");
 /// Restored tags, by repository.
 pub const RESTORED_TAGS: StorePath = StorePath::literal("/roadstead/retention/restored");

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
 use futures::future::try_join_all;
+use futures::{FutureExt as _, TryStreamExt as _};
 use roadstead_config::Config;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{
-    CollectError, Hold, MirrorScope, RemovedTag, RemovedTagList, layer_digests, read_revisions,
+    CollectError, HoldPeriods, HoldRecords, ImageNote, MirrorScope, layer_digests, read_revisions,
     tag_names,
 };
 use roadstead_storage_driver::{Driver, Intercepted, ListedTree, layout};
@@ -33,7 +33,7 @@ pub(super) struct Recount<'a> {
     counter: &'a UsageCounter,
     config: &'a Config,
     images: ImageReader,
-    has_removed_tags: OnceCell<bool>,
+    records: OnceCell<HoldRecords>,
     /// Also looks for removals that no change names, such as those of a leader of 1.1.0.
     is_thorough: bool,
 }
@@ -61,7 +61,7 @@ impl<'a> Recount<'a> {
             counter,
             config,
             images: ImageReader::new(&counter.store, manifests, config),
-            has_removed_tags: OnceCell::new(),
+            records: OnceCell::new(),
             is_thorough: false,
         }
     }
@@ -96,6 +96,7 @@ impl<'a> Recount<'a> {
             if count.covers(quota) {
                 continue;
             }
+            self.images.journals().await?;
             let prefix = quota.prefix.as_ref();
             let root = prefix.map_or_else(layout::repositories, layout::repository);
             let tree = ListedTree::read(&*self.counter.store, &root).await?;
@@ -202,10 +203,15 @@ impl<'a> Recount<'a> {
         let has_returned = count.removed.iter().any(|id| ended.contains(id));
         let has_changed = has_returned || changes.iter().any(|change| change.is_removal());
         if has_changed || self.is_thorough {
-            let removed = self.removed_tags(name).await?;
-            let last_removal = removed.iter().map(|tag| tag.removed).max();
+            // Damaged records stop retention and collections, but must not stop pushes.
+            let removed = self
+                .removals(name)
+                .boxed()
+                .await
+                .or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?;
+            let last_removal = removed.iter().map(|note| note.at).max();
             if has_changed || last_removal != count.last_removal {
-                count.removed = self.removed_manifests(name, removed).await?;
+                count.removed = self.removed_manifests(name, &removed).await?;
                 count.last_removal = last_removal;
             }
         }
@@ -248,53 +254,42 @@ impl<'a> Recount<'a> {
         Ok(())
     }
 
-    async fn removed_tags(&self, name: &Name) -> Result<&[RemovedTag], RegistryError> {
-        let has_removed_tags = self.has_removed_tags.get_or_try_init(|| async {
-            if RemovedTagList::paths(&*self.counter.store)
-                .await?
-                .is_empty()
-            {
-                return Ok(false);
-            }
-            // Damaged records stop retention and collections, but must not stop pushes.
-            match self.images.try_records().await {
-                Err(CollectError::Refused { .. }) => Ok(false),
-                read => read.map(|_| true),
-            }
-        });
-        if !*has_removed_tags.await? {
-            return Ok(&[]);
+    /// The notes that have released manifests.
+    async fn removals(&self, name: &Name) -> Result<Vec<ImageNote>, CollectError> {
+        let read = || HoldRecords::without_pulls(&*self.counter.store, HoldPeriods::default());
+        let records = self.records.get_or_try_init(read).await?;
+
+        let mut notes = records.complete(name, self.images.stored_notes(name).await?);
+        notes.retain(|note| !note.released().is_empty());
+        if !notes.is_empty() {
+            self.images.try_records().await?;
         }
-        Ok(self
-            .images
-            .records()
-            .await?
-            .removed
-            .get(name)
-            .map_or(&[], Vec::as_slice))
+        Ok(notes)
     }
 
-    /// The manifests of these tags that only their undo or their last use keeps.
+    /// The manifests of these notes that only their undo or their last use keeps.
     async fn removed_manifests(
         &self,
         name: &Name,
-        tags: &[RemovedTag],
+        notes: &[ImageNote],
     ) -> Result<BTreeSet<ContentId>, RegistryError> {
-        if tags.is_empty() {
+        if notes.is_empty() {
             return Ok(BTreeSet::new());
         }
 
         let images = Box::pin(self.images.read(name)).await?;
         let removed = images.below(
-            tags.iter()
-                .flat_map(|tag| tag.released.iter().cloned())
+            notes
+                .iter()
+                .flat_map(ImageNote::released)
+                .cloned()
                 .collect(),
         );
-        let manifests = images.view.revisions.iter().zip(&images.holds);
-        let waiting = manifests.filter(|(_, hold)| {
-            matches!(hold, Hold::Released | Hold::Restorable(_) | Hold::InUse(_))
-        });
-        let digests = waiting.map(|(revision, _)| images.inventory.digest(revision.name));
+        let waiting = images
+            .states()
+            .into_iter()
+            .filter(|(_, state)| state.is_released && !state.is_deleted);
+        let digests = waiting.map(|(id, _)| images.inventory.digest(id));
         Ok(digests
             .filter(|digest| removed.binary_search(digest).is_ok())
             .map(|digest| ContentId::of(&digest))

@@ -99,6 +99,7 @@ impl Quotas {
                 if let Some(error) = failures.first(&taken) {
                     tracing::warn!(%error, "{}", UsageCounter::FAILED);
                 }
+                self.report_count(taken.as_ref().err());
                 if taken.is_err() {
                     sleep(FAILURE_PAUSE).await;
                 }
@@ -111,6 +112,21 @@ impl Quotas {
             }
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Status names a full storage itself.
+    fn report_count(&self, failure: Option<&RegistryError>) {
+        let failure = failure.filter(
+            |error| !matches!(error, RegistryError::Store(error) if error.is_write_refused()),
+        );
+        let sentence = failure.map(|error| {
+            format!("The quotas could not be counted, so they may go by outdated sizes: {error}")
+        });
+        self.backend.problems.set(
+            "quota count",
+            usize::from(sentence.is_some()),
+            sentence.unwrap_or_default(),
+        );
     }
 
     fn is_due(&self, turn: &Turn) -> bool {

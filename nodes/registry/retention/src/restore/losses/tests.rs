@@ -34,12 +34,12 @@ fn a_manifest_returns_with_the_tags_of_its_deletion() {
 }
 
 #[test]
-fn a_list_is_a_proof_of_the_manifest_alone() {
+fn a_note_is_a_proof_of_the_manifest_alone() {
     let digest = deleted("", "1", 0, "").digest;
-    let entry = RemovedTag::new(&"a".parse().unwrap(), None, &digest, Timestamp(1)).unwrap();
-    let (losses, former) = find(&[], &[(ListKind::Undo, entry.clone())]);
+    let note = |kind| ImageNote::new(kind, &"a".parse().unwrap(), &digest, Timestamp(1));
+    let (losses, former) = find(&[], &[note(NoteKind::Loss)]);
     assert_eq!(losses[0].tag, None);
     assert!(former.all.contains(&digest) && former.complete.is_empty());
-    let (losses, former) = find(&[], &[(ListKind::Forgotten, entry)]);
+    let (losses, former) = find(&[], &[note(NoteKind::Forgotten)]);
     assert!(losses.is_empty() && former.all.is_empty() && former.forgotten.contains(&digest));
 }

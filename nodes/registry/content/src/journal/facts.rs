@@ -1,0 +1,108 @@
+//! Reads from a repository's entries when each image was pushed, lost a tag or was deleted. Without I/O.
+
+use std::collections::BTreeMap;
+
+use roadstead_oci::{Digest, Tag};
+use roadstead_repository::{
+    ImageEvent, ImageNote, JournalFacts, RecordedEvent, RecordedTag, RepositoryView,
+};
+
+use super::entry::JournalEntry;
+use super::history::{History, latest};
+use crate::changes::Cause;
+
+impl History {
+    /// Read the view's tags before the journal: a change in between then has its entry or its note.
+    pub(crate) fn facts(&self, view: &RepositoryView, notes: Vec<ImageNote>) -> JournalFacts {
+        let mut facts = JournalFacts {
+            notes,
+            ..JournalFacts::default()
+        };
+        // A mirror can fetch its images again.
+        if view.is_mirror {
+            return facts;
+        }
+
+        for entries in self
+            .entries
+            .chunk_by(|one, next| one.reference == next.reference)
+        {
+            for entry in entries {
+                facts.events.extend(
+                    entry
+                        .new
+                        .iter()
+                        .map(|digest| entry.event(ImageEvent::Pushed, digest)),
+                );
+            }
+            if let Some(tag) = entries[0].tag() {
+                add_losses(&mut facts, tag, entries, &view.tags);
+            } else {
+                let deletions = entries
+                    .iter()
+                    .filter_map(|entry| Some(entry.event(ImageEvent::Deleted, entry.former()?)));
+                facts.events.extend(deletions);
+            }
+        }
+        facts
+    }
+
+    /// The tags that should exist.
+    pub(crate) fn recorded_tags(&self) -> Vec<RecordedTag> {
+        let references = self
+            .entries
+            .chunk_by(|one, next| one.reference == next.reference);
+        let present = references.filter(|entries| latest(entries).all(|entry| entry.new.is_some()));
+        present
+            .filter_map(|entries| entries.last()?.recorded_tag())
+            .collect()
+    }
+}
+
+fn add_losses(
+    facts: &mut JournalFacts,
+    tag: &Tag,
+    entries: &[JournalEntry],
+    links: &BTreeMap<String, Digest>,
+) {
+    // An entry may not have seen the image of the one before it: after simultaneous pushes, or a change by another program.
+    let mut before = None::<&Digest>;
+    for entry in entries {
+        let unseen = before.filter(|digest| entry.old.as_ref() != Some(digest));
+        let lost = entry
+            .old
+            .iter()
+            .chain(unseen)
+            .filter(|digest| entry.new.as_ref() != Some(digest));
+        facts
+            .events
+            .extend(lost.map(|digest| entry.event(ImageEvent::LostTag, digest)));
+        before = entry.new.as_ref();
+    }
+
+    let link = links.get(tag.as_str());
+    if !latest(entries).any(|entry| entry.new.as_ref() == link) {
+        facts
+            .unexplained
+            .extend(latest(entries).filter_map(JournalEntry::recorded_tag));
+    }
+}
+
+impl JournalEntry {
+    fn event(&self, event: ImageEvent, digest: &Digest) -> RecordedEvent {
+        RecordedEvent {
+            digest: digest.clone(),
+            event,
+            at: self.at,
+            undo: (self.cause != Cause::Retention).then(|| self.undo_period()),
+        }
+    }
+
+    fn recorded_tag(&self) -> Option<RecordedTag> {
+        Some(RecordedTag {
+            digest: self.new.clone()?,
+            tag: self.tag()?.clone(),
+            at: self.at,
+        })
+    }
+}

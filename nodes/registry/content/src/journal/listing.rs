@@ -1,0 +1,248 @@
+//! One listing of the journals of all repositories, for collections and reports that cover the whole store.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use futures::TryStreamExt as _;
+use parking_lot::Mutex;
+use roadstead_oci::Name;
+use roadstead_repository::walk::side_by_side;
+use roadstead_repository::{
+    CollectError, HoldRecords, ImageNote, Inventory, MirrorScope, RepositoryView,
+};
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
+
+use super::Journal;
+use super::batches::{KnownBatches, changes_in};
+use super::entry::JournalEntry;
+use super::files::{JournalFiles, directory};
+use super::history::History;
+use super::segments::Wanted;
+
+/// Release 1.1.0 stored only the hash of a name. If such a repository is gone, reports show its hash below this prefix.
+const UNNAMED: &str = "unknown-repository";
+
+#[derive(Debug, Default)]
+pub struct JournalListing {
+    /// The entries that are not compacted yet.
+    pending: HashMap<Name, Vec<JournalEntry>>,
+    unsaved_notes: HashMap<Name, Vec<ImageNote>>,
+    files: BTreeMap<StorePath, JournalFiles>,
+    /// The directories for which a name below [`UNNAMED`] stands.
+    unnamed: Mutex<HashMap<Name, StorePath>>,
+}
+
+impl JournalListing {
+    /// `own` is the journal of this process, which may have unsaved changes.
+    pub async fn read(store: &dyn Driver, own: Option<&Journal>) -> Result<Self, StoreError> {
+        let mut listing = Self::default();
+        for note in own
+            .map(|journal| journal.unsaved_notes.lock().clone())
+            .unwrap_or_default()
+        {
+            listing
+                .unsaved_notes
+                .entry(note.repository.clone())
+                .or_default()
+                .push(note);
+        }
+
+        let queued = own.map(|journal| journal.queue.edits()).unwrap_or_default();
+        let unknown = KnownBatches::default();
+        let known = own.map_or(&unknown, |journal| &journal.known);
+        let batches = known.read(store, None, usize::MAX).await?;
+        for edit in queued.iter().chain(changes_in(&batches)) {
+            listing
+                .pending
+                .entry(edit.repository.clone())
+                .or_default()
+                .extend_from_slice(&edit.entries);
+        }
+
+        listing.files = JournalFiles::list_all(store).await?;
+        Ok(listing)
+    }
+
+    pub fn has_notes(&self) -> bool {
+        !self.unsaved_notes.is_empty() || self.files.values().any(|files| !files.notes.is_empty())
+    }
+
+    fn files_of(&self, name: &Name) -> Option<&JournalFiles> {
+        self.files.get(&directory(name).ok()?)
+    }
+
+    pub async fn history(&self, store: &dyn Driver, name: &Name) -> Result<History, StoreError> {
+        let mut entries = self.pending.get(name).cloned().unwrap_or_default();
+        let unnamed = self
+            .unnamed
+            .lock()
+            .get(name)
+            .and_then(|directory| self.files.get(directory));
+        let journals: Vec<_> = self
+            .files_of(name)
+            .into_iter()
+            .chain(unnamed)
+            .cloned()
+            .collect();
+        for files in journals {
+            entries.extend(files.read_segments(store, None, Wanted::All).await?.entries);
+        }
+        Ok(History::new(name, entries))
+    }
+
+    pub async fn notes(
+        &self,
+        store: &dyn Driver,
+        name: &Name,
+    ) -> Result<Vec<ImageNote>, CollectError> {
+        let mut notes = self.unsaved_notes.get(name).cloned().unwrap_or_default();
+        if let Some(files) = self.files_of(name) {
+            notes.extend(files.clone().read_notes(store).await?);
+        }
+        Ok(notes)
+    }
+
+    /// The wanted notes of all repositories, with those of the undo lists, and with the ends that apply now.
+    pub async fn all_notes(
+        &self,
+        store: &dyn Driver,
+        records: &HoldRecords,
+        is_wanted: &(dyn Fn(&ImageNote) -> bool + Sync),
+    ) -> Result<Vec<ImageNote>, CollectError> {
+        let mut wanted = Vec::new();
+        let mut only_listed: BTreeSet<_> = records.listed.keys().cloned().collect();
+
+        let with_notes = self.files.values().filter(|files| !files.notes.is_empty());
+        let reads: Vec<_> = with_notes
+            .map(|files| files.clone().read_notes(store))
+            .collect();
+        let mut reads = side_by_side(reads.into_iter());
+        while let Some(notes) = reads.try_next().await? {
+            if let Some(name) = notes.first().map(|note| note.repository.clone()) {
+                wanted.extend(records.complete(&name, notes).into_iter().filter(is_wanted));
+                only_listed.remove(&name);
+            }
+        }
+
+        for name in only_listed {
+            wanted.extend(
+                records
+                    .complete(&name, Vec::new())
+                    .into_iter()
+                    .filter(is_wanted),
+            );
+        }
+        Ok(wanted)
+    }
+
+    /// Whether the journal may keep an image to which the repository has no link. Otherwise, and if all its manifests have a tag,
+    /// the journal need not be read.
+    pub fn may_keep_deleted(&self, name: &Name, records: &HoldRecords) -> bool {
+        records.listed.contains_key(name) || has_undo(self.files_of(name), records)
+    }
+
+    /// The repositories that have a journal, beside the `known` ones. With `records`, only those whose journal may keep an image.
+    pub async fn other_names(
+        &self,
+        store: &dyn Driver,
+        known: &BTreeSet<Name>,
+        records: Option<&HoldRecords>,
+    ) -> Result<BTreeSet<Name>, CollectError> {
+        let mut names: BTreeSet<_> = self.pending.keys().cloned().collect();
+        if let Some(records) = records {
+            names.retain(|name| self.may_keep_deleted(name, records));
+            names.extend(records.listed.keys().cloned());
+        }
+
+        let named: HashSet<_> = known.iter().chain(&names).flat_map(directory).collect();
+        let reads: Vec<_> = self
+            .files
+            .values()
+            .filter(|files| {
+                !named.contains(&files.directory)
+                    && records.is_none_or(|records| has_undo(Some(files), records))
+            })
+            .map(|files| self.name_of(store, files))
+            .collect();
+        let read: Vec<_> = side_by_side(reads.into_iter()).try_collect().await?;
+
+        names.extend(read.into_iter().flatten());
+        Ok(&names - known)
+    }
+
+    async fn name_of(
+        &self,
+        store: &dyn Driver,
+        files: &JournalFiles,
+    ) -> Result<Option<Name>, CollectError> {
+        if let Some(name) = files
+            .clone()
+            .read_segments(store, None, Wanted::All)
+            .await?
+            .repository
+        {
+            return Ok(Some(name));
+        }
+        if let Some(note) = files.clone().read_notes(store).await?.pop() {
+            return Ok(Some(note.repository));
+        }
+
+        let name = format!("{UNNAMED}/{}", files.directory.name())
+            .parse::<Name>()
+            .ok();
+        self.unnamed
+            .lock()
+            .extend(name.clone().map(|name| (name, files.directory.clone())));
+        Ok(name)
+    }
+
+    /// Gives all views their dates. Adds a view for each repository that is gone while its journal keeps an image.
+    pub async fn add_to(
+        &self,
+        store: &dyn Driver,
+        records: &HoldRecords,
+        mirrors: &MirrorScope,
+        inventory: &mut Inventory,
+        views: &mut Vec<RepositoryView>,
+    ) -> Result<(), CollectError> {
+        let known = views.iter().filter_map(|view| view.name.clone()).collect();
+        let absent = self.other_names(store, &known, Some(records)).await?;
+        views.extend(
+            absent
+                .iter()
+                .filter(|name| !mirrors.contains(name))
+                .map(RepositoryView::absent),
+        );
+
+        let mut concerned = Vec::new();
+        for view in views.iter_mut() {
+            if let Some(name) = view.name.clone()
+                && (view.without_tag().next().is_some() || self.may_keep_deleted(&name, records))
+            {
+                concerned.push(Box::pin(async move {
+                    let history = self.history(store, &name).await?;
+                    let facts = history.facts(view, self.notes(store, &name).await?);
+                    Ok::<_, CollectError>((view, facts))
+                }));
+            }
+        }
+
+        let mut reads = side_by_side(concerned.into_iter());
+        while let Some((view, facts)) = reads.try_next().await? {
+            records.add_to(view, &mut inventory.digests, facts);
+        }
+        drop(reads);
+
+        views.retain(|view| !view.is_absent || !view.roots.undoable.is_empty());
+        Ok(())
+    }
+}
+
+/// With `history.undo`, any journal may have a tag that the storage has lost. Without it, the names of the files tell.
+fn has_undo(files: Option<&JournalFiles>, records: &HoldRecords) -> bool {
+    let mut notes = files.into_iter().flat_map(|files| &files.notes);
+    !records.undo.history.present().is_zero()
+        || notes.any(|file| {
+            file.until > Some(records.now)
+                || file.written.plus(records.undo.retention.present()) > records.now
+        })
+}

@@ -1,0 +1,124 @@
+//! What a collection enters in the journal: the images that it has removed, and the missing tags that it has noticed.
+//!
+//! No failure stops the collection. A removal without a note only lacks its date, and a missing tag is noticed again.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use futures::TryStreamExt as _;
+use roadstead_content::{Journal, JournalListing};
+use roadstead_oci::{Digest, Name};
+use roadstead_repository::walk::{read_link, side_by_side};
+use roadstead_repository::{ImageNote, Inventory, NoteKind, store_time};
+use roadstead_storage_driver::{Driver, StoreError, layout};
+
+#[derive(Clone, Copy)]
+pub(crate) struct NoteWriter<'a> {
+    pub(crate) store: &'a dyn Driver,
+    /// Of this process.
+    pub(crate) journal: Option<&'a Journal>,
+}
+
+/// The repositories from which each manifest was deleted. A collection sees such a manifest only as a blob.
+pub(crate) type DeletedManifests = HashMap<Digest, BTreeSet<Name>>;
+
+impl NoteWriter<'_> {
+    /// Finds the deleted manifests among these blobs. Their layers go with them, so only `repositories` that lose links are read.
+    pub(crate) async fn find_deleted(
+        self,
+        repositories: BTreeSet<Name>,
+        blobs: &HashSet<&Digest>,
+    ) -> DeletedManifests {
+        let mut deleted = DeletedManifests::new();
+        if repositories.is_empty() || blobs.is_empty() {
+            return deleted;
+        }
+
+        let reading = async {
+            let journals = &JournalListing::read(self.store, self.journal).await?;
+            let reads = repositories
+                .into_iter()
+                .map(|name| async move { journals.history(self.store, &name).await });
+            let mut reads = side_by_side(reads);
+            while let Some(history) = reads.try_next().await? {
+                let deletions = history.entries.iter().filter(|entry| entry.tag().is_none());
+                for digest in deletions
+                    .filter_map(|entry| entry.former().filter(|digest| blobs.contains(digest)))
+                {
+                    deleted
+                        .entry(digest.clone())
+                        .or_default()
+                        .insert(history.name.clone());
+                }
+            }
+            Ok(())
+        };
+        warn(Box::pin(reading).await);
+        deleted
+    }
+
+    pub(crate) async fn collected(
+        self,
+        inventory: &Inventory,
+        manifests: &BTreeSet<(Name, Digest)>,
+    ) {
+        if manifests.is_empty() {
+            return;
+        }
+        let now = match store_time(self.store).await {
+            Ok(now) => now.into(),
+            Err(error) => return warn(Err(error)),
+        };
+
+        let mut notes = Vec::new();
+        for (name, digest) in manifests {
+            let mut note = ImageNote::new(NoteKind::Collected, name, digest, now);
+            if let Some(id) = inventory.digests.find(digest) {
+                note.parts = inventory
+                    .refs(id)
+                    .manifests()
+                    .iter()
+                    .map(|part| inventory.digest(*part))
+                    .collect();
+            }
+            notes.push(note);
+        }
+        self.save(notes).await;
+    }
+
+    /// Begins the undo of these tags, unless they were just being pushed when the mark read them.
+    pub(crate) async fn missing_tags(self, notes: &[ImageNote]) {
+        let mut missing = Vec::new();
+        for note in notes.iter().filter(|note| note.since < note.until) {
+            let Some(tag) = &note.tag else { continue };
+            let link = read_link(self.store, &layout::tag_current(&note.repository, tag)).await;
+            if link.is_ok_and(|digest| digest.as_ref() != Some(&note.digest)) {
+                missing.push(note.clone());
+            }
+        }
+
+        for notes in missing.chunk_by(|one, next| one.repository == next.repository) {
+            tracing::warn!(
+                repository = %notes[0].repository,
+                tags = notes.len(),
+                "garbage collection: tags are missing or have moved, and the history does not say why; their images stay for history.undo, and `roadstead history` lists them"
+            );
+        }
+        self.save(missing).await;
+    }
+
+    async fn save(self, notes: Vec<ImageNote>) {
+        match (
+            Box::pin(Journal::save_notes(self.store, &notes)).await,
+            self.journal,
+        ) {
+            (Err(error), Some(journal)) if error.is_write_refused() => journal.keep_unsaved(notes),
+            (saved, _) => warn(saved),
+        }
+    }
+}
+
+fn warn(result: Result<(), StoreError>) {
+    if let Err(error) = result {
+        tracing::warn!(%error, "garbage collection: could not update the history, which may lack the date of a removal");
+    }
+}

@@ -1,0 +1,45 @@
+//! The answer to "why is this image still here, and when will it go?", as all reports give it.
+
+use std::fmt;
+
+use roadstead_machine::Timestamp;
+use roadstead_util::day_in_words;
+
+use crate::view::Hold;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageState {
+    pub hold: Hold,
+    /// Its last push, loss of a tag or deletion, if the journal has one.
+    pub since: Option<Timestamp>,
+    /// Only its bytes are left: clients get 404.
+    pub is_deleted: bool,
+    /// After its date, it needs neither a rule nor `--delete-untagged` to go.
+    pub is_released: bool,
+}
+
+impl fmt::Display for ImageState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const REMOVAL: &str = "a rule or a collection of untagged images removes it";
+
+        let future = match self.hold {
+            Hold::Tagged => return f.write_str("kept, because a tag leads to it"),
+            Hold::Dated(date) if self.is_released => date.to_string(),
+            Hold::Dated(date) => format!("{date}, and then until {REMOVAL}"),
+            Hold::Attached => "attached to an image in another repository".to_owned(),
+            Hold::Damage => "kept: damaged content may need it".to_owned(),
+            Hold::Mirrored => "kept until the mirror evicts it".to_owned(),
+            Hold::Unused | Hold::Young => format!("kept until {REMOVAL}"),
+            Hold::Released if self.is_deleted => {
+                "goes with the next garbage collection, unless another repository has it".to_owned()
+            }
+            Hold::Released | Hold::BelowTop => "goes with the next garbage collection".to_owned(),
+        };
+        match (self.is_deleted, self.since.map(day_in_words)) {
+            (true, Some(day)) => write!(f, "deleted on {day}; {future}"),
+            (true, None) => write!(f, "deleted; {future}"),
+            (false, Some(day)) => write!(f, "untagged since {day}; {future}"),
+            (false, None) => write!(f, "untagged; {future}"),
+        }
+    }
+}

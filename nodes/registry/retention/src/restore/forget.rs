@@ -1,0 +1,210 @@
+//! `roadstead history forget`: ends the periods that keep one image, or all images without a tag in some repositories.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use roadstead_admin::{ForgottenImage, RetentionReply};
+use roadstead_content::{ImageReader, RegistryError, UsageCounter, journal_time};
+use roadstead_oci::{Digest, GlobKind, Globs, Name};
+use roadstead_repository::{Hold, ImageNote, NoteKind, RecordedTag, store_time};
+use roadstead_storage_driver::Optional as _;
+
+use super::undo::NO_MATCH;
+use crate::run::RetentionOutput;
+use crate::{AT_ONCE, Retention};
+
+const UNSAVED: &str = "the storage is full, so only the running registry knows of this: collect garbage before you stop it";
+
+/// Any other hold does not end with time: a tag leads to the manifest, or damaged content may.
+fn can_be_given_up(hold: Hold) -> bool {
+    matches!(hold, Hold::Dated(_) | Hold::Unused)
+}
+
+impl Retention {
+    /// Ends the undo period of a manifest, of the indexes that would keep it, and of its platforms and referrers.
+    pub(super) async fn forget(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        dry_run: bool,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let reader = &self.content.manifests.reader;
+        let records = self.records().await?;
+        let all = Vec::from_iter(self.read_losses(name, &records).await?.former.all);
+        let is_served = self
+            .content
+            .backend
+            .linked_manifest(name, digest)
+            .await?
+            .is_some();
+        if !is_served && !all.contains(digest) {
+            return Err(NO_MATCH);
+        }
+
+        let mut ended = reader.tree(digest).await?;
+        for others in all.chunks(AT_ONCE) {
+            let trees = try_join_all(others.iter().map(|other| reader.tree(other))).await?;
+            let named = try_join_all(others.iter().map(|other| reader.references(other))).await?;
+            for ((other, tree), named) in others.iter().zip(trees).zip(named) {
+                if tree.contains(digest)
+                    || named.is_some_and(|named| named.subjects.contains(digest))
+                {
+                    ended.push(other.clone());
+                }
+            }
+        }
+
+        if !dry_run {
+            let images = self.content.image_reader();
+            let mut missing = images
+                .journals()
+                .await?
+                .missing_tags(self.store(), &records, name)
+                .await?;
+            missing.retain(|lost| ended.contains(&lost.digest));
+
+            let now = store_time(self.store()).await?.into();
+            let notes = ended
+                .iter()
+                .map(|digest| ImageNote::new(NoteKind::Forgotten, name, digest, now));
+            self.save_ends(name, notes.collect(), &missing, print)
+                .await?;
+            tracing::info!(audit = "forget", repository = %name, %digest, "history: ended the undo of an image");
+        }
+
+        print(RetentionReply::Forgotten(name.clone(), digest.clone()));
+        if is_served {
+            let text = "the repository still has the image: delete it, and collect garbage";
+            print(RetentionReply::Warning(text.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Leaves all images without a tag in these repositories to the next collection.
+    pub(super) async fn forget_repositories(
+        &self,
+        patterns: &[String],
+        dry_run: bool,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let reader = self.content.image_reader();
+        let records = reader.records().await?;
+        let names = self
+            .unless_interrupted(self.matching_repositories(&reader, patterns))
+            .await??;
+
+        // Only the dry run pays for the sizes.
+        let mut counter = None;
+        if dry_run {
+            counter =
+                Some(UsageCounter::of_one_listing(Arc::clone(&self.content.backend.store)).await?);
+        }
+
+        let mut count = 0;
+        let mut bytes = counter.as_ref().map(|_| 0);
+        for name in &names {
+            // An image that is pushed or pulled from here on stays.
+            let now = store_time(self.store()).await?.into();
+            let noted = journal_time();
+
+            let missing = Box::pin(reader.journals().await?.missing_tags(
+                self.store(),
+                records,
+                name,
+            ))
+            .await?;
+            let images = self
+                .unless_interrupted(reader.report_with_deleted(name))
+                .await??;
+            if images.view.has_unreadable() {
+                print(RetentionReply::Warning(format!(
+                    "{name} skipped: it has damaged content, which `roadstead verify` names"
+                )));
+                continue;
+            }
+
+            if let Some((counter, bytes)) = counter.as_ref().zip(bytes.as_mut()) {
+                let held = counter.held_in(&images).await?;
+                *bytes += held.sum() - held.tagged;
+            } else {
+                let manifests = images
+                    .states()
+                    .into_iter()
+                    .filter(|(_, state)| can_be_given_up(state.hold));
+                let notes: Vec<_> = manifests
+                    .map(|(id, _)| ImageNote {
+                        noted,
+                        ..ImageNote::new(NoteKind::GivenUp, name, &images.inventory.digest(id), now)
+                    })
+                    .collect();
+                let manifests = notes.len();
+                self.save_ends(name, notes, &missing, print).await?;
+
+                if manifests > 0 {
+                    self.content.quotas.images_released(name).await;
+                    tracing::info!(audit = "forget", repository = %name, manifests, "history: left the images without a tag to the next garbage collection");
+                }
+            }
+
+            for image in images.untagged().into_iter().chain(images.deleted()) {
+                if can_be_given_up(image.state.hold) {
+                    count += 1;
+                    print(RetentionReply::GivenUp(ForgottenImage {
+                        repository: name.clone(),
+                        digest: image.digest,
+                        state: image.state.to_string(),
+                    }));
+                }
+            }
+        }
+        print(RetentionReply::ForgetEnded(count, bytes));
+        Ok(())
+    }
+
+    /// Also emptied and vanished repositories, but no mirrors. Fails if there is none.
+    pub(super) async fn matching_repositories(
+        &self,
+        reader: &ImageReader,
+        patterns: &[String],
+    ) -> Result<Vec<Name>, RegistryError> {
+        let globs = Globs::new(GlobKind::Repository, patterns);
+        let mut names = reader.journals().await?.all_names(self.store()).await?;
+        names.retain(|name| {
+            globs.matches(name.as_str()) && !self.content.backend.mirrored.contains(name)
+        });
+
+        if names.is_empty() {
+            return Err(RegistryError::Unsupported(
+                "no repository matches, apart from mirrors; `*` stands for any text without a slash, and `**` crosses slashes, too",
+            ));
+        }
+        Ok(names.into_iter().collect())
+    }
+
+    async fn save_ends(
+        &self,
+        name: &Name,
+        notes: Vec<ImageNote>,
+        missing: &[RecordedTag],
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let backend = &self.content.backend;
+        self.content.pulls.expect_repetitions();
+
+        // This process leads the collections, too. So the command works in a full bucket, where it is needed most.
+        match backend.write_notes(&notes).await {
+            Err(error) if error.is_write_refused() => {
+                backend.journal.keep_unsaved(notes);
+                print(RetentionReply::Warning(format!("{name}: {UNSAVED}")));
+            }
+            written => written?,
+        }
+        backend
+            .journal
+            .accept_missing(name, missing)
+            .await
+            .unless_refused()?;
+        Ok(())
+    }
+}
