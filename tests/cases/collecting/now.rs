@@ -111,8 +111,8 @@ fn the_command_names_what_stays_and_its_dry_run_the_uploads() {
         }
         let said = output_of(&registry.config(), &["--now", "--dry-run"]);
         for text in [
-            "as untagged: 1;",
-            "as restorable: 1;",
+            "as restorable: 2;",
+            "`roadstead history forget`",
             "uploads hold 3.0 kB",
         ] {
             assert!(said.contains(text), "{said}");

@@ -166,9 +166,7 @@ impl RetentionReply {
         };
         let (tags, undo) = (counted(*tags, "tag", "tags"), Age(*undo));
         let images = counted(*untagged, "untagged image", "untagged images");
-        format!(
-            "{tags} and {images} removed; they can be restored for {undo} from the loss of their tag"
-        )
+        format!("{tags} and {images} removed; they can be restored for {undo}")
     }
 }
 

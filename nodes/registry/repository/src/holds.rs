@@ -86,13 +86,11 @@ pub fn holds(views: &[RepositoryView], inventory: &Inventory, rules: &MarkRules)
 }
 
 fn own_holds(view: &RepositoryView, inventory: &Inventory, rules: &MarkRules) -> Vec<Hold> {
-    // Retention's release holds unless the link is newer, which means a new push. Referrers are released with their subject.
+    // Referrers are released with their subject.
     let is_released = |revision: &Revision| {
         let released = &view.roots.released;
-        let times = revision.modified.zip(released.get(&revision.name));
         let mut subjects = inventory.refs(revision.content).subjects().iter();
-        times.is_some_and(|(pushed, removed)| pushed <= *removed)
-            || subjects.any(|id| released.contains_key(id))
+        released.contains(&revision.name) || subjects.any(|id| released.contains(id))
     };
 
     let mut named = images_in_use(view, inventory);

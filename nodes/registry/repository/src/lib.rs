@@ -59,7 +59,8 @@ pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
 pub use removed_tags::{ListKind, RemovedTag, RemovedTagList, removed_tags};
 pub use revisions::{
-    last_change, layer_digests, list_revisions, read_revisions, revision_times, revisions_like,
+    has_at_least, last_change, layer_digests, list_revisions, read_revisions, revision_times,
+    revisions_like,
 };
 pub use store_clock::store_time;
 pub use store_copy::StoreCopy;

@@ -8,6 +8,24 @@ use roadstead_storage_driver::{Driver, Optional as _, ScanContent, StoreError, S
 
 use crate::walk::LAYERS;
 
+/// Whether a repository has so many tags, or so many manifests.
+pub async fn has_at_least(
+    store: &dyn Driver,
+    name: &Name,
+    count: usize,
+) -> Result<bool, StoreError> {
+    for directory in [
+        layout::tags(name),
+        layout::revisions(name).join(Algorithm::CANONICAL.as_str())?,
+    ] {
+        let entries = store.list(&directory, None, count).await.optional()?;
+        if entries.is_some_and(|entries| entries.len() == count) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The manifests of a repository, with the times of their links.
 pub async fn read_revisions(
     store: &dyn Driver,

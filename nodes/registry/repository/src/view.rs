@@ -79,8 +79,8 @@ pub struct Roots {
     pub subjects: Vec<(Hold, DigestId)>,
     /// Subjects, each with a manifest that refers to it only by the name of a tag.
     pub(crate) attachments: Vec<(DigestId, DigestId)>,
-    /// Manifests that may go although others stay without a tag, unless their link is newer than this.
-    pub(crate) released: HashMap<DigestId, SystemTime>,
+    /// Manifests that may go although others stay without a tag.
+    pub(crate) released: HashSet<DigestId>,
     /// Manifests that were recently pulled by digest, or that an operator has marked as in use.
     pub(crate) in_use: Vec<(Hold, DigestId)>,
     /// The pulls of platforms from before their index was deleted. They count only if another index has the platform.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_repository::{Hold, ImageState};
-use roadstead_storage_driver::{Optional as _, StoreError, layout};
+use roadstead_oci::{Digest, Name, Reference};
+use roadstead_repository::{Hold, ImageState, has_at_least};
+use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use super::{ImageReader, OTHERS_WITHIN};
@@ -92,15 +92,6 @@ impl ImageReader {
         } else {
             MOST_IN_BUCKET
         };
-        for directory in [
-            layout::tags(name),
-            layout::revisions(name).join(Algorithm::CANONICAL.as_str())?,
-        ] {
-            let entries = self.store.list(&directory, None, most).await.optional()?;
-            if entries.is_some_and(|entries| entries.len() == most) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        has_at_least(&*self.store, name, most).await
     }
 }

@@ -156,7 +156,11 @@ impl FileStore for SimulatedStore {
         panic!("a path is checked alone")
     }
     async fn get(&self, path: &StorePath, _limit: usize) -> Result<Bytes> {
-        panic!("{path} is read alone")
+        assert!(
+            path.as_str().starts_with("/roadstead/retention/"),
+            "{path} is read alone"
+        );
+        Err(StoreError::NotFound(path.clone()))
     }
     async fn open(&self, path: &StorePath) -> Result<OpenFile> {
         Err(StoreError::NotFound(path.clone()))
@@ -169,7 +173,7 @@ impl FileStore for SimulatedStore {
     ) -> Result<Vec<DirectoryEntry>> {
         assert_eq!(after, None);
         let found: Vec<DirectoryEntry> = match parts(path).as_slice() {
-            _ if path.as_str().starts_with("/roadstead/retention/") => Vec::new(),
+            _ if path.as_str().starts_with("/roadstead/") => Vec::new(),
             ["repositories"] => {
                 let names = (0..self.repositories).map(|n| directory(format!("r{n}")));
                 names.collect()
@@ -206,8 +210,10 @@ impl FencedWrites for SimulatedStore {
     async fn remove_if(&self, _path: &StorePath, _expected: Expected<'_>) -> Result<bool> {
         Err(StoreError::Fenced)
     }
-    async fn versions(&self, _paths: &[StorePath]) -> Result<Vec<FileVersion>> {
-        Err(StoreError::Fenced)
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>> {
+        roadstead_storage_driver::MemoryDriver::new()
+            .versions(paths)
+            .await
     }
     async fn begin_epoch(&self, _epoch: u64) -> Result<()> {
         Err(StoreError::Fenced)
@@ -356,11 +362,11 @@ async fn a_mark_costs_listings_and_later_ones_nothing_else() {
         assert_eq!(marked.has_more, orphans > limit);
         let listings = store.listings.swap(0, Ordering::Relaxed);
         let reads = store.reads.swap(0, Ordering::Relaxed);
-        // Listings of each repository, its manifests, its tags and pages of its layers; pages of all blobs.
+        // Listings of each repository, its manifests, its tags and pages of its layers; pages of all blobs; the records.
         let each = 5 + (MANIFESTS * LAYERS + 1).div_ceil(PAGE);
         let shards = SHARDS * (store.objects() / SHARDS + 1).div_ceil(PAGE);
         let most_listings =
-            store.repositories * each + shards + 2 * (store.repositories / PAGE) + 9;
+            store.repositories * each + shards + 2 * (store.repositories / PAGE) + 11;
         assert!(listings <= most_listings, "{listings} of {most_listings}");
         let most_reads = match run {
             1 => store.manifests(),

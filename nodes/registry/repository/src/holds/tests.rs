@@ -74,7 +74,7 @@ fn each_manifest_has_the_strongest_hold_that_reaches_it() {
         ..UNTAGGED
     };
     assert_eq!(of(&view, online), [Released, BelowTop, BelowTop, BelowTop]);
-    view.roots.released = [index, one].map(|id| (id, SystemTime::UNIX_EPOCH)).into();
+    view.roots.released = [index, one].into();
     assert_eq!(
         of(&view, MarkRules::PLAIN),
         [Released, Released, Unused, Released]

@@ -1,7 +1,7 @@
 //! Turns the records of one repository into the roots of its view, without I/O.
 
 use std::collections::{HashMap, HashSet};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
@@ -179,11 +179,7 @@ impl<'a> Dating<'a> {
     fn add_note(&mut self, note: &ImageNote) {
         for digest in note.released() {
             if !self.is_pushed_since(digest, note) {
-                let written = self.links.get(digest).copied().flatten();
-                self.roots.released.insert(
-                    self.digests.id(digest),
-                    SystemTime::from(written.unwrap_or(note.at)),
-                );
+                self.roots.released.insert(self.digests.id(digest));
             }
         }
 
