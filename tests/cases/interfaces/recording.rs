@@ -17,12 +17,26 @@ struct Correction {
     now: &'static str,
 }
 
-const CORRECTIONS: [Correction; 1] = [Correction {
-    // A rolling restart that waited for 0 went on, and lost the quorum.
-    command: "a member is down: roadstead cluster status",
-    was: "exit 0",
-    now: "exit 1",
-}];
+/// `history.undo` covers an image that was pushed by digest, too.
+const fn undo_after_push(command: &'static str) -> Correction {
+    Correction {
+        command,
+        was: r#"value .images[].state "unused""#,
+        now: r#"value .images[].state "restorable""#,
+    }
+}
+
+const CORRECTIONS: [Correction; 4] = [
+    undo_after_push("running: roadstead usage --untagged"),
+    undo_after_push("stopped: roadstead usage --untagged"),
+    undo_after_push("administrator: roadstead --server $URL usage --untagged"),
+    Correction {
+        // A rolling restart that waited for 0 went on, and lost the quorum.
+        command: "a member is down: roadstead cluster status",
+        was: "exit 0",
+        now: "exit 1",
+    },
+];
 
 /// The facts of each command.
 pub(super) type Recording = BTreeMap<String, Facts>;

@@ -94,11 +94,7 @@ impl ImageReader {
     }
 
     pub(crate) async fn try_records(&self) -> Result<&HoldRecords, CollectError> {
-        let read = || async {
-            let mut records = HoldRecords::without_pulls(&*self.store, self.periods).await?;
-            records.read_pulls(&*self.store, self.periods).await?;
-            Ok(records)
-        };
+        let read = || HoldRecords::read(&*self.store, self.periods);
         self.records.get_or_try_init(read).boxed().await
     }
 

@@ -72,11 +72,23 @@ impl HoldRecords {
         store: &dyn Driver,
         periods: HoldPeriods,
     ) -> Result<Self, CollectError> {
-        let mut records = Self {
+        Ok(Self {
             undo: UndoPeriods::read(store, periods).await?,
             now: store_time(store).await?.into(),
-            ..Self::default()
-        };
+            ..Self::only_lists(store).await?
+        })
+    }
+
+    pub async fn read(store: &dyn Driver, periods: HoldPeriods) -> Result<Self, CollectError> {
+        let mut records = Self::only_lists(store).await?;
+        records.undo = UndoPeriods::read(store, periods).await?;
+        records.read_pulls(store, periods).await?;
+        Ok(records)
+    }
+
+    /// Enough to tell which manifests are released, but not when they go.
+    pub async fn only_lists(store: &dyn Driver) -> Result<Self, CollectError> {
+        let mut records = Self::default();
         for list in removed_tags(store).await? {
             for note in list.notes() {
                 records

@@ -136,7 +136,7 @@ impl KeptContent {
 impl UsageCounter {
     /// Counts the space by the reason for which it is kept. Call [`count`](Self::count) first, which reads the sizes.
     pub async fn count_untagged(&self, config: &Config) -> Result<SpaceReport, RegistryError> {
-        let reader = ImageReader::new(&self.store, &self.reader, config);
+        let reader = self.image_reader(&self.reader, config);
         let mut report = SpaceReport::default();
         let mut total = KeptContent::default();
         let mut unlinked = Vec::new();
@@ -242,7 +242,7 @@ impl UsageCounter {
         &self,
         config: &Config,
     ) -> Result<Vec<(Name, UntaggedImage)>, RegistryError> {
-        let reader = ImageReader::new(&self.store, &self.reader, config);
+        let reader = self.image_reader(&self.reader, config);
         let mut all = Vec::new();
         for batch in self.names_with_images(&reader).await?.chunks(AT_ONCE) {
             let read =

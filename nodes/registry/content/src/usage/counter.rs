@@ -1,10 +1,11 @@
 //! Counts the content of repositories. A later count lists them again, and reads only new manifests.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
+use roadstead_config::Config;
 use roadstead_oci::{Digest, Manifest, Name, References};
 use roadstead_repository::{read_revisions, tag_names};
 use roadstead_storage_driver::{Driver, Intercepted, ListedTree, StoreError, layout};
@@ -13,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
+use crate::images::ImageReader;
 use crate::manifest_reader::ManifestReader;
 use crate::usage_report::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 
@@ -24,6 +26,8 @@ type ManifestSizes = Arc<[(ContentId, u64)]>;
 
 #[derive(Debug)]
 pub struct UsageCounter {
+    /// The counts of one listing also share their records. A server reads them anew for each count.
+    shared_images: Option<OnceLock<Arc<ImageReader>>>,
     pub(super) store: Arc<dyn Driver>,
     pub(super) reader: ManifestReader,
     /// The content of each manifest, itself included, if the store has all of it.
@@ -74,6 +78,7 @@ impl UsageCounter {
     /// Counts all repositories.
     pub fn new(store: Arc<dyn Driver>) -> Self {
         Self {
+            shared_images: None,
             reader: ManifestReader::uncached(Arc::clone(&store)),
             store,
             known: Mutex::default(),
@@ -87,7 +92,21 @@ impl UsageCounter {
             let tree = ListedTree::read(&*store, &root).await?;
             store = Arc::new(Intercepted::with(store, tree));
         }
-        Ok(Self::new(store))
+        Ok(Self {
+            shared_images: Some(OnceLock::new()),
+            ..Self::new(store)
+        })
+    }
+
+    pub(super) fn image_reader(
+        &self,
+        manifests: &ManifestReader,
+        config: &Config,
+    ) -> Arc<ImageReader> {
+        let new = || Arc::new(ImageReader::new(&self.store, manifests, config));
+        self.shared_images
+            .as_ref()
+            .map_or_else(new, |shared| Arc::clone(shared.get_or_init(new)))
     }
 
     pub async fn count(&self) -> Result<UsageReport, RegistryError> {

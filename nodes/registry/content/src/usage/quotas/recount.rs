@@ -10,8 +10,7 @@ use roadstead_config::Config;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{
-    CollectError, HoldPeriods, HoldRecords, ImageNote, MirrorScope, layer_digests, read_revisions,
-    tag_names,
+    CollectError, HoldRecords, ImageNote, MirrorScope, layer_digests, read_revisions, tag_names,
 };
 use roadstead_storage_driver::{Driver, Intercepted, ListedTree, layout};
 use tokio::sync::OnceCell;
@@ -32,7 +31,7 @@ const LINKED_WITHIN: Duration = Duration::from_mins(10);
 pub(super) struct Recount<'a> {
     counter: &'a UsageCounter,
     config: &'a Config,
-    images: ImageReader,
+    images: Arc<ImageReader>,
     records: OnceCell<HoldRecords>,
     /// Also looks for removals that no change names, such as those of a leader of 1.1.0.
     is_thorough: bool,
@@ -60,7 +59,7 @@ impl<'a> Recount<'a> {
         Self {
             counter,
             config,
-            images: ImageReader::new(&counter.store, manifests, config),
+            images: counter.image_reader(manifests, config),
             records: OnceCell::new(),
             is_thorough: false,
         }
@@ -256,7 +255,7 @@ impl<'a> Recount<'a> {
 
     /// The notes that have released manifests.
     async fn removals(&self, name: &Name) -> Result<Vec<ImageNote>, CollectError> {
-        let read = || HoldRecords::without_pulls(&*self.counter.store, HoldPeriods::default());
+        let read = || HoldRecords::only_lists(&*self.counter.store);
         let records = self.records.get_or_try_init(read).await?;
 
         let mut notes = records.complete(name, self.images.stored_notes(name).await?);
