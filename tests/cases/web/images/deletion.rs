@@ -37,9 +37,11 @@ fn an_untagged_image_goes_with_all_that_no_other_image_needs() {
     let signatures = [old.root(), own.root(), &sbom].map(|it| sign(&repository, it));
     let staying = sign(&repository, shared.root());
     repository.push("v1", &new);
-    assert_eq!(
-        rows(&page(&registry, "/ui/a?show=untagged")),
-        ["signed SBOM"]
+    let details = rows(&page(&registry, "/ui/a?show=untagged"));
+    assert_eq!(details.len(), 1);
+    assert!(
+        details[0].starts_with("signed SBOM untagged since "),
+        "{details:?}"
     );
 
     let question = delete(&registry, old.root(), None).expect_status(200);
