@@ -244,7 +244,7 @@ pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, Col
         let read: Vec<_> = side_by_side(reads).try_collect().await?;
         lists = read.into_iter().flatten().collect();
 
-        // A leader of 1.1.0 may have merged a list that is gone into one that was read before.
+        // If a list is gone, a leader of 1.1.0 may have merged it into a list that this loop had already read.
         if lists.len() == paths.len() {
             return Ok(lists);
         }
