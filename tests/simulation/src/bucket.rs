@@ -87,6 +87,7 @@ enum Operation {
     },
     Copy {
         sources: Vec<ObjectInfo>,
+        condition: PutCondition,
     },
     PutPart {
         index: u32,
@@ -232,7 +233,8 @@ impl MemoryBucket {
                 }
                 self.objects.remove(key);
             }
-            Operation::Copy { sources } => {
+            Operation::Copy { sources, condition } => {
+                self.check(key, condition)?;
                 let mut content = Vec::new();
                 for source in sources {
                     content

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use lru::LruCache;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::signing::SigningRight;
 use crate::{ObjectInfo, ObjectKeys, ObjectLocks};
@@ -38,6 +38,8 @@ pub struct ServiceProfile {
     pub reports_missing_deletes: bool,
     /// Objects with equal versions have equal bytes, and writing the same bytes again keeps the version.
     pub versions_are_checksums: bool,
+    /// The largest source of [`copy_if_absent`](crate::ObjectService::copy_if_absent), or 0 if the service lacks it.
+    pub largest_conditional_copy: u64,
 }
 
 /// The state that the driver shares with its service.
@@ -51,6 +53,8 @@ pub struct Bucket {
     pub locks: ObjectLocks,
     /// Staged objects that this process finished, by key.
     pub(crate) finished: Mutex<LruCache<String, ObjectInfo>>,
+    /// Whether the store honours the condition of a copy. The first publication tests it.
+    pub(crate) has_conditional_copies: OnceCell<bool>,
     /// Links without a fence are refused: collections may run beside their writes.
     pub(crate) requires_fences: AtomicBool,
     /// Each range of a long list holds a permit for each millisecond that a page takes.
@@ -68,6 +72,7 @@ impl Bucket {
             signing: SigningRight::new(profile.signing_role),
             locks: ObjectLocks::default(),
             finished: Mutex::new(LruCache::new(REMEMBERED)),
+            has_conditional_copies: OnceCell::new(),
             requires_fences: AtomicBool::new(false),
             listing_millis: Semaphore::new(crate::list::LISTING_MILLIS.into()),
             memory: Arc::new(Semaphore::new(memory_units as usize)),

@@ -28,60 +28,178 @@ pub(crate) async fn publish(
     if has_waited && attempt == PublishAttempt::First {
         attempt = PublishAttempt::Again;
     }
+
+    let publication = Publication {
+        service: &service,
+        segments: &segments,
+        key: &key,
+        attempt,
+    };
+    if let Some(outcome) = publication.create_without_lookup().await? {
+        return Ok(outcome);
+    }
+
     if !bucket.profile.versions_are_checksums {
         for _ in 0..RETRIES {
-            match publish_once(&service, &segments, &key, attempt).await {
-                Err(StoreError::Damaged) => {}
+            match publication.look_up_and_join().await {
+                Err(StoreError::Damaged) => publication.forget_sources(),
                 published => return published,
             }
-            let keys = segments
-                .iter()
-                .filter_map(|it| bucket.keys.staged(&it.staging_key));
-            bucket.forget(&keys.collect::<Vec<_>>());
         }
     }
-    publish_once(&service, &segments, &key, attempt).await
+    publication.look_up_and_join().await
 }
 
-async fn publish_once(
-    service: &Arc<dyn ObjectService>,
-    segments: &[StagedUpload],
-    key: &str,
+struct Publication<'a> {
+    service: &'a Arc<dyn ObjectService>,
+    segments: &'a [StagedUpload],
+    key: &'a str,
     attempt: PublishAttempt,
-) -> Result<PublishOutcome, StoreError> {
-    let total: u64 = segments.iter().map(|segment| segment.length).sum();
-    let may_stay = |target: &ObjectInfo| attempt != PublishAttempt::Replace && target.size == total;
-    let damaged = match optional(service.head(key).await).map_err(Failure::into_error)? {
-        Some(target) if may_stay(&target) => {
-            return Ok(compare(service.bucket(), segments, &target));
+}
+
+impl Publication<'_> {
+    /// Copies a blob on the condition that it does not exist, which saves the round trip of a lookup. `None` if the
+    /// blob exists, or cannot be published in this way.
+    async fn create_without_lookup(&self) -> Result<Option<PublishOutcome>, StoreError> {
+        let has_conditions = self.service.bucket().has_conditional_copies.get() == Some(&true);
+        let Some(segment) = self.single_copy().filter(|_| has_conditions) else {
+            return Ok(None);
+        };
+
+        let source = match self.source(segment).await {
+            // Another node may have published the blob, and removed the staged object.
+            Err(StoreError::Damaged) => return Ok(None),
+            found => found?,
+        };
+
+        match self.service.copy_if_absent(&source, self.key).await {
+            Ok(()) => Ok(Some(PublishOutcome::New)),
+            Err(failure) if failure.is_answer() || failure.is_unsupported() => Ok(None),
+            // The blob may be old, and damaged: it does not count as new.
+            Err(failure) => {
+                let target = self.find_after(failure).await?;
+                Ok(Some(compare(self.service.bucket(), self.segments, &target)))
+            }
         }
-        damaged => damaged,
-    };
-    let lookups = segments.iter().map(|segment| source(&**service, segment));
-    let mut sources = all_ordered(lookups.collect()).await?;
-    sources.retain(|source| source.size > 0);
-    let mut joined = join(service, &sources, key, attempt).await;
-    // Not every object can be overwritten. One of this length may have been published by another node a moment ago: it
-    // is removed only if the store names it as the obstacle.
-    if let (Err(failure), Some(damaged)) = (&joined, &damaged)
-        && service.bucket().profile.has_strict_conditions
-        && (damaged.size != total
-            || [FailureCause::OtherKind, FailureCause::OtherBlocks].contains(&failure.cause))
-    {
-        let removed = remove::object(&**service, key, Some(&damaged.version)).await;
-        removed.map_err(Failure::writing)?;
-        joined = join(service, &sources, key, attempt).await;
     }
-    // Another node may have published the same blob, and removed the staged objects.
-    if let Err(failure) = joined
-        && !service
-            .head(key)
-            .await
-            .is_ok_and(|target| may_stay(&target))
-    {
-        return Err(failure.publishing());
+
+    async fn look_up_and_join(&self) -> Result<PublishOutcome, StoreError> {
+        let found = optional(self.service.head(self.key).await).map_err(Failure::into_error)?;
+        let damaged = match found {
+            Some(target) if self.may_keep(&target) => {
+                return Ok(compare(self.service.bucket(), self.segments, &target));
+            }
+            damaged => damaged,
+        };
+
+        let lookups = self.segments.iter().map(|segment| self.source(segment));
+        let mut sources = all_ordered(lookups.collect()).await?;
+        sources.retain(|source| source.size > 0);
+        let mut joined = self.join(&sources).await;
+
+        // Not every object can be overwritten. One of this length may have been published by another node a moment ago: it
+        // is removed only if the store names it as the obstacle.
+        if let (Err(failure), Some(damaged)) = (&joined, &damaged)
+            && self.service.bucket().profile.has_strict_conditions
+            && (damaged.size != self.size()
+                || [FailureCause::OtherKind, FailureCause::OtherBlocks].contains(&failure.cause))
+        {
+            let removed = remove::object(&**self.service, self.key, Some(&damaged.version)).await;
+            removed.map_err(Failure::writing)?;
+            joined = self.join(&sources).await;
+        }
+
+        match joined {
+            Ok(()) => self.test_conditional_copy(&sources).await,
+            Err(failure) => drop(self.find_after(failure).await?),
+        }
+        Ok(damaged.map_or(PublishOutcome::New, |_| PublishOutcome::Replaced))
     }
-    Ok(damaged.map_or(PublishOutcome::New, |_| PublishOutcome::Replaced))
+
+    /// Finds out, once, whether the store refuses to copy over an existing object if the request says so. The test repeats
+    /// the copy that has just succeeded, so a store that ignores the condition only writes the same bytes again.
+    async fn test_conditional_copy(&self, sources: &[ObjectInfo]) {
+        let (Some(_), [source]) = (self.single_copy(), sources) else {
+            return;
+        };
+
+        let test = async || match self.service.copy_if_absent(source, self.key).await {
+            Ok(()) => Ok(false),
+            Err(failure) if failure.is_transient() => Err(failure),
+            Err(failure) => Ok(failure.is_changed()),
+        };
+        let result = &self.service.bucket().has_conditional_copies;
+        let _repeated_with_the_next_blob = result.get_or_try_init(test).await;
+    }
+
+    /// Looks for the blob after a copy has failed. Another node may have published it, and removed the staged objects.
+    async fn find_after(&self, failure: Failure) -> Result<ObjectInfo, StoreError> {
+        match self.service.head(self.key).await {
+            Ok(target) if self.may_keep(&target) => Ok(target),
+            _missing => Err(failure.publishing()),
+        }
+    }
+
+    /// The only segment, if one conditional copy can publish it. A repeated attempt expects that the blob exists.
+    fn single_copy(&self) -> Option<&StagedUpload> {
+        let [segment] = self.segments else {
+            return None;
+        };
+
+        let largest = self.service.bucket().profile.largest_conditional_copy;
+        let fits = (1..=largest).contains(&segment.length);
+        (fits && self.attempt == PublishAttempt::First).then_some(segment)
+    }
+
+    fn size(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.length).sum()
+    }
+
+    fn may_keep(&self, target: &ObjectInfo) -> bool {
+        self.attempt != PublishAttempt::Replace && target.size == self.size()
+    }
+
+    /// The object of a segment: remembered, or from the store.
+    async fn source(&self, segment: &StagedUpload) -> Result<ObjectInfo, StoreError> {
+        let bucket = self.service.bucket();
+        let key = bucket.keys.staged(&segment.staging_key);
+        let key = key.ok_or(StoreError::Damaged)?;
+
+        let remembered = bucket.finished.lock().get(&key).cloned();
+        let object = match remembered {
+            Some(object) => Ok(object),
+            None => self.service.head_staged(&key).await,
+        };
+        let object = object.map_err(Failure::publishing)?;
+
+        if object.size != segment.length {
+            return Err(StoreError::Damaged);
+        }
+        Ok(object)
+    }
+
+    /// Makes the next attempt ask the store for the versions of the staged objects.
+    fn forget_sources(&self) {
+        let bucket = self.service.bucket();
+        let keys: Vec<String> = self
+            .segments
+            .iter()
+            .filter_map(|segment| bucket.keys.staged(&segment.staging_key))
+            .collect();
+        bucket.forget(&keys);
+    }
+
+    async fn join(&self, sources: &[ObjectInfo]) -> Result<(), Failure> {
+        if sources.is_empty() {
+            let put = self
+                .service
+                .put(self.key, Bytes::new(), &PutCondition::None);
+            return put.await.map(drop);
+        }
+
+        let service = Arc::clone(self.service);
+        service.join(sources, self.key, self.attempt).await
+    }
 }
 
 /// Equal checksums save reading the target. Different ones prove nothing: they also depend on parts and encryption.
@@ -96,37 +214,4 @@ fn compare(bucket: &Bucket, segments: &[StagedUpload], target: &ObjectInfo) -> P
         return PublishOutcome::Identical;
     }
     PublishOutcome::Existed
-}
-
-/// The object of a segment: remembered, or from the store.
-async fn source(
-    service: &dyn ObjectService,
-    segment: &StagedUpload,
-) -> Result<ObjectInfo, StoreError> {
-    let bucket = service.bucket();
-    let key = bucket.keys.staged(&segment.staging_key);
-    let key = key.ok_or(StoreError::Damaged)?;
-    let remembered = bucket.finished.lock().get(&key).cloned();
-    let object = match remembered {
-        Some(object) => Ok(object),
-        None => service.head_staged(&key).await,
-    };
-    let object = object.map_err(Failure::publishing)?;
-    if object.size != segment.length {
-        return Err(StoreError::Damaged);
-    }
-    Ok(object)
-}
-
-async fn join(
-    service: &Arc<dyn ObjectService>,
-    sources: &[ObjectInfo],
-    key: &str,
-    attempt: PublishAttempt,
-) -> Result<(), Failure> {
-    if sources.is_empty() {
-        let put = service.put(key, Bytes::new(), &PutCondition::None);
-        return put.await.map(drop);
-    }
-    Arc::clone(service).join(sources, key, attempt).await
 }

@@ -272,6 +272,16 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
         attempt: PublishAttempt,
     ) -> Result<(), Failure>;
 
+    /// Copies an object with one request, unless `key` exists or the source has changed. A store may ignore the first
+    /// condition.
+    async fn copy_if_absent(&self, _source: &ObjectInfo, key: &str) -> Result<(), Failure> {
+        let what = self.describe("put", key);
+        Err(Failure::invalid(
+            &what,
+            "the driver has no conditional copy",
+        ))
+    }
+
     /// As [`join`](Self::join), with the requests for a large blob, whatever the size. For a check of the store.
     async fn join_as_large(
         self: Arc<Self>,

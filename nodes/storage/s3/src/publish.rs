@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use roadstead_config::S3Parts;
 use roadstead_objects::{
     CONTENT_TYPE, Failure, ObjectInfo, ObjectService as _, escaped_path, read,
 };
@@ -17,6 +18,18 @@ use crate::service::S3Service;
 /// The largest copy, and the largest copied part.
 const MOST_COPY: u64 = 5 << 30;
 
+/// What a copy does if its target exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ExistingTarget {
+    Replace,
+    Keep,
+}
+
+/// The size of the largest object that is copied with one request.
+pub(crate) fn largest_copy(parts: S3Parts) -> u64 {
+    parts.copy_threshold.min(MOST_COPY)
+}
+
 pub(crate) async fn join(
     store: &Arc<S3Service>,
     sources: &[ObjectInfo],
@@ -24,9 +37,9 @@ pub(crate) async fn join(
     attempt: PublishAttempt,
 ) -> Result<(), Failure> {
     let total: u64 = sources.iter().map(|source| source.size).sum();
-    let is_large = sources.len() == 1 && total > store.parts.copy_threshold.min(MOST_COPY);
+    let is_large = sources.len() == 1 && total > largest_copy(store.parts);
     if !is_large && let [source] = sources {
-        match copy(store, source, key).await {
+        match copy(store, source, key, ExistingTarget::Replace).await {
             Err(failure) if failure.is_unsupported() => {}
             copied => return copied,
         }
@@ -50,12 +63,20 @@ pub(crate) fn copy_source(store: &S3Service, source: &ObjectInfo) -> String {
     format!("{}/{}", store.name, escaped_path(&source.key))
 }
 
-async fn copy(store: &S3Service, source: &ObjectInfo, key: &str) -> Result<(), Failure> {
+pub(crate) async fn copy(
+    store: &S3Service,
+    source: &ObjectInfo,
+    key: &str,
+    existing: ExistingTarget,
+) -> Result<(), Failure> {
+    let if_none_match = (existing == ExistingTarget::Keep).then(|| "*".to_owned());
     let copy = store.clients.for_copying(source.size).copy_object();
     let copy = copy.bucket(&store.name).key(key);
     let copy = copy.copy_source(copy_source(store, source));
     let copy = copy.set_copy_source_if_match(etag(&source.version));
+    let copy = copy.set_if_none_match(if_none_match);
     let copy = with_attributes!(copy, store.attributes);
+
     let pace = Pace::of(source.size);
     let copied = store.send(pace, "CopyObject", &source.key, || copy.clone().send());
     copied.await.map(drop)

@@ -27,6 +27,7 @@ use crate::credentials::time_left;
 use crate::discards::Discards;
 use crate::failure::{describe, invalid, is_ended_upload};
 use crate::objects::{ObjectAttributes, etag, length, with_attributes};
+use crate::publish::ExistingTarget;
 use crate::{
     completion, discards, fence, listing, multipart, objects, publish, remove, sign, unfinished,
 };
@@ -64,6 +65,7 @@ impl S3Service {
             has_strict_conditions: false,
             reports_missing_deletes: false,
             versions_are_checksums: true,
+            largest_conditional_copy: publish::largest_copy(settings.parts),
         };
         Self {
             bucket: Bucket::new(profile, ObjectKeys::new(&settings.root)),
@@ -283,6 +285,10 @@ impl ObjectService for S3Service {
         attempt: PublishAttempt,
     ) -> Result<(), Failure> {
         publish::join(&self, sources, key, attempt).await
+    }
+
+    async fn copy_if_absent(&self, source: &ObjectInfo, key: &str) -> Result<(), Failure> {
+        publish::copy(self, source, key, ExistingTarget::Keep).await
     }
 
     async fn join_as_large(

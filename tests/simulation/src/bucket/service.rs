@@ -38,6 +38,7 @@ const PROFILE: ServiceProfile = ServiceProfile {
     has_strict_conditions: false,
     reports_missing_deletes: false,
     versions_are_checksums: true,
+    largest_conditional_copy: 32 << 20,
 };
 const RETRIES: RetryPolicy = RetryPolicy {
     total: Duration::from_secs(20),
@@ -337,8 +338,19 @@ impl ObjectService for BucketClient {
         key: &str,
         _attempt: PublishAttempt,
     ) -> Result<(), Failure> {
-        let sources = sources.to_vec();
-        self.send(key, Operation::Copy { sources }).await.map(drop)
+        let copy = Operation::Copy {
+            sources: sources.to_vec(),
+            condition: PutCondition::None,
+        };
+        self.send(key, copy).await.map(drop)
+    }
+
+    async fn copy_if_absent(&self, source: &ObjectInfo, key: &str) -> Result<(), Failure> {
+        let copy = Operation::Copy {
+            sources: vec![source.clone()],
+            condition: PutCondition::IsAbsent,
+        };
+        self.send(key, copy).await.map(drop)
     }
 }
 

@@ -30,6 +30,7 @@ const PROFILE: ServiceProfile = ServiceProfile {
     has_strict_conditions: true,
     reports_missing_deletes: true,
     versions_are_checksums: false,
+    largest_conditional_copy: 0,
 };
 
 /// In the reference, `retry_delay` governs only the wait for a copy. So a configuration that was copied from it may have a

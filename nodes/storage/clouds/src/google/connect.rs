@@ -53,6 +53,7 @@ fn bucket(settings: &GcsSettings) -> Bucket {
         has_strict_conditions: true,
         reports_missing_deletes: true,
         versions_are_checksums: false,
+        largest_conditional_copy: 0,
     };
     Bucket::new(profile, ObjectKeys::new(&settings.root))
 }

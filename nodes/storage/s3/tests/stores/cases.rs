@@ -153,8 +153,8 @@ pub(crate) async fn keys(make: Make<'_>) {
     assert_eq!(seen.expect("a listing").len(), 1);
 }
 
-/// The requests of a push: none for facts that the driver remembers.
-pub(crate) async fn requests_of_a_push(make: Make<'_>) {
+/// The requests of a push: none for facts that the driver remembers. Returns whether a blob is copied without a lookup.
+pub(crate) async fn requests_of_a_push(make: Make<'_>) -> bool {
     let driver = connect(small_parts(make, "requests")).await;
     let push = async |name: &str, length: usize| {
         let before = driver.requests();
@@ -171,10 +171,19 @@ pub(crate) async fn requests_of_a_push(make: Make<'_>) {
         driver.requests() - before
     };
     assert_eq!(push("empty", 0).await, 4, "put, head, put, link");
-    assert_eq!(push("small", MIB).await, 4, "put, head, copy, link");
+    assert_eq!(
+        push("first", MIB).await,
+        5,
+        "put, head, copy, a test of the copy's condition, link"
+    );
+    let small = push("small", MIB).await;
+    assert!(
+        small == 3 || small == 4,
+        "put, maybe head, copy, link: {small}"
+    );
     assert_eq!(
         push("a-part", 5 * MIB).await,
-        4,
+        small,
         "as much as one part holds is one object"
     );
     let (parts, copies) = (3, 3);
@@ -183,6 +192,21 @@ pub(crate) async fn requests_of_a_push(make: Make<'_>) {
         6,
         "create, complete, head, create, complete, link"
     );
+
+    let staged = [stage(&driver, pattern(0, MIB)).await];
+    let target = path("/small/data");
+    let again = driver
+        .publish(&staged, &target, PublishAttempt::First)
+        .await;
+    assert!(
+        matches!(
+            again,
+            Ok(PublishOutcome::Identical | PublishOutcome::Existed)
+        ),
+        "{again:?}"
+    );
+
+    small == 3
 }
 
 /// Several segments become one blob in equal parts: copied where a part lies within one segment, joined elsewhere.

@@ -20,7 +20,7 @@ async fn on_seaweedfs() {
     // It has no conditional deletion, and lists directories for a while after their files are gone.
     cases::contract(&options, false).await;
     cases::keys(&options).await;
-    cases::requests_of_a_push(&options).await;
+    assert!(cases::requests_of_a_push(&options).await);
     cases::joining(&options).await;
     cases::joining_goes_on(&options).await;
     cases::abandoned_uploads(&options).await;

@@ -11,7 +11,7 @@ use roadstead_mock_http::{MockServer, Response};
 
 use crate::cases::{self, connect, far, killed, path, pattern, publishing, read, stage};
 use crate::names;
-use crate::strict::{Refuse, Strict};
+use crate::strict::{Refuse, Strict, rules};
 
 const MIB: usize = 1 << 20;
 /// Generous, for busy machines.
@@ -50,8 +50,14 @@ async fn large_directories_are_listed_in_the_order_of_names() {
 async fn parts_are_equal_and_requests_few() {
     let (_, options) = Strict::start().await;
     cases::keys(&under(&options)).await;
-    cases::requests_of_a_push(&under(&options)).await;
+    assert!(cases::requests_of_a_push(&under(&options)).await);
     cases::joining(&under(&options)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_ignores_the_condition_of_a_copy_is_asked_for_the_blob_first() {
+    let (_, options) = Strict::with(rules::GARAGE).await;
+    assert!(!cases::requests_of_a_push(&under(&options)).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,6 +21,8 @@ pub(crate) struct Rules {
     pub(crate) lists_uploads_by_key: bool,
     /// A condition on the source of `UploadPartCopy` is not implemented.
     pub(crate) copies_parts_blindly: bool,
+    /// `CopyObject` ignores `If-None-Match`.
+    pub(crate) copies_over_objects: bool,
     /// `PutObject` takes one write a second to a key, and equal bytes keep their entity tag.
     pub(crate) limits_rewrites: bool,
     /// Bytes of the smallest object that `UploadPartCopy` copies from.
@@ -38,6 +40,7 @@ const AMAZON: Rules = Rules {
     deletes_by_md5: false,
     lists_uploads_by_key: false,
     copies_parts_blindly: false,
+    copies_over_objects: false,
     limits_rewrites: false,
     // Ranges can be copied from objects larger than 5 MB.
     least_source: (5 << 20) + 1,
@@ -53,8 +56,9 @@ pub(crate) const OBJECT_LOCK: Rules = Rules {
     ..AMAZON
 };
 
-/// Cloudflare's table of its S3 API: no condition of `UploadPartCopy`, all of `CopyObject`.
+/// Cloudflare's table of its S3 API: no condition of `UploadPartCopy`, all on the source of `CopyObject`.
 pub(crate) const R2: Rules = Rules {
+    copies_over_objects: true,
     copies_parts_blindly: true,
     ..AMAZON
 };
@@ -68,6 +72,7 @@ pub(crate) const THROTTLED_R2: Rules = Rules {
 /// `handle_upload_part_copy` refuses objects that Garage keeps in its index: those below 3072 bytes.
 pub(crate) const GARAGE: Rules = Rules {
     least_source: 3072,
+    copies_over_objects: true,
     ..AMAZON
 };
 
@@ -75,6 +80,7 @@ pub(crate) const GARAGE: Rules = Rules {
 pub(crate) const OLD_MINIO: Rules = Rules {
     deletes_by_md5: true,
     lists_uploads_by_key: true,
+    copies_over_objects: true,
     ..AMAZON
 };
 

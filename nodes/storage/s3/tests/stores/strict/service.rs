@@ -107,9 +107,15 @@ impl S3 for Strict {
         &self,
         request: S3Request<CopyObjectInput>,
     ) -> S3Result<S3Response<CopyObjectOutput>> {
+        let keeps_target =
+            request.headers.contains_key("if-none-match") && !self.0.rules.copies_over_objects;
         let (input, mut state) = (request.input, self.state());
         let wanted = input.copy_source_if_match.as_ref();
         let content = state.source(&input.copy_source, wanted)?.content;
+        if keeps_target && state.objects.contains_key(&input.key) {
+            return Err(s3_error!(PreconditionFailed));
+        }
+
         let held = state.hold(content);
         state.write(input.key, held.clone())?;
         let result = CopyObjectResult {
