@@ -9,6 +9,7 @@ mod faults;
 mod large;
 pub(crate) mod last_known;
 mod listings;
+mod manifest_pushes;
 mod many_tags;
 mod policies;
 mod real_stores;

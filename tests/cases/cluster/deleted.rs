@@ -1,7 +1,9 @@
 //! Deletions at one node while all nodes have the content in their caches.
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{FaultProxy, Image, Redis, Repository, Seaweed, seaweed, wait_until};
+use roadstead_tests::{
+    FaultProxy, Image, ProxyFault, Redis, Repository, Seaweed, seaweed, wait_until,
+};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
@@ -167,6 +169,45 @@ fn without_a_quorum_caches_expire_with_the_lease() {
         repository.delete_blob(&digest).status == 202
     });
     assert_eq!(head(&repository, &digest), 404);
+}
+
+/// The deletion removes the link that the push has just written, and has listed the tags before the push writes its own.
+#[test]
+fn a_tag_pushed_to_a_bucket_during_a_deletion_at_another_node_has_its_manifest() {
+    let seaweed = Seaweed::start();
+    let proxies = [(); 2].map(|()| FaultProxy::to(seaweed.addr()));
+    let mut cluster = Cluster::start(0);
+    for proxy in &proxies {
+        cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "race"));
+        // With undo, the first request of a push for the manifest's link is its write.
+        cluster.add_with(&format!("{KEYS}history: {{undo: 1h}}\n"), None);
+    }
+    let [deleting, pushing] = [0, 1].map(|n| cluster.node(n).repository("app"));
+    let image = Image::new(1).layers(1).build();
+    deleting.push("old", &image);
+    let digest = image.root().digest.to_string();
+    let is_held = |proxy: &FaultProxy| proxy.held_responses() > 0;
+
+    std::thread::scope(|scope| {
+        proxies[0].set(ProxyFault::Held("app%2F_manifests%2Ftags"));
+        let deletion = scope.spawn(|| deleting.delete_manifest(&digest));
+        wait_until("the deletion lists the tags", DEADLINE, || {
+            is_held(&proxies[0])
+        });
+
+        proxies[1].set(ProxyFault::Held("app/_manifests/revisions/"));
+        let push = scope.spawn(|| pushing.push_manifest("new", image.root()));
+        wait_until("the push has written the link", DEADLINE, || {
+            is_held(&proxies[1])
+        });
+
+        proxies[0].set(ProxyFault::None);
+        deletion.join().unwrap().expect_status(202);
+        proxies[1].set(ProxyFault::None);
+        push.join().unwrap().expect_status(201);
+    });
+
+    deleting.assert_serves("new", &image);
 }
 
 /// In a bucket, each lookup costs a request.

@@ -91,8 +91,16 @@ fn docker_flow(repository: &Repository, bytes: &[u8]) {
 #[test]
 fn a_push_needs_few_requests_to_the_store() {
     let bench = Bench::new();
+    let first = bench.asked(|repository| docker_flow(repository, b"first"));
+    assert_eq!(
+        first.len(),
+        5,
+        "put, head, copy, a test of the copy's condition, link: {first:?}"
+    );
+    assert_eq!(bench.given_up(), 1);
+
     let small = bench.asked(|repository| docker_flow(repository, b"small"));
-    assert_eq!(small.len(), 4, "put, head, copy, link: {small:?}");
+    assert_eq!(small.len(), 3, "put, copy, link: {small:?}");
     assert_eq!(bench.given_up(), 1);
 
     let large = pattern(11 << 20);
@@ -132,7 +140,7 @@ fn a_push_needs_few_requests_to_the_store() {
     assert_eq!(whole.len(), 2, "put, link: {whole:?}");
 
     let again = bench.asked(|repository| docker_flow(repository, b"small"));
-    assert_eq!(again.len(), 3, "put, head, link: {again:?}");
+    assert_eq!(again.len(), 4, "put, a refused copy, head, link: {again:?}");
     bench.given_up();
     everything_else(&bench, &digest);
 }
@@ -167,8 +175,8 @@ fn everything_else(bench: &Bench, digest: &Digest) {
     });
     assert_eq!(
         put.len(),
-        2 * blobs + 6,
-        "link and head of each blob; data, revision, the tag's former digest, its index, the tag, and the journal: {put:?}"
+        2 * blobs + 8,
+        "link and head of each blob; a read and a write of data and revision, the tag's former digest, its index, the tag, and the journal: {put:?}"
     );
     let tag = bench.asked(|repository| drop(repository.manifest("v1").expect_status(200)));
     assert_eq!(

@@ -109,17 +109,17 @@ fn pushes_and_pulls_stay_within_their_round_trips_and_raft_entries() {
     println!("{printed}");
 
     for (meaning, most) in [
-        ("round trips of a push", 16.0),
-        ("requests of a push", 40.0),
-        ("Raft entries of a push", 9.0),
-        ("round trips of a cold pull", 7.0),
+        ("round trips of a push", 12.0),
+        ("requests of a push", 32.0),
+        ("Raft entries of a push", 7.0),
+        ("round trips of a cold pull", 6.0),
         ("requests of a cold pull", 16.0),
         ("round trips of a warm pull", 1.0),
         ("requests of a warm pull", 1.0),
-        ("round trips of a tag move", 6.0),
+        ("round trips of a tag move", 3.0),
         ("requests of a tag move", 17.0),
-        ("round trips of a tag move with undo", 9.0),
-        ("requests of a tag move with undo", 20.0),
+        ("round trips of a tag move with undo", 5.0),
+        ("requests of a tag move with undo", 19.0),
     ] {
         let figure = printed.lines().find_map(|line| line.strip_suffix(meaning));
         let figure: f64 = figure.unwrap().trim().parse().unwrap();

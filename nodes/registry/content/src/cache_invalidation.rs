@@ -21,11 +21,12 @@ use roadstead_metadata_client::{
     follow_tags,
 };
 use tokio::sync::{Mutex, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::in_flight::InFlightRequests;
 use crate::interruptions::Interruptions;
 pub(crate) use announced_removal::AnnouncedRemoval;
+use announced_removal::LATE_REMOVAL;
 
 /// How long one request to the metadata service waits for a change.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,6 +45,8 @@ struct InvalidationState {
     progress: Mutex<Progress>,
     /// The last state that has been applied to the cache.
     applied: watch::Sender<Arc<InvalidationUpdate>>,
+    /// When this node last heard of a deletion, or of its end.
+    last_deletion: parking_lot::Mutex<Option<Instant>>,
     interruptions: Interruptions,
 }
 
@@ -67,12 +70,20 @@ impl CacheInvalidation {
             in_flight,
             progress: Mutex::default(),
             applied: watch::Sender::default(),
+            last_deletion: parking_lot::Mutex::default(),
             interruptions: Interruptions::default(),
         }))
     }
 
     pub(crate) fn interruptions(&self) -> &Interruptions {
         &self.0.interruptions
+    }
+
+    /// Whether the store may still carry out a removal whose announcement has ended. That happens if the deleting node was
+    /// paused, and the announcement ended with its lease.
+    pub(crate) fn may_have_late_removal(&self) -> bool {
+        let last_deletion = *self.0.last_deletion.lock();
+        last_deletion.is_some_and(|heard| heard.elapsed() < LATE_REMOVAL)
     }
 
     fn applied(&self) -> Arc<InvalidationUpdate> {
@@ -101,6 +112,12 @@ impl CacheInvalidation {
             .invalidations(InvalidationReader::Node(epoch), None, Duration::ZERO)
             .await?;
         let state = state.unwrap_or_default();
+
+        // The state does not say how long ago the last deletion has ended.
+        if state.last_invalidated > 0 {
+            *self.0.last_deletion.lock() = Some(Instant::now());
+        }
+
         for (id, objects) in &state.pending {
             progress.pending.insert(*id, self.uncache(objects).await);
         }
@@ -138,6 +155,11 @@ impl CacheInvalidation {
         if progress.lease_count != lease_count || state.version <= before.version {
             return;
         }
+
+        if state.last_invalidated != before.last_invalidated || !before.pending.is_empty() {
+            *self.0.last_deletion.lock() = Some(Instant::now());
+        }
+
         match &state.settled {
             None => self.0.cache.clear(),
             Some(settled) => {

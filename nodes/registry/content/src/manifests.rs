@@ -12,6 +12,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::try_join;
 use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
 use roadstead_storage_driver::{OpenFile, layout};
@@ -100,6 +102,12 @@ impl Manifests {
     ) -> Result<StoredManifest, RegistryError> {
         let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
         let requested = match reference {
+            Reference::Tag(tag) if self.backend.caches.reads.is_shared() => {
+                // After a pause in the requests, the records of damage must be read again. That shares the tag's round trip.
+                let catching_up = self.backend.health.damage.catch_up().map(Ok);
+                let (digest, ()) = try_join(self.backend.pull_tag(name, tag), catching_up).await?;
+                digest
+            }
             Reference::Tag(tag) => self.backend.pull_tag(name, tag).await?,
             Reference::Digest(digest) => Some(digest.clone()),
         };

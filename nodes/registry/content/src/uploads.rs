@@ -4,6 +4,7 @@
 //! offset: of two concurrent writers one wins, and the bytes of the other are garbage. No lock is held while a client
 //! is slow.
 
+mod finish;
 mod seal;
 pub(crate) mod session;
 mod small;
@@ -194,19 +195,39 @@ impl Uploads {
             return Ok(());
         }
 
+        let session = upload.origin.session;
         let ignore = |_segments: &[Segment]| {};
-        self.complete_verified(upload, digest, chunk, ignore).await
+        if self.close(upload, digest, chunk, ignore).await? {
+            self.finish_with_next_blob(session);
+        }
+        Ok(())
     }
 
     /// As [`complete`](Self::complete). `verified` gets all segments once they match the digest: publishing a large blob
-    /// takes long, and they are readable meanwhile.
+    /// takes long, and they are readable meanwhile. Readers at other nodes wait for the end of the session, so that is
+    /// recorded at once.
     pub async fn complete_verified(
+        &self,
+        upload: UploadSession,
+        digest: &Digest,
+        chunk: Chunk,
+        verified: impl FnOnce(&[Segment]) + Send,
+    ) -> Result<(), RegistryError> {
+        let session = upload.origin.session;
+        if self.close(upload, digest, chunk, verified).await? {
+            self.finish(session);
+        }
+        Ok(())
+    }
+
+    /// Seals the session, and publishes its blob. Returns whether the end of the session has yet to be recorded.
+    async fn close(
         &self,
         upload: UploadSession,
         digest: &Digest,
         mut chunk: Chunk,
         verified: impl FnOnce(&[Segment]) + Send,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<bool, RegistryError> {
         let UploadSession { origin, state } = upload;
         // Without any bytes, the upload can still use the algorithm of the digest.
         let algorithm = if state.offset == 0 {
@@ -234,8 +255,7 @@ impl Uploads {
                 {
                     self.push_whole(&origin.repository, digest, chunk.body)
                         .await?;
-                    self.finish(origin.session);
-                    return Ok(());
+                    return Ok(true);
                 }
                 sealed
             }
@@ -245,13 +265,13 @@ impl Uploads {
             }
         };
         let Some(sealed) = sealed else {
-            return self.confirm_completed(&origin, digest).await;
+            self.confirm_completed(&origin, digest).await?;
+            return Ok(false);
         };
 
         verified(&sealed.segments);
         self.publish(&origin, digest, &sealed).await?;
-        self.finish(origin.session);
-        Ok(())
+        Ok(true)
     }
 
     /// Confirms a blob that was completed earlier, unless it was deleted since.

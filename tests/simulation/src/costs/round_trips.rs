@@ -218,7 +218,10 @@ fn is_periodic(request: &ObservedRequest) -> bool {
     };
 
     let is_among = |prefixes: &[&str]| prefixes.iter().any(|prefix| record.starts_with(*prefix));
-    is_among(PERIODIC) || (is_among(HISTORY) && request.operation != "put")
+    let is_compaction = is_among(HISTORY) && request.operation != "put";
+    // Staged bytes are removed after the answer to their upload.
+    let is_cleanup = record.starts_with("uploads/") && request.operation == "delete";
+    is_among(PERIODIC) || is_compaction || is_cleanup
 }
 
 /// The most requests of which no two overlap. They are in the order of their ends, and each has taken [`LATENCY`].

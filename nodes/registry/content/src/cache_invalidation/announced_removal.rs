@@ -18,7 +18,7 @@ use crate::upload_token;
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the store may take to carry out a removal whose request has ended.
-const LATE_REMOVAL: Duration = Duration::from_mins(1);
+pub(super) const LATE_REMOVAL: Duration = Duration::from_mins(1);
 
 #[must_use = "call `end` after the removal"]
 #[derive(derive_more::Debug)]

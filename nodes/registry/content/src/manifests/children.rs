@@ -12,7 +12,7 @@ use crate::client;
 use crate::error::RegistryError;
 
 /// References that are looked up at a time.
-const AT_ONCE: usize = 16;
+pub(super) const AT_ONCE: usize = 16;
 
 /// Missing references in one response: each is an error of its own.
 pub(super) const MISSING_REPORTED: usize = 100;

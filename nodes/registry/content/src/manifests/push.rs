@@ -1,9 +1,12 @@
 //! Pushing a manifest: check its references, store it, then point tags to it.
 
+mod head_start;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use futures::future::{join, join3};
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::{Algorithm, Digest, Manifest, Name, Reference, Tag};
@@ -15,11 +18,13 @@ use crate::backend::gc_guard::{
     GUARD_ATTEMPTS, GcGuard, attempts_exhausted, manifest_objects, object_digest, push_objects,
 };
 use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
+use crate::client;
 use crate::error::RegistryError;
 use crate::fetched;
 use crate::missing::Missing;
-use crate::tags::moves::{TagMoves, TaggedManifest};
+use crate::tags::moves::{PlannedMoves, TagMoves, TaggedManifest};
 use crate::tags::writer::{TagEdit, TagEditor};
+use head_start::StoredParts;
 
 /// Tags that one request may set besides the one in its path. The specification requires ten at least.
 pub(crate) const MAX_TAGS: usize = 64;
@@ -71,6 +76,14 @@ impl<'a> ParsedPush<'a> {
             tags: self.tags,
         }
     }
+}
+
+/// The result of checking the references of a push.
+#[derive(Default)]
+struct CheckedPush {
+    /// The content that the links of references point to, where that is another digest than their name.
+    link_targets: Vec<GcObject>,
+    stored: StoredParts,
 }
 
 #[derive(Debug)]
@@ -129,9 +142,9 @@ impl Manifests {
         }
     }
 
-    /// Stores a manifest with its exact bytes. First its references are made durable, then the manifest, and only then
-    /// do tags point to it: a power failure leaves each tag with a complete image. A caller that has read a tag and chosen
-    /// to move it passes `moves`, with the tag's version from before that choice.
+    /// Stores a manifest with its exact bytes. Tags point to it only once it is durable with its references, so a power
+    /// failure leaves each tag with a complete image. A caller that has read a tag and chosen to move it passes `moves`, with
+    /// the tag's version from before that choice.
     pub async fn push_from(
         &self,
         push: ManifestPush<'_>,
@@ -209,7 +222,7 @@ impl Manifests {
         let generation = self.backend.caches.lookups.read_generation();
         let stored = Box::pin(self.store_admitted(editor, pushed, &mut moves)).await;
 
-        let mut is_confirmed = stored.is_ok();
+        let mut is_confirmed = stored.is_ok() || moves.are_confirmed;
         // A replicated push is confirmed exactly if the tag now has its digest, even after an error: replication repeats the
         // push only if a client has moved the tag meanwhile.
         if let (Cause::Replica, [tag]) = (pushed.origin.cause, pushed.tags)
@@ -290,15 +303,16 @@ impl Manifests {
                 continue;
             }
 
-            // The link of a reference may point to another digest. The guard must then be admitted for that content, too.
             let may_have_written = attempt > 0;
-            let link_targets = if needs_references {
-                self.check_children(name, manifest, may_have_written)
+            let checked = if needs_references {
+                self.check_references(pushed, moves, may_have_written)
                     .await?
             } else {
-                Vec::new()
+                CheckedPush::default()
             };
-            if guard.add_objects(link_targets) {
+
+            // The link of a reference may point to another digest. The guard must then be admitted for that content, too.
+            if guard.add_objects(checked.link_targets) {
                 continue;
             }
 
@@ -314,11 +328,45 @@ impl Manifests {
             } else {
                 None
             };
-            if self.store_tagged(editor, pushed, moves, &guard).await? {
+            let storing = self.store_tagged(editor, pushed, moves, &guard, checked.stored);
+            if storing.await? {
                 return Ok(());
             }
         }
         Err(attempts_exhausted())
+    }
+
+    /// Makes sure that the repository has the references. In a bucket, other steps of the push share that round trip.
+    async fn check_references(
+        &self,
+        pushed: ParsedPush<'_>,
+        moves: &mut TagMoves,
+        may_have_written: bool,
+    ) -> Result<CheckedPush, RegistryError> {
+        let checking = self.check_children(pushed.name, pushed.manifest, may_have_written);
+        if may_have_written || !self.backend.is_on_bucket() {
+            return Ok(CheckedPush {
+                link_targets: checking.await?,
+                stored: StoredParts::default(),
+            });
+        }
+
+        let (link_targets, stored, ()) = Box::pin(join3(
+            checking,
+            self.head_start(pushed, moves),
+            self.backend.health.damage.catch_up(),
+        ))
+        .await;
+        let checked = CheckedPush {
+            link_targets: link_targets?,
+            stored: stored?,
+        };
+
+        // No link or tag has changed yet, so the push can still end with its client.
+        if client::has_left() {
+            return Err(RegistryError::Busy("the client closed the connection"));
+        }
+        Ok(checked)
     }
 
     /// References that the garbage collection is removing count as missing. The manifest itself may be pushed again
@@ -340,44 +388,49 @@ impl Manifests {
     }
 
     /// Stores the manifest and then its tags, with no deletion between the two. Returns false if the push must start over.
-    ///
-    /// A node that was paused too long since the push was admitted writes no tag: its client may have tagged something newer
-    /// at another node.
     async fn store_tagged(
         &self,
         editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
         guard: &GcGuard,
+        stored: StoredParts,
     ) -> Result<bool, RegistryError> {
-        let ParsedPush {
-            name, digest, tags, ..
-        } = pushed;
+        let ParsedPush { name, digest, .. } = pushed;
         let _no_deletion = self.deletions.locks.of(name).read().await;
 
-        let storing = self.store_manifest(pushed, guard);
-        let (stored, read) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
-        stored?;
-        read?;
+        // The content comes first. A link without it looks like damage, and a collection then keeps all garbage of the
+        // repository.
+        if !stored.has_content {
+            self.store_content(pushed).await?;
+        }
 
+        // The notes for an undo have no fence in the store.
         if !self.backend.is_valid(guard)? {
             return Ok(false);
         }
 
-        let moved = self
-            .tags
-            .move_to(
-                editor,
-                guard,
-                pushed.origin,
-                moves,
-                pushed.tagged_manifest(),
-            )
-            .await;
-        // A running deletion must learn of the tags even after a failure, since any of them may have been written.
-        self.deletions.report_tags(name, digest, tags);
-        moved?;
-        if !self.backend.is_valid(guard)? {
+        let linking = Box::pin(self.link(pushed, guard));
+        let target = pushed.tagged_manifest();
+        let planning = Box::pin(self.tags.plan_moves(pushed.origin, moves, target));
+
+        // A tag waits for the link, unless the repository has the manifest already. The push then only renews the link's time.
+        let is_tagged = if stored.has_link && !self.may_be_deleted(pushed, guard) {
+            let tagging = async {
+                let planned = planning.await?;
+                self.write_tags(editor, pushed, guard, planned).await
+            };
+            let (linked, is_tagged) = join(linking, Box::pin(tagging)).await;
+
+            // The client's retry would find the tags moved, and never report their former images.
+            moves.are_confirmed = matches!(is_tagged, Ok(true)) && linked.is_err();
+            linked.and(is_tagged)?
+        } else {
+            let (linked, planned) = join(linking, planning).await;
+            linked?;
+            self.write_tags(editor, pushed, guard, planned?).await?
+        };
+        if !is_tagged || !self.backend.is_valid(guard)? {
             return Ok(false);
         }
 
@@ -386,30 +439,77 @@ impl Manifests {
             return Ok(true);
         }
 
+        let invalidation = self.backend.collection.invalidation();
+        if !self.may_be_deleted(pushed, guard) && !invalidation.may_have_late_removal() {
+            return Ok(true);
+        }
+
         // Another node may have deleted the manifest, and looked for its tags before they were written.
         let linked = self.backend.linked_manifest(name, digest).await?;
         Ok(linked.as_ref() == Some(digest))
     }
 
-    async fn store_manifest(
+    /// Whether a deletion of the manifest may have been announced since the push was admitted. Always true in a directory, where
+    /// reading the link costs little.
+    ///
+    /// Each deletion keeps the manifest out of the caches of all nodes while it runs. A deletion of which this node has not
+    /// heard yet waits for the end of the push, or of this node's lease.
+    fn may_be_deleted(&self, pushed: ParsedPush<'_>, guard: &GcGuard) -> bool {
+        if !self.backend.is_on_bucket() {
+            return true;
+        }
+
+        let key = CacheKey::manifest(pushed.name, pushed.digest);
+        let cache = &self.backend.caches.lookups;
+        cache
+            .read_generation_number(guard.read_generation(), &key)
+            .is_none()
+    }
+
+    /// Returns false, and writes no tag, if the push must start over.
+    ///
+    /// A node that was paused too long since the push was admitted writes no tag either: its client may have tagged something
+    /// newer at another node.
+    async fn write_tags(
         &self,
+        editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
         guard: &GcGuard,
-    ) -> Result<(), RegistryError> {
+        planned: PlannedMoves<'_>,
+    ) -> Result<bool, RegistryError> {
+        if !self.backend.is_valid(guard)? {
+            return Ok(false);
+        }
+
+        let target = pushed.tagged_manifest();
+        let moved = self
+            .tags
+            .move_to(editor, guard, pushed.origin, planned, target)
+            .await;
+
+        // A running deletion must learn of the tags even after a failure, since any of them may have been written.
+        self.deletions
+            .report_tags(target.name, target.digest, target.tags);
+        moved.map(|()| true)
+    }
+
+    /// Torn bytes that another registry has left are written again.
+    async fn store_content(&self, pushed: ParsedPush<'_>) -> Result<(), RegistryError> {
+        let content = Put {
+            path: layout::blob_data(pushed.digest),
+            content: pushed.bytes.clone(),
+        };
+        Ok(self.backend.store.ensure(vec![content]).await?)
+    }
+
+    /// Adds the stored manifest to its repository.
+    async fn link(&self, pushed: ParsedPush<'_>, guard: &GcGuard) -> Result<(), RegistryError> {
         let ParsedPush {
             name,
             digest,
             bytes,
             ..
         } = pushed;
-
-        // The content comes first. A link without it looks like damage, and a collection then keeps all garbage of the
-        // repository. Torn bytes that another registry has left are written again.
-        let content = Put {
-            path: layout::blob_data(digest),
-            content: bytes.clone(),
-        };
-        self.backend.store.ensure(vec![content]).await?;
 
         if pushed.origin.cause == Cause::Mirror {
             Box::pin(fetched::link_manifest(

@@ -35,16 +35,29 @@ pub struct TagMoves {
     versions: Option<JoinHandle<Result<ReadVersions, StoreError>>>,
     /// The version of each tag, or nothing until they are read.
     seen: Vec<FileVersion>,
+    /// When that task read them, until the push has used the time to check whether its client has given up.
+    read_at: Option<Instant>,
     /// The digests that the tags had, or nothing until they are read.
     pub(crate) old: Vec<Option<Digest>>,
     /// The push gives a tag to an image that is already stored, and must not replace an existing tag.
     pub(crate) is_retagging: bool,
+    /// The tags lead to a complete image, although the push has failed.
+    pub(crate) are_confirmed: bool,
 }
 
 #[derive(Debug)]
 struct ReadVersions {
     seen: Vec<FileVersion>,
     at: Instant,
+}
+
+/// How a push writes each of its tags. The images that they displace are noted for an undo.
+#[derive(Debug)]
+pub(crate) struct PlannedMoves<'a> {
+    moves: &'a mut TagMoves,
+    /// Immutable and restored tags, which must not replace another image.
+    to_create: Vec<Tag>,
+    to_replace: Vec<(Tag, Existing)>,
 }
 
 impl TagMoves {
@@ -129,25 +142,21 @@ impl Tags {
         Ok(())
     }
 
-    /// Points tags to a manifest. May be repeated: a tag that already points there stays.
-    pub(crate) async fn move_to(
+    /// Takes the steps before [`move_to`](Self::move_to) that need no stored manifest, and change no tag.
+    pub(crate) async fn plan_moves<'a>(
         &self,
-        editor: &mut TagEditor<'_>,
-        guard: &GcGuard,
         origin: &Origin,
-        moves: &mut TagMoves,
+        moves: &'a mut TagMoves,
         target: TaggedManifest<'_>,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<PlannedMoves<'a>, RegistryError> {
         let TaggedManifest { name, digest, tags } = target;
+        self.read_old(moves, name, tags).await?;
 
         if let Some(versions) = moves.versions.take() {
             let read = versions.await.map_err(Unavailable::because)??;
             moves.seen = read.seen;
-            // A client that gave up before the versions were read may have pushed a newer image to another node, and this push
-            // would overwrite it. Any later push changes a version, which the store detects.
-            refuse_abandoned_before(&self.backend, origin.client.as_ref(), read.at).await?;
+            moves.read_at = Some(read.at);
         }
-        editor.are_new = moves.are_new();
 
         let mut to_create = Vec::new();
         let mut to_replace = Vec::new();
@@ -171,9 +180,35 @@ impl Tags {
         }
 
         Box::pin(self.keep_moves_undoable((name, digest), old_digests)).await?;
+        Ok(PlannedMoves {
+            moves,
+            to_create,
+            to_replace,
+        })
+    }
+
+    /// Points tags to a manifest. May be repeated: a tag that already points there stays.
+    pub(crate) async fn move_to(
+        &self,
+        editor: &mut TagEditor<'_>,
+        guard: &GcGuard,
+        origin: &Origin,
+        planned: PlannedMoves<'_>,
+        target: TaggedManifest<'_>,
+    ) -> Result<(), RegistryError> {
+        let TaggedManifest { name, digest, tags } = target;
+
+        // A client that gave up before the versions were read may have pushed a newer image to another node, and this push
+        // would overwrite it. Any later push changes a version, which the store detects.
+        if let Some(read_at) = planned.moves.read_at.take() {
+            refuse_abandoned_before(&self.backend, origin.client.as_ref(), read_at).await?;
+        }
+        editor.are_new = planned.moves.are_new();
 
         // Creates immutable and restored tags first, so that no tag moves if one of them has another image.
-        let creation = self.create(editor, guard, (name, digest, &to_create)).await;
+        let creation = self
+            .create(editor, guard, (name, digest, &planned.to_create))
+            .await;
         if let Err(RegistryError::TagImmutable { tag, .. }) = &creation {
             // The refused tag is unchanged, so it is not reported.
             editor
@@ -182,6 +217,6 @@ impl Tags {
         }
         creation?;
 
-        editor.write(guard, digest, to_replace, tags).await
+        editor.write(guard, digest, planned.to_replace, tags).await
     }
 }

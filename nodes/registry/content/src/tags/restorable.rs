@@ -1,7 +1,7 @@
 //! Pushes and deletions note the images that they displace in the journal. While an immutable tag that retention removed
 //! can be restored, pushes cannot give it another image.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::{
     CollectError, ImageNote, ListKind, NoteKind, RemovedTagList, UndoPeriods, store_time,
 };
-use roadstead_storage_driver::{StorePath, layout};
+use roadstead_storage_driver::{StoreError, StorePath, layout};
 use roadstead_util::Age;
 use tokio::sync::Mutex;
 
@@ -75,22 +75,18 @@ impl Tags {
         let Some(period) = self.undo_period(name).filter(|_| has_images) else {
             return Ok(());
         };
-        let store = &*self.backend.store;
-        let now = Timestamp::from(store_time(store).await?);
+
+        let (now, link_times) = tokio::try_join!(
+            store_time(&*self.backend.store),
+            self.link_times(name, &lost)
+        )?;
+        let now = Timestamp::from(now);
         let note =
             |kind, digest: &Digest| ImageNote::new(kind, name, digest, now).with_undo(period);
 
         let mut notes = Vec::<ImageNote>::new();
         for (tag, digest) in lost {
-            let link = layout::revision_link(name, &digest);
-            let pushed = match notes.last().filter(|last| last.digest == digest) {
-                Some(same) => same.pushed,
-                None => store
-                    .modified(&link)
-                    .await?
-                    .map_or(now, Timestamp::from)
-                    .min(now),
-            };
+            let pushed = link_times.get(&digest).map_or(now, |time| now.min(*time));
             notes.push(ImageNote {
                 tag,
                 pushed,
@@ -104,6 +100,24 @@ impl Tags {
             });
         }
         Ok(self.backend.write_notes(&notes).await?)
+    }
+
+    /// When the repository's link to each of these images was written. An image without a link is left out.
+    async fn link_times(
+        &self,
+        name: &Name,
+        lost: &[(Option<Tag>, Digest)],
+    ) -> Result<HashMap<Digest, Timestamp>, StoreError> {
+        let digests: BTreeSet<&Digest> = lost.iter().map(|(_tag, digest)| digest).collect();
+
+        let mut times = HashMap::new();
+        for digest in digests {
+            let link = layout::revision_link(name, digest);
+            if let Some(modified) = self.backend.store.modified(&link).await? {
+                times.insert(digest.clone(), Timestamp::from(modified));
+            }
+        }
+        Ok(times)
     }
 
     /// Fails if this absent tag can be restored with another image.

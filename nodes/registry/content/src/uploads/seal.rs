@@ -1,13 +1,11 @@
 //! Closing an upload: its bytes are checked against the digest and become a blob of the repository.
 
-use std::sync::Arc;
-
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_metadata_client::{Command, Outcome, Segment, SessionId, SessionOrigin};
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_storage_driver::{PublishAttempt, StagedUpload, StoreError};
 
-use super::session::{UploadPhase, discard};
+use super::session::UploadPhase;
 use super::small::is_unstaged;
 use super::{Chunk, StagedChunk, Uploads, refusal};
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects};
@@ -257,19 +255,6 @@ impl Uploads {
             &CachedDescriptor::of_blob(size),
         );
         Ok(())
-    }
-
-    /// Records the end of the session in the background. Until then, a repeated request finds the blob.
-    pub(super) fn finish(&self, session: SessionId) {
-        let metadata = Arc::clone(&self.backend.metadata);
-        let store = Arc::clone(&self.backend.store);
-        self.backend.background.spawn(async move {
-            match metadata.propose(Command::Finish { session }).await {
-                Ok(Outcome::Discarded { segments, .. }) => discard(&*store, segments).await,
-                Ok(_finished_by_another_request) => {}
-                Err(error) => tracing::warn!(%error, %session, "could not record the end of an upload; the next purge does"),
-            }
-        });
     }
 }
 

@@ -1,5 +1,5 @@
 //! Blobs that arrive whole in their closing request, as containerd, `BuildKit` and oras send them. A small one is verified
-//! in memory and written into the layout without staging: two requests to a bucket instead of four.
+//! in memory and written into the layout without staging: two requests to a bucket instead of three or four.
 //!
 //! The session is sealed with a segment that has no file. That is the state of any upload whose staged file has moved to
 //! its place, so each node can finish it. If the seal was logged before a write that failed, the repeated request brings
@@ -109,7 +109,7 @@ impl Uploads {
 
     async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
         self.publish_small(blob, Some(blob.seal())).await?;
-        self.finish(blob.origin.session);
+        self.finish_with_next_blob(blob.origin.session);
         Ok(())
     }
 

@@ -126,6 +126,10 @@ impl Quotas {
             .filter(move |quota| self.ledger.applies(&self.settings()[*quota], name))
     }
 
+    pub(crate) fn applies_to(&self, name: &Name) -> bool {
+        self.of(name).next().is_some()
+    }
+
     fn share_a_quota(&self, one: &Name, other: &Name) -> bool {
         self.of(one)
             .any(|quota| self.ledger.applies(&self.settings()[quota], other))
