@@ -25,7 +25,8 @@ enum Bound {
 }
 
 /// The least rate in a row, as a share of that of a server. Some need a peer of this name in `--more`.
-const RATES: [(&str, &str, f64); 16] = [
+const RATES: [(&str, &str, f64); 17] = [
+    ("push-8", "registry 3", 1.1),
     ("base", "angos", 1.0),
     ("manifest-tag", "angos", 1.0),
     ("manifest-digest", "angos", 1.0),
@@ -43,6 +44,10 @@ const RATES: [(&str, &str, f64); 16] = [
     ("production-mix", "docker-registry", 1.0),
     ("production-mix", FILES, 0.8),
 ];
+
+/// The most processor time in a row, as a share of that of a server.
+const COSTS: [(&str, &str, f64); 2] =
+    [("push-1", "registry 3", 0.8), ("push-8", "registry 3", 1.0)];
 
 /// The most sequential round trips to the bucket in a row.
 const ROUND_TRIPS: [(&str, f64); 5] = [
@@ -70,10 +75,19 @@ pub(crate) fn of(lines: &[Line]) -> Vec<Aim> {
         let what = format!("{row}, sequential round trips");
         Some(Aim::new(&what, counted, Bound::AtMost(most)))
     });
-    let push = line("push-1", "registry 3").and_then(|it| it.cost_ratio);
+    let costs = COSTS.into_iter().filter_map(|(row, server, most)| {
+        let ratio = line(row, server)?.cost_ratio?.median;
+        let what = format!("{row}, CPU to {server}");
+        Some(Aim::new(&what, ratio, Bound::AtMost(most)))
+    });
+    let cost = |row: &str| Some(line(row, "roadstead")?.cost.median);
+    let streams = cost("push-8")
+        .zip(cost("push-1"))
+        .map(|(eight, one)| Aim::new("push-8, CPU to push-1", eight / one, Bound::AtMost(1.0)));
     let idle = line("start", "roadstead");
     rates
-        .chain(push.map(|it| Aim::new("push-1, CPU to registry 3", it.median, Bound::AtMost(0.8))))
+        .chain(costs)
+        .chain(streams)
         .chain(idle.map(|it| Aim::new("idle memory in MiB", it.peak, Bound::AtMost(20.0))))
         .chain(round_trips)
         .chain(of_production(lines))

@@ -62,7 +62,8 @@ fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<O
         return Ok(None);
     };
     let is_common = matches!(request, LargeRequest::TagList | LargeRequest::Deletion);
-    if !(*kind == ServerKind::Cluster || (*kind == ServerKind::Reference && is_common)) {
+    let is_cluster = *kind.role() == ServerKind::Cluster;
+    if !(is_cluster || (*kind == ServerKind::Reference && is_common)) {
         return Ok(None);
     }
     let tags = if bench.is_quick { tags / 500 } else { tags };
@@ -71,9 +72,10 @@ fn sample(bench: &Bench, row: &Row, kind: &ServerKind, round: usize) -> Result<O
         ..BucketOptions::default()
     });
     let mut setting = bench.setting(&bench.directory, "/v2/");
+    setting.roadstead = kind.build(&bench.roadstead);
     setting.bucket = Some(bucket.server.addr());
     let image = fill(&bucket, setting.prefix, tags)?;
-    let server = if *kind == ServerKind::Cluster {
+    let server = if is_cluster {
         let has_quota = request == LargeRequest::PushUnderQuota;
         let mut server = cluster::start(setting, if has_quota { QUOTA } else { "" })?;
         let (gateway, target) = cluster::gateway(&server, setting)?;

@@ -99,7 +99,7 @@ struct Options {
     /// The binary to measure; by default the one beside this program
     #[arg(long)]
     roadstead: Option<PathBuf>,
-    /// Another build of Roadstead, for the rows `trips`, and for manifests and moves of tags in the rows `production`
+    /// Another build of Roadstead, which is measured beside this one in all rows but `replication`
     #[arg(long)]
     earlier: Option<PathBuf>,
     /// Directory for the images, with space for all measured content; it is kept for the next run if it is given here
@@ -272,7 +272,14 @@ fn measure(
             if row.field() == Field::Buckets && bench.weed.is_none() {
                 break;
             }
-            for (program, images) in field(row, programs, images) {
+
+            // A server's turn affects its result, so the order alternates.
+            let mut servers = field(row, programs, images);
+            if round % 2 == 1 {
+                servers.reverse();
+            }
+
+            for (program, images) in servers {
                 match bench.sample(row, program, images, round) {
                     Ok(sample) => {
                         tell(&mut std::io::stdout(), row, &sample)?;
@@ -397,6 +404,15 @@ fn programs(options: &Options, roadstead: &str) -> Result<Vec<ServerKind>> {
         });
         program.is_ours() || (is_wanted && program.is_installed(roadstead))
     });
+
+    if let Some(earlier) = earlier_build(options)? {
+        let roles = [
+            ServerKind::Cluster,
+            ServerKind::Roadstead,
+            ServerKind::Gateway,
+        ];
+        all.extend(roles.map(|role| role.run_by(&earlier)));
+    }
     Ok(all)
 }
 
@@ -479,7 +495,7 @@ fn field<'a>(
     programs: &'a [ServerKind],
     images: &'a [(ServerKind, Images)],
 ) -> Vec<(&'a ServerKind, &'a Images)> {
-    let takes_part = |program: &&ServerKind| match program {
+    let takes_part = |program: &&ServerKind| match program.role() {
         ServerKind::Cluster => matches!(
             row.field(),
             Field::Clusters | Field::ClusterAlone | Field::Ours
@@ -490,13 +506,17 @@ fn field<'a>(
             !matches!(row.field(), Field::Proxies | Field::ClusterAlone)
         }
         ServerKind::Peer(_) => matches!(row.field(), Field::Registries | Field::RegistriesAndFiles),
-        ServerKind::Bare => matches!(row.name, "blob-1k" | "push-1" | "mirror-unlimited"),
+        ServerKind::Bare => matches!(
+            row.name,
+            "blob-1k" | "push-1" | "push-8" | "mirror-unlimited"
+        ),
         ServerKind::BareProxy => row.name == "proxy-manifest",
         ServerKind::NginxProxy if row.has_limited_upstream() => true,
         ServerKind::Files => matches!(row.field(), Field::RegistriesAndFiles | Field::Tls),
         ServerKind::Gateway | ServerKind::NginxProxy | ServerKind::HaproxyProxy => {
             row.field() == Field::Proxies
         }
+        ServerKind::Earlier(_) => false,
     };
     let with_images = |program: &'a ServerKind| {
         let own = images

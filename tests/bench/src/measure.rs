@@ -127,6 +127,7 @@ impl Bench {
             &path
         };
         let mut setting = self.setting(root, ready);
+        setting.roadstead = program.build(&self.roadstead);
         setting.upstream = upstream.as_ref().map(|node| node.target.addr);
         setting.tls = row.tls().then_some(&self.certificate);
         setting.kernel_tls = self.kernel_tls && row.field() == Field::Tls;
@@ -264,6 +265,8 @@ impl Bench {
             | Work::UncachedPull { .. }
             | Work::TlsPull => work::pull(target, path, large, 1),
             Work::Push { streams } => work::push(target, large, streams, round as u64),
+            // The warm-up has stored the same blob.
+            Work::PushAgain => work::push(target, large, 1, round as u64),
             Work::Ask {
                 method,
                 connections,
@@ -326,7 +329,7 @@ impl Bench {
 /// Starts the server of a row.
 fn start(row: &Row, program: &ServerKind, setting: ServerOptions<'_>) -> Result<Server> {
     let mut server = Server::start(program, setting)?;
-    if row.work == Work::Greedy && *program == ServerKind::Cluster {
+    if row.work == Work::Greedy && *program.role() == ServerKind::Cluster {
         let (gateway, target) = cluster::gateway(&server, setting)?;
         server.put_behind(gateway, target);
     }
@@ -421,6 +424,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
             RequestKind::CatalogPage => format!("/v2/_catalog?n={}", sizes.repositories.min(100)),
         },
         Work::Push { .. }
+        | Work::PushAgain
         | Work::Images(_)
         | Work::Start
         | Work::Failover

@@ -49,10 +49,9 @@ pub(crate) enum Scenario {
 impl Scenario {
     fn compares(self, set_up: &SetUp) -> bool {
         match set_up {
-            SetUp::Production => self != Self::Idle,
+            SetUp::Production | SetUp::Earlier(_) => self != Self::Idle,
             SetUp::WithoutCaches => matches!(self, Self::Mix | Self::RollOut | Self::Manifest),
             SetUp::Directory => matches!(self, Self::Manifest | Self::Layer),
-            SetUp::Earlier(_) => matches!(self, Self::Manifest | Self::TagMove { .. }),
             SetUp::Files { .. } => matches!(self, Self::Mix | Self::RollOut),
             SetUp::AllFeatures => self == Self::Idle,
             SetUp::Peer(_) => matches!(self, Self::Mix | Self::RollOut | Self::Outage),

@@ -8,6 +8,7 @@ use crate::aims::{self, Aim};
 use crate::figures::{Quartiles, short};
 use crate::measure::Sample;
 use crate::rows::{ROWS, Row};
+use crate::server::OF_EARLIER_BUILD;
 
 /// Above this share of the machine, other processes distort the result.
 const OTHERS_DISTURB: f64 = 0.1;
@@ -177,9 +178,12 @@ fn line(row: &Row, server: &str, of_row: &[&Sample], ours: &[&str]) -> Option<Li
             .collect()
     };
     let theirs = of(server);
-    // A Roadstead cluster is also compared with a single Roadstead registry.
-    let reference = ours
+    // An earlier build is compared with the same server of this build. A Roadstead cluster is also compared with a single
+    // Roadstead registry.
+    let counterpart = server.strip_suffix(OF_EARLIER_BUILD);
+    let reference = counterpart
         .iter()
+        .chain(ours)
         .map(|name| (*name, of(name)))
         .find(|(_, samples)| !samples.is_empty());
     let own = reference.as_ref().is_some_and(|(name, _)| *name == server);

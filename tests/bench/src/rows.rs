@@ -62,6 +62,8 @@ pub(crate) enum Work {
     Push {
         streams: usize,
     },
+    /// Uploads a large blob that the repository has.
+    PushAgain,
     Ask {
         method: &'static str,
         what: RequestKind,
@@ -189,6 +191,7 @@ impl Row {
         matches!(
             self.work,
             Work::Push { .. }
+                | Work::PushAgain
                 | Work::Images(_)
                 | Work::ImagesAgain
                 | Work::Mix { .. }
@@ -210,7 +213,7 @@ impl Row {
 
     /// Whether the work is done once before it is measured, to fill caches.
     pub(crate) fn warms_up(&self) -> bool {
-        !self.writes()
+        (!self.writes() || self.work == Work::PushAgain)
             && !matches!(
                 self.work,
                 Work::FirstPull

@@ -43,9 +43,46 @@ pub(crate) enum ServerKind {
     /// This program as a [bare](crate::bare) registry or mirror.
     Bare,
     BareProxy,
+    Earlier(Box<EarlierBuild>),
 }
 
+/// One of Roadstead's servers, run by another build.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct EarlierBuild {
+    name: String,
+    role: ServerKind,
+    program: String,
+}
+
+/// The name of an earlier build's server is that of the present one, followed by this.
+pub(crate) const OF_EARLIER_BUILD: &str = ", earlier build";
+
 impl ServerKind {
+    /// The same server, run by this other build of Roadstead.
+    pub(crate) fn run_by(&self, program: &str) -> Self {
+        Self::Earlier(Box::new(EarlierBuild {
+            name: format!("{}{OF_EARLIER_BUILD}", self.name()),
+            role: self.clone(),
+            program: program.to_owned(),
+        }))
+    }
+
+    /// The kind of server, whichever build runs it.
+    pub(crate) fn role(&self) -> &Self {
+        match self {
+            Self::Earlier(earlier) => &earlier.role,
+            other => other,
+        }
+    }
+
+    /// The build of Roadstead for this server. `present` is the measured one.
+    pub(crate) fn build<'a>(&'a self, present: &'a str) -> &'a str {
+        match self {
+            Self::Earlier(earlier) => &earlier.program,
+            _ => present,
+        }
+    }
+
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Roadstead => "roadstead",
@@ -59,6 +96,7 @@ impl ServerKind {
             Self::HaproxyProxy => "haproxy",
             Self::Bare => "bare server",
             Self::BareProxy => "bare proxy",
+            Self::Earlier(earlier) => &earlier.name,
         }
     }
 
@@ -87,6 +125,7 @@ impl ServerKind {
             Self::Files | Self::NginxProxy => "nginx",
             Self::Bare | Self::BareProxy => "/proc/self/exe",
             Self::HaproxyProxy => "haproxy",
+            Self::Earlier(earlier) => &earlier.program,
         }
     }
 
@@ -163,6 +202,12 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn start(program: &ServerKind, setting: ServerOptions<'_>) -> Result<Self> {
+        let setting = ServerOptions {
+            roadstead: program.build(setting.roadstead),
+            ..setting
+        };
+        let program = program.role();
+
         if *program == ServerKind::Cluster {
             return cluster::start(setting, "");
         }
@@ -277,8 +322,8 @@ fn configure(
         ServerKind::Roadstead => registry(setting, port, home)? + setting.logs,
         ServerKind::Reference => registry(setting, port, home)?,
         ServerKind::Peer(peer) => peer.configuration(setting.root, port),
-        ServerKind::Cluster | ServerKind::Machines => {
-            bail!("a cluster has no single configuration")
+        ServerKind::Cluster | ServerKind::Machines | ServerKind::Earlier(_) => {
+            bail!("{} has no configuration file of its own", program.name())
         }
         ServerKind::Files => nginx(setting, home, port, &files(setting), "")?,
         ServerKind::Gateway => gateway(setting, port, home)? + setting.logs,
@@ -311,7 +356,8 @@ fn configure(
         ServerKind::Roadstead
         | ServerKind::Reference
         | ServerKind::Cluster
-        | ServerKind::Machines => words(&["serve"]),
+        | ServerKind::Machines
+        | ServerKind::Earlier(_) => words(&["serve"]),
         ServerKind::Peer(peer) => peer.arguments(&file, setting.root, port),
         ServerKind::Files | ServerKind::NginxProxy => words(&["-e", "stderr", "-c"]),
         ServerKind::Gateway => words(&["gateway"]),

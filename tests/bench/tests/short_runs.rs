@@ -17,7 +17,34 @@ fn every_row_of_one_node_and_of_proxies_is_measured() {
     assert!(here.len() > 15 && elsewhere.len() > 5, "{rows:?}");
     let here: Vec<&str> = here.into_iter().map(String::as_str).collect();
     let printed = measured(&here);
-    assert_eq!(printed.matches("| bare ").count(), 4, "{printed}");
+    assert_eq!(printed.matches("| bare ").count(), 5, "{printed}");
+}
+
+#[test]
+fn an_earlier_build_is_compared_with_the_same_server_of_this_one() {
+    let home = tempfile::tempdir().expect("a directory");
+    let program = Path::new(env!("CARGO_BIN_EXE_roadstead-bench")).with_file_name("roadstead");
+    let program = program.to_str().expect("text");
+
+    let arguments = [
+        "base",
+        "proxy-pull-tls",
+        "--peers",
+        "roadstead",
+        "--earlier",
+        program,
+    ];
+    let (printed, report) = run(&arguments, home.path());
+
+    let lines = report["lines"].as_array().expect("lines");
+    for server in [
+        "roadstead, earlier build",
+        "roadstead gateway, earlier build",
+    ] {
+        let line = lines.iter().find(|line| line["server"] == server);
+        let ratio = line.and_then(|line| line["rate_ratio"]["median"].as_f64());
+        assert!(ratio > Some(0.0), "{server}: {printed}");
+    }
 }
 
 #[test]

@@ -72,7 +72,7 @@ pub(super) fn fill(stack: &mut Stack, bench: &Bench, scenarios: &[Scenario]) -> 
         let add = |name: &str, tag: &str, image: &Image| stack.add_image(name, tag, image);
         let mut mix = Mix::of(MIX_OBJECTS, bench.is_quick, add)?;
         mix.has_pushes = !matches!(stack.set_up, SetUp::Files { .. });
-        if stack.set_up == SetUp::Production {
+        if matches!(stack.set_up, SetUp::Production | SetUp::Earlier(_)) {
             let content: Vec<KnownContent> = mix.content().cloned().collect();
             pull_at_each_node(stack, &content)?;
         }

@@ -43,7 +43,7 @@ pub(super) enum SetUp {
     WithoutCaches,
     /// A cluster on a shared directory.
     Directory,
-    /// A cluster of another build, with the cache of descriptors.
+    /// The cluster of [`Self::Production`], run by another build.
     Earlier(String),
     /// A cluster that gets no requests.
     AllFeatures,
@@ -115,7 +115,7 @@ impl Stack {
         match &set_up {
             SetUp::Production => setting.caches = ALL_CACHES,
             SetUp::Directory => setting.caches = DESCRIPTORS,
-            SetUp::Earlier(program) => (setting.roadstead, setting.caches) = (program, DESCRIPTORS),
+            SetUp::Earlier(program) => (setting.roadstead, setting.caches) = (program, ALL_CACHES),
             SetUp::AllFeatures => {
                 setting.caches = ALL_CACHES;
                 more += FEATURES;

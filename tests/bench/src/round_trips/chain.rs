@@ -30,6 +30,12 @@ const HISTORY: &[&str] = &["journal", "replication/notes"];
 pub(super) fn is_periodic(line: &str) -> bool {
     // A listing has its prefix in the query.
     let line = line.replace("%2F", "/");
+
+    // Staged bytes are removed after the answer to their upload, several with one `POST`.
+    if line.starts_with("DELETE ") || (line.starts_with("POST ") && line.contains("?delete")) {
+        return true;
+    }
+
     let Some((_, record)) = line.split_once("/roadstead/") else {
         return false;
     };

@@ -194,6 +194,11 @@ pub(crate) const ROWS: &[Row] = &[
         "large blobs pushed, 8 streams",
         Work::Push { streams: 8 },
     ),
+    large(
+        "push-again",
+        "a stored large blob pushed again",
+        Work::PushAgain,
+    ),
     ask("base", "GET /v2/", "GET", RequestKind::Base),
     ask(
         "manifest-tag",
