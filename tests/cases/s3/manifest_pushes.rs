@@ -13,10 +13,8 @@ const CACHE: &str = "  cache: {blobdescriptor: inmemory}\n";
 /// The key of the manifest's bytes.
 fn content_key(image: &Content) -> String {
     let hex = image.root().digest.hex();
-    format!(
-        "{ROOT}/docker/registry/v2/blobs/sha256/{}/{hex}/data",
-        &hex[..2]
-    )
+    let (first_byte, _rest) = hex.split_at(2);
+    format!("{ROOT}/docker/registry/v2/blobs/sha256/{first_byte}/{hex}/data")
 }
 
 fn push_blobs(repository: &Repository, image: &Content, skipped: usize) {

@@ -74,7 +74,8 @@ impl Publication<'_> {
 
         match self.service.copy_if_absent(&source, self.key).await {
             Ok(()) => Ok(Some(PublishOutcome::New)),
-            Err(failure) if failure.is_answer() || failure.is_unsupported() => Ok(None),
+            // The blob exists, or the store refuses this form of a copy.
+            Err(failure) if !failure.is_transient() => Ok(None),
             // The blob may be old, and damaged: it does not count as new.
             Err(failure) => {
                 let target = self.find_after(failure).await?;
@@ -123,13 +124,14 @@ impl Publication<'_> {
             return;
         };
 
-        let test = async || match self.service.copy_if_absent(source, self.key).await {
-            Ok(()) => Ok(false),
-            Err(failure) if failure.is_transient() => Err(failure),
-            Err(failure) => Ok(failure.is_changed()),
+        // Any other failure counts as a no. A store may always answer the condition with 500, and the retries of a repeated
+        // test would then delay each push.
+        let test = async || {
+            let copied = self.service.copy_if_absent(source, self.key).await;
+            copied.is_err_and(|failure| failure.is_changed())
         };
         let result = &self.service.bucket().has_conditional_copies;
-        let _repeated_with_the_next_blob = result.get_or_try_init(test).await;
+        result.get_or_init(test).await;
     }
 
     /// Looks for the blob after a copy has failed. Another node may have published it, and removed the staged objects.
