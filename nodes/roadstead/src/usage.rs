@@ -31,24 +31,68 @@ struct CountedSpace {
     /// `None` if the records of retention cannot be read.
     untagged: Option<SpaceReport>,
     disk: Option<DiskSpace>,
-    /// The label of each quota, its used bytes, and its limit.
-    quotas: Vec<(String, u64, u64)>,
+    quotas: Vec<QuotaRow>,
+}
+
+struct QuotaRow {
+    label: String,
+    used: u64,
+    limit: u64,
+}
+
+/// The space of one repository, or the sum of all.
+struct RepositoryRow<'a> {
+    name: &'a str,
+    usage: &'a SpaceUsage,
+    /// `None` if the images without a tag could not be counted.
+    held: Option<HeldBytes>,
+}
+
+impl RepositoryRow<'_> {
+    /// The output has no separate column or field for garbage, so it counts as untagged.
+    fn untagged(&self) -> Option<u64> {
+        self.held.map(|held| held.untagged + held.garbage)
+    }
+
+    fn restorable(&self) -> Option<u64> {
+        self.held.map(|held| held.restorable)
+    }
+
+    fn in_use(&self) -> Option<u64> {
+        self.held.map(|held| held.in_use)
+    }
+
+    /// Adds the space of the images without a tag to a JSON object.
+    fn add_held_bytes(&self, mut object: Value) -> Value {
+        object["untagged"] = json!(self.untagged());
+        object["restorable"] = json!(self.restorable());
+        object["inuse"] = json!(self.in_use());
+        object
+    }
 }
 
 impl CountedSpace {
-    fn untagged_in_all(&self) -> Option<HeldBytes> {
-        Some(self.untagged.as_ref()?.total)
-    }
-
-    /// By name.
-    fn repositories(&self) -> impl Iterator<Item = (&str, &SpaceUsage, Option<HeldBytes>)> {
+    /// Sorted by name.
+    fn repositories(&self) -> impl Iterator<Item = RepositoryRow<'_>> {
         self.all.repositories.iter().map(|(name, usage)| {
-            let untagged = self
+            let held = self
                 .untagged
                 .as_ref()
-                .and_then(|it| it.repositories.get(name));
-            (name.as_str(), usage, untagged.copied())
+                .and_then(|report| report.repositories.get(name));
+            RepositoryRow {
+                name: name.as_str(),
+                usage,
+                held: held.copied(),
+            }
         })
+    }
+
+    fn total(&self) -> RepositoryRow<'_> {
+        RepositoryRow {
+            name: "(all)",
+            usage: &self.all.total,
+            held: self.untagged.as_ref().map(|report| report.total),
+        }
     }
 }
 
@@ -60,29 +104,48 @@ pub(crate) fn run(
     let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
     let _progress = progress::start("counting");
-    if !arguments.untagged {
-        let report = process::block_on(count(&config))?;
-        let mut text = tables(&report, arguments.wide);
-        if arguments.wide {
-            text = format!("{text}\n{}", storage_table(&report));
-        }
-        output.report(text, &object(&report))?;
-        // Scripts read the last line of the plain output.
-        if !arguments.wide && !output.is_json {
-            output::note(storage_table(&report));
-        }
-    } else if output.is_json {
-        let images = process::block_on(untagged::objects(&config))?;
-        output.finish(&json!({"images": images}), Ok(()))?;
+
+    if arguments.untagged {
+        list_untagged_images(&config, output)?;
     } else {
-        process::block_on(untagged::print_all(&config))?;
+        report_space(&config, arguments.wide, output)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn list_untagged_images(config: &Config, output: &Output) -> Result<()> {
+    if output.is_json {
+        let images = process::block_on(untagged::objects(config))?;
+        output.finish(&json!({"images": images}), Ok(()))?;
+    } else {
+        process::block_on(untagged::print_all(config))?;
+    }
+    Ok(())
+}
+
+fn report_space(config: &Config, is_wide: bool, output: &Output) -> Result<()> {
+    let counted = process::block_on(count(config))?;
+
+    let mut text = repository_table(&counted, is_wide);
+    if !counted.quotas.is_empty() {
+        text = format!("{text}\n\n{}", quota_table(&counted.quotas));
+    }
+    if is_wide {
+        text = format!("{text}\n{}", storage_table(&counted));
+    }
+    output.report(text, &json_report(&counted))?;
+
+    // Scripts read the last line of the plain output, so there the storage's table goes to standard error.
+    if !is_wide && !output.is_json {
+        output::note(storage_table(&counted));
+    }
+    Ok(())
 }
 
 async fn count(config: &Config) -> Result<CountedSpace> {
     let store = progress::metered(storage::open_unclaimed(config).await?);
     let disk = store.disk_space().await;
+
     progress::step("counting the repositories");
     let counter = UsageCounter::of_one_listing(store).await?;
     let all = counter.count().await?;
@@ -92,7 +155,11 @@ async fn count(config: &Config) -> Result<CountedSpace> {
         .quotas
         .iter()
         .zip(used)
-        .map(|(quota, used)| (quota.label(), used, quota.limit))
+        .map(|(quota, used)| QuotaRow {
+            label: quota.label(),
+            used,
+            limit: quota.limit,
+        })
         .collect();
 
     progress::step("counting the images without a tag");
@@ -101,6 +168,7 @@ async fn count(config: &Config) -> Result<CountedSpace> {
         Ok(report) => report.failure.iter().for_each(output::note),
         Err(error) => output::note(format!("could not count untagged images: {error}")),
     }
+
     Ok(CountedSpace {
         all,
         untagged: untagged.ok(),
@@ -109,79 +177,83 @@ async fn count(config: &Config) -> Result<CountedSpace> {
     })
 }
 
-fn tables(counted: &CountedSpace, is_wide: bool) -> String {
-    let mut largest: Vec<_> = counted.repositories().collect();
-    largest.sort_by_key(|(_, usage, _)| Reverse(usage.bytes));
-    largest.push(("(all)", &counted.all.total, counted.untagged_in_all()));
-    let mut table = Table::of(&largest)
-        .left("REPOSITORY", |(name, ..)| name)
-        .right("TAGS", |(_, usage, _)| usage.tags)
-        .right("MANIFESTS", |(_, usage, _)| usage.manifests)
-        .right("SIZE", |(_, usage, _)| size(usage.bytes));
-    // Scripts read SIZE as the fourth column, or as the last.
+/// The largest repository comes first, and the sum last.
+fn repository_table(counted: &CountedSpace, is_wide: bool) -> String {
+    let mut rows: Vec<RepositoryRow<'_>> = counted.repositories().collect();
+    rows.sort_by_key(|row| Reverse(row.usage.bytes));
+    rows.push(counted.total());
+
+    let mut table = Table::of(&rows)
+        .left("REPOSITORY", |row| row.name)
+        .right("TAGS", |row| row.usage.tags)
+        .right("MANIFESTS", |row| row.usage.manifests)
+        .right("SIZE", |row| size(row.usage.bytes));
+
+    // Scripts read SIZE as the fourth column or as the last one, so further columns need an option.
     if is_wide {
-        let part = |bytes: Option<u64>| or(bytes.map(size), "?");
+        let size_if_known = |bytes: Option<u64>| or(bytes.map(size), "?");
         table = table
-            .right("UNTAGGED", |row| {
-                part(row.2.map(|it| it.untagged + it.garbage))
-            })
-            .right("RESTORABLE", |row| part(row.2.map(|it| it.restorable)))
-            .right("IN USE", |row| part(row.2.map(|it| it.in_use)));
+            .right("UNTAGGED", |row| size_if_known(row.untagged()))
+            .right("RESTORABLE", |row| size_if_known(row.restorable()))
+            .right("IN USE", |row| size_if_known(row.in_use()));
     }
-    if counted.quotas.is_empty() {
-        return table.text();
-    }
-    let quotas = Table::of(&counted.quotas)
-        .left("QUOTA", |(label, ..)| label)
-        .right("USED", |(_, used, _)| size(used))
-        .right("ALLOWED", |(.., limit)| size(limit))
-        .right("FREE", |(_, used, limit)| size(limit.saturating_sub(*used)));
-    format!("{}\n\n{}", table.text(), quotas.text())
+    table.text()
 }
 
+fn quota_table(quotas: &[QuotaRow]) -> String {
+    Table::of(quotas)
+        .left("QUOTA", |quota| &quota.label)
+        .right("USED", |quota| size(quota.used))
+        .right("ALLOWED", |quota| size(quota.limit))
+        .right("FREE", |quota| size(quota.limit.saturating_sub(quota.used)))
+        .text()
+}
+
+/// The parts of the whole storage, the dates at which they are freed, and the disk's free space.
 fn storage_table(counted: &CountedSpace) -> String {
     let mut rows = vec![["SPACE", "SIZE"].map(str::to_owned)];
-    let parts = counted.untagged.iter().flat_map(|it| it.storage.parts());
-    rows.extend(parts.map(|(label, bytes)| [label.to_owned(), size(bytes)]));
+    let mut schedule = String::new();
+    if let Some(report) = &counted.untagged {
+        for (label, bytes) in report.storage.parts() {
+            rows.push([label.to_owned(), size(bytes)]);
+        }
+        schedule = untagged::schedule_table(&report.schedule);
+    }
+
     let table = columns(&rows, [false, true]);
-    let free = counted.disk.map(|disk| format!("\n\nFree space: {disk}"));
-    let schedule = counted
-        .untagged
-        .as_ref()
-        .map(|report| untagged::schedule_table(&report.schedule));
-    format!(
-        "\n{table}{}{}",
-        schedule.unwrap_or_default(),
-        free.unwrap_or_default()
-    )
+    let free_space = counted.disk.map(|disk| format!("\n\nFree space: {disk}"));
+    format!("\n{table}{schedule}{}", free_space.unwrap_or_default())
 }
 
-fn object(counted: &CountedSpace) -> Value {
-    let report = &counted.all;
-    let sums = |name: &str, it: &SpaceUsage| json!({"name": name, "bytes": it.bytes, "tags": it.tags, "manifests": it.manifests});
-    let with_untagged = |mut object: Value, bytes: Option<HeldBytes>| {
-        object["untagged"] = json!(bytes.map(|it| it.untagged + it.garbage));
-        object["restorable"] = json!(bytes.map(|it| it.restorable));
-        object["inuse"] = json!(bytes.map(|it| it.in_use));
-        object
-    };
-    let repositories = counted.repositories();
-    let repositories = repositories.map(|(name, it, bytes)| with_untagged(sums(name, it), bytes));
-    let namespaces = report
+fn json_report(counted: &CountedSpace) -> Value {
+    let repositories: Value = counted
+        .repositories()
+        .map(|row| row.add_held_bytes(json_sums(row.name, row.usage)))
+        .collect();
+    let namespaces: Value = counted
+        .all
         .namespaces
         .iter()
-        .map(|(name, it)| sums(name.as_str(), it));
-    let quotas = counted.quotas.iter();
-    let quotas =
-        quotas.map(|(it, used, limit)| json!({"prefix": it, "used": used, "limit": limit}));
-    let all = json!({
-        "bytes": report.total.bytes,
-        "storage": counted.untagged.as_ref().map(|it| it.storage),
-        "schedule": counted.untagged.as_ref().map(|report| untagged::schedule_objects(&report.schedule)),
+        .map(|(name, usage)| json_sums(name.as_str(), usage))
+        .collect();
+    let quotas: Value = counted
+        .quotas
+        .iter()
+        .map(|quota| json!({"prefix": quota.label, "used": quota.used, "limit": quota.limit}))
+        .collect();
+
+    let space = counted.untagged.as_ref();
+    counted.total().add_held_bytes(json!({
+        "bytes": counted.all.total.bytes,
+        "storage": space.map(|report| report.storage),
+        "schedule": space.map(|report| untagged::schedule_objects(&report.schedule)),
         "disk": counted.disk,
-        "repositories": repositories.collect::<Value>(),
-        "namespaces": namespaces.collect::<Value>(),
-        "quotas": quotas.collect::<Value>(),
-    });
-    with_untagged(all, counted.untagged_in_all())
+        "repositories": repositories,
+        "namespaces": namespaces,
+        "quotas": quotas,
+    }))
+}
+
+fn json_sums(name: &str, usage: &SpaceUsage) -> Value {
+    json!({"name": name, "bytes": usage.bytes, "tags": usage.tags, "manifests": usage.manifests})
 }

@@ -31,6 +31,13 @@ pub trait ChunkObserver: std::fmt::Debug + Send + Sync {
     fn written(&self, pieces: Vec<Bytes>, stage: &dyn UploadWriter, hasher: &Hasher);
 }
 
+/// The further consumers of a body's bytes, apart from the storage.
+#[derive(Debug, Default)]
+pub(crate) struct SideChannels<'a> {
+    pub(crate) observer: Option<&'a dyn ChunkObserver>,
+    pub(crate) disk_copy: UploadCopy,
+}
+
 /// A body that was stored.
 #[derive(Debug)]
 pub(crate) struct ReceivedBody {
@@ -47,34 +54,40 @@ pub(crate) async fn receive(
     hint: &str,
     hasher: Hasher,
     body: &mut Body,
-    expected: Option<u64>,
-    (observer, copy): (Option<&dyn ChunkObserver>, UploadCopy),
+    expected_length: Option<u64>,
+    side: SideChannels<'_>,
 ) -> Result<(StagedUpload, ReceivedBody), RegistryError> {
-    let batch = match observer {
+    // An observer passes the bytes on to waiting clients, so it cannot wait for a whole first batch.
+    let first = match side.observer {
         Some(_) => BodyBatch::default(),
-        None => gather(body).await,
+        None => gather_first_batch(body).await,
     };
-    if let Some(end) = batch.end {
-        let length = batch.bytes as u64;
-        check(expected, length, &end)?;
-        copy.whole(&batch.pieces);
-        let hashed = hash(hasher, batch.pieces.clone());
-        let (hasher, staged) = tokio::join!(hashed, store.stage_whole(hint, batch.pieces));
-        let (staged, hasher) = (staged?, hasher?);
+
+    // A body that ends within its first batch needs only one request to the storage.
+    if let Some(end) = first.end {
+        let length = first.bytes as u64;
+        check_length(expected_length, length, &end)?;
+        side.disk_copy.whole(&first.pieces);
+
+        let hashing = hash(hasher, first.pieces.clone());
+        let (hasher, staged) = tokio::join!(hashing, store.stage_whole(hint, first.pieces));
+        let staged = staged?;
         let received = ReceivedBody {
-            hasher,
+            hasher: hasher?,
             length,
             end,
         };
         return Ok((staged, received));
     }
-    let mut stage = copy.beside(store.stage(hint).await?);
-    if observer.is_some() {
+
+    let mut stage = side.disk_copy.beside(store.stage(hint).await?);
+    if side.observer.is_some() {
         stage.defer_syncs();
     }
-    let limit = expected.unwrap_or(u64::MAX);
-    let received = write(&mut *stage, hasher, batch, body, limit, observer).await?;
-    check(expected, received.length, &received.end)?;
+
+    let limit = expected_length.unwrap_or(u64::MAX);
+    let received = write_body(&mut *stage, hasher, first, body, limit, side.observer).await?;
+    check_length(expected_length, received.length, &received.end)?;
     Ok((stage.finish().await?, received))
 }
 
@@ -85,23 +98,27 @@ pub async fn stage_up_to(
     body: &mut Body,
     limit: u64,
 ) -> Result<Option<StagedUpload>, RegistryError> {
-    let (mut stage, hasher) = (store.stage(hint).await?, Hasher::new(Algorithm::CANONICAL));
-    let received = write(&mut *stage, hasher, BodyBatch::default(), body, limit, None).await?;
+    let mut stage = store.stage(hint).await?;
+    let hasher = Hasher::new(Algorithm::CANONICAL);
+
+    let received = write_body(&mut *stage, hasher, BodyBatch::default(), body, limit, None).await?;
     if received.length > limit {
         return Ok(None);
     }
+
     received.end?;
     Ok(Some(stage.finish().await?))
 }
 
-fn check(
+/// Without an announced length, even a body that broke off passes: the caller sees the error in [`ReceivedBody::end`].
+fn check_length(
     expected: Option<u64>,
-    length: u64,
+    received: u64,
     end: &Result<(), BodyError>,
 ) -> Result<(), RegistryError> {
     if let Some(expected) = expected {
         end.clone()?;
-        if length != expected {
+        if received != expected {
             return Err(RegistryError::SizeInvalid);
         }
     }
@@ -109,46 +126,56 @@ fn check(
 }
 
 /// Writes a body whose first batch has arrived. Stops after `limit` bytes: the caller notices the excess by the length.
-async fn write(
+async fn write_body(
     stage: &mut dyn UploadWriter,
-    hasher: Hasher,
+    mut hasher: Hasher,
     mut batch: BodyBatch,
     body: &mut Body,
     limit: u64,
     observer: Option<&dyn ChunkObserver>,
 ) -> Result<ReceivedBody, RegistryError> {
-    let mut received = ReceivedBody {
-        hasher,
-        length: 0,
-        end: Ok(()),
-    };
+    let mut length = 0;
     let mut copier = BatchCopier::new(std::mem::take(&mut batch.rest));
-    loop {
-        received.length += batch.bytes as u64;
+
+    let end = loop {
+        length += batch.bytes as u64;
         if let Some(end) = batch.end {
-            received.hasher = absorb(stage, received.hasher, batch.pieces, observer).await?;
-            received.end = end;
-            return Ok(received);
+            hasher = hash_and_write(stage, hasher, batch.pieces, observer).await?;
+            break end;
         }
-        if received.length > limit {
-            return Ok(received);
+        if length > limit {
+            break Ok(());
         }
+
         if batch.is_paused {
-            received.hasher = absorb(stage, received.hasher, batch.pieces, observer).await?;
-            (batch, copier) = (BodyBatch::default(), BatchCopier::new(Bytes::new()));
+            hasher = hash_and_write(stage, hasher, batch.pieces, observer).await?;
+
+            // Drop the batch and the copier with their reservations, so that the transfer waits without memory.
+            batch = BodyBatch::default();
+            copier = BatchCopier::new(Bytes::new());
             stage.release_memory().await?;
+
+            // Wait until the client sends more, or the body ends.
             batch.end = body.is_empty().await.err().map(Err);
             continue;
         }
-        let absorbed = absorb(stage, received.hasher, batch.pieces.clone(), observer);
+
         copier.is_observed = observer.is_some();
-        // A failing store ends this without waiting for a slow client.
-        let next;
-        (received.hasher, next) =
-            tokio::try_join!(absorbed, async { Ok(copier.next(body, batch.bytes).await) })?;
+        let writing = hash_and_write(stage, hasher, batch.pieces.clone(), observer);
+        let receiving = async { Ok(copier.next(body, batch.bytes).await) };
+        // With `try_join`, a failing store ends the request without waiting for a slow client.
+        let (continued_hasher, next_batch) = tokio::try_join!(writing, receiving)?;
+
+        hasher = continued_hasher;
         copier.take_back(batch);
-        batch = next;
-    }
+        batch = next_batch;
+    };
+
+    Ok(ReceivedBody {
+        hasher,
+        length,
+        end,
+    })
 }
 
 #[derive(Debug, Default)]
@@ -166,33 +193,39 @@ struct BodyBatch {
 }
 
 impl BodyBatch {
-    /// The next piece for this batch, which began at that time. `None` if the batch ends.
-    async fn receive(&mut self, body: &mut Body, since: Instant) -> Option<Bytes> {
+    /// Waits for the body's next piece. `None` ends the batch: `end` or `is_paused` then gives the reason.
+    async fn next_piece(&mut self, body: &mut Body, batch_began: Instant) -> Option<Bytes> {
         tokio::select! {
             biased;
             piece = body.next() => match piece {
                 Ok(Some(piece)) => return Some(piece),
                 ended => self.end = Some(ended.map(drop)),
             },
-            () = BUFFERS.wanted_back(since) => self.is_paused = true,
+            () = BUFFERS.wanted_back(batch_began) => self.is_paused = true,
         }
         None
     }
 }
 
 /// Gathers the first batch without copying: most bodies end within it.
-async fn gather(body: &mut Body) -> BodyBatch {
-    let (mut batch, since, mut held) = (BodyBatch::default(), Instant::now(), 0);
+async fn gather_first_batch(body: &mut Body) -> BodyBatch {
+    let mut batch = BodyBatch::default();
+    let began = Instant::now();
+    let mut held_memory = 0;
+
     while batch.bytes < BATCH
-        && let Some(mut piece) = batch.receive(body, since).await
+        && let Some(mut piece) = batch.next_piece(body, began).await
     {
-        held += piece.len().max(PIECE);
-        let now = piece.split_to(piece.len().min(BATCH - batch.bytes));
-        batch.bytes += now.len();
-        batch.pieces.push(now);
+        held_memory += piece.len().max(PIECE);
+
+        let fitting = piece.split_to(piece.len().min(BATCH - batch.bytes));
+        batch.bytes += fitting.len();
+        batch.pieces.push(fitting);
         batch.rest = piece;
+
+        // If the budget has no room, the batch ends early, and the body is written in small batches.
         let memory = batch.memory.get_or_insert_with(|| BUFFERS.for_content());
-        if held > UNRESERVED && !memory.resize_if_plenty(held) {
+        if held_memory > UNRESERVED && !memory.resize_if_plenty(held_memory) {
             break;
         }
     }
@@ -220,28 +253,42 @@ impl BatchCopier {
         }
     }
 
-    /// Receives the next batch. `before` is the last one's length: a client gets large ones after it has filled a small one.
-    async fn next(&mut self, body: &mut Body, before: usize) -> BodyBatch {
-        let is_fast = self.is_observed && before >= BATCH;
-        let size = if is_fast && self.memory.resize_if_spare(2 * OBSERVED_BATCH) {
+    /// Chooses the size of the next batch, and reserves memory for two of them. A client gets large batches only after it
+    /// has filled a small one, so a slow client holds little memory.
+    fn reserve_batch(&mut self, previous_length: usize) -> usize {
+        let is_fast_and_observed = self.is_observed && previous_length >= BATCH;
+        if is_fast_and_observed && self.memory.resize_if_spare(2 * OBSERVED_BATCH) {
             OBSERVED_BATCH
-        } else if before >= UNRESERVED && self.memory.resize_if_plenty(2 * BATCH) {
+        } else if previous_length >= UNRESERVED && self.memory.resize_if_plenty(2 * BATCH) {
             BATCH
         } else {
             UNRESERVED
+        }
+    }
+
+    /// Receives the next batch, after one of `previous_length` bytes.
+    async fn next(&mut self, body: &mut Body, previous_length: usize) -> BodyBatch {
+        let size = self.reserve_batch(previous_length);
+
+        // The spare buffer is a large one, which a small batch has no reservation for.
+        let mut buffer = match self.spare.take() {
+            Some(spare) if size >= BATCH => spare,
+            _ => BytesMut::new(),
         };
-        let spare = self.spare.take().filter(|_| size >= BATCH);
-        let mut buffer = spare.unwrap_or_default();
-        let (mut batch, since) = (BodyBatch::default(), Instant::now());
+        let mut batch = BodyBatch::default();
+        let began = Instant::now();
+
         while batch.bytes < size {
             if self.rest.is_empty() {
-                // Even an empty piece keeps its buffer.
+                // Even an empty piece keeps a buffer of the HTTP library alive, so drop it before the wait.
                 self.rest = Bytes::new();
-                let is_awaited = self.is_observed && batch.bytes > 0;
-                let receiving = batch.receive(body, since);
-                let piece = if is_awaited {
-                    let due = since + OBSERVED_WITHIN;
-                    timeout_at(due, receiving).await.unwrap_or_default()
+
+                // The observer's clients wait for the bytes that this batch already has.
+                let has_deadline = self.is_observed && batch.bytes > 0;
+                let receiving = batch.next_piece(body, began);
+                let piece = if has_deadline {
+                    let deadline = began + OBSERVED_WITHIN;
+                    timeout_at(deadline, receiving).await.unwrap_or_default()
                 } else {
                     receiving.await
                 };
@@ -250,30 +297,36 @@ impl BatchCopier {
                 };
                 self.rest = piece;
             }
-            let mut now = self.rest.len().min(size - batch.bytes);
-            let is_kept = size == OBSERVED_BATCH && now >= BATCH / 2;
-            if !buffer.is_empty() && (is_kept || buffer.len() == buffer.capacity()) {
+
+            let mut taken = self.rest.len().min(size - batch.bytes);
+            let skips_copy = size == OBSERVED_BATCH && taken >= BATCH / 2;
+
+            // The copied bytes come first in the batch, before a piece that is not copied.
+            if !buffer.is_empty() && (skips_copy || buffer.len() == buffer.capacity()) {
                 batch.pieces.push(buffer.split().freeze());
             }
-            if is_kept {
-                batch.pieces.push(self.rest.split_to(now));
+
+            if skips_copy {
+                batch.pieces.push(self.rest.split_to(taken));
             } else {
                 if buffer.capacity() == 0 {
                     buffer = BytesMut::with_capacity(size.min(BATCH));
                 }
-                now = now.min(buffer.capacity() - buffer.len());
-                buffer.put(self.rest.split_to(now));
+                taken = taken.min(buffer.capacity() - buffer.len());
+                buffer.put(self.rest.split_to(taken));
             }
-            batch.bytes += now;
+            batch.bytes += taken;
         }
+
         batch.pieces.push(buffer.freeze());
         batch
     }
 
     /// Keeps a written batch's buffer for reuse, unless the store still holds its bytes.
     fn take_back(&mut self, batch: BodyBatch) {
-        let only = batch.pieces.into_iter().next();
-        let buffer = only.and_then(|piece| piece.try_into_mut().ok());
+        let first_piece = batch.pieces.into_iter().next();
+        let buffer = first_piece.and_then(|piece| piece.try_into_mut().ok());
+
         // Skips small buffers, such as those of the first batch, which was not copied.
         self.spare = buffer
             .filter(|buffer| buffer.capacity() >= BATCH)
@@ -285,7 +338,7 @@ impl BatchCopier {
 }
 
 /// Hashes and writes at the same time, both on threads that may block.
-async fn absorb(
+async fn hash_and_write(
     stage: &mut dyn UploadWriter,
     hasher: Hasher,
     pieces: Vec<Bytes>,
@@ -294,18 +347,22 @@ async fn absorb(
     if pieces.is_empty() {
         return Ok(hasher);
     }
-    let hashed = hash(hasher, pieces.clone());
-    let (hasher, written) = tokio::join!(hashed, stage.write(pieces.clone()));
+
+    let hashing = hash(hasher, pieces.clone());
+    let (hasher, written) = tokio::join!(hashing, stage.write(pieces.clone()));
     written?;
-    if let (Some(observer), Ok(hasher)) = (observer, &hasher) {
-        observer.written(pieces, stage, hasher);
+    let hasher = hasher?;
+
+    if let Some(observer) = observer {
+        observer.written(pieces, stage, &hasher);
     }
-    hasher
+    Ok(hasher)
 }
 
 /// Below this size, hashing takes less time than handing the bytes to another thread.
 const INLINE: usize = 16 * 1024;
 
+/// Continues a hash with these pieces, without blocking the runtime's thread for long.
 pub async fn hash(mut hasher: Hasher, pieces: Vec<Bytes>) -> Result<Hasher, RegistryError> {
     let bytes: usize = pieces.iter().map(Bytes::len).sum();
     let update = move || {
@@ -314,6 +371,7 @@ pub async fn hash(mut hasher: Hasher, pieces: Vec<Bytes>) -> Result<Hasher, Regi
         }
         hasher
     };
+
     if bytes <= INLINE {
         return Ok(update());
     }
@@ -347,8 +405,8 @@ mod tests {
                 let content: Vec<u8> = (0..=250).cycle().take(length).collect();
                 let hasher = Hasher::new(Algorithm::Sha256);
                 let mut body = body(&content, piece);
-                let beside = (None, UploadCopy::default());
-                let taken = receive(&store, "a", hasher, &mut body, None, beside).await;
+                let side = SideChannels::default();
+                let taken = receive(&store, "a", hasher, &mut body, None, side).await;
                 let (staged, received) = taken.unwrap();
                 let whole = Digest::of(Algorithm::Sha256, &content);
                 assert_eq!(
@@ -393,7 +451,7 @@ mod tests {
     async fn a_long_body_takes_the_memory_of_two_batches() {
         let content = vec![7; 6 * BATCH];
         let mut body = body(&content, 100_000);
-        let first = gather(&mut body).await;
+        let first = gather_first_batch(&mut body).await;
         assert_eq!((first.bytes, first.rest.is_empty()), (BATCH, false));
         let mut copier = BatchCopier::new(first.rest.clone());
         copier.take_back(first);

@@ -24,7 +24,7 @@ use crate::backend::Backend;
 use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
 use crate::missing::Missing;
-use crate::receive::{ChunkObserver, ReceivedBody, receive};
+use crate::receive::{ChunkObserver, ReceivedBody, SideChannels, receive};
 use crate::upload_token::UploadState;
 use crate::usage::Quotas;
 use seal::{SealedUpload, check_digest};
@@ -398,6 +398,10 @@ impl Uploads {
             .caches
             .disk
             .copy_chunk(&session, offset, hasher.algorithm());
+        let side = SideChannels {
+            observer: chunk.observer.as_deref(),
+            disk_copy,
+        };
 
         let receiving = receive(
             &*self.backend.store,
@@ -405,7 +409,7 @@ impl Uploads {
             hasher,
             &mut chunk.body,
             expected_length,
-            (chunk.observer.as_deref(), disk_copy),
+            side,
         );
         let (staged, received) = receiving
             .await

@@ -25,19 +25,23 @@ impl Manifests {
         &self,
         name: &Name,
         manifest: &Manifest,
-        is_written: bool,
+        may_have_written: bool,
     ) -> Result<Vec<GcObject>, RegistryError> {
         let rules = &self.backend.config.validation;
+
         let mut children = manifest.children();
         children.sort_unstable_by_key(|child| &child.descriptor().digest);
         children.dedup_by(|one, other| one.is_same_as(other));
-        let (mut missing, mut others): (Vec<Digest>, _) = (Vec::new(), Vec::new());
+
+        let mut missing = Vec::new();
+        let mut link_targets = Vec::new();
         let mut has_damage = false;
         for batch in children.chunks(AT_ONCE) {
             // Tens of thousands of references take minutes in a bucket. A push that has begun to write continues.
-            if !is_written && client::has_left() {
+            if !may_have_written && client::has_left() {
                 return Err(RegistryError::Busy("the client closed the connection"));
             }
+
             let lookups = batch.iter().map(|child| self.look_up(name, *child, rules));
             let lookups = futures::future::try_join_all(lookups).await?;
             for (child, lookup) in batch.iter().zip(lookups) {
@@ -48,23 +52,29 @@ impl Manifests {
                         has_damage = true;
                         missing.push(digest.clone());
                     }
-                    ChildLookup::Found(found) if found != *digest => others.push(data(&found)),
-                    ChildLookup::Found(_) | ChildLookup::NotAsked => {}
+                    ChildLookup::Found(target) if target != *digest => {
+                        link_targets.push(data(&target));
+                    }
+                    ChildLookup::Found(_) | ChildLookup::NotRequired => {}
                 }
             }
+
             missing.dedup();
             if missing.len() >= MISSING_REPORTED {
                 break;
             }
         }
         if missing.is_empty() {
-            return Ok(others);
+            return Ok(link_targets);
         }
+
+        // A cache may have told the client that it need not upload these. Without the entries, its next push does.
         missing.truncate(MISSING_REPORTED);
         self.backend.forget_missing(name, &missing).await;
         if !has_damage {
             return Err(RegistryError::ReferencesUnknown(missing));
         }
+
         if !self.backend.lease.is_single_registry() {
             // Waits until all nodes know of the damage: the client's next push may ask any whether the content exists.
             tokio::time::sleep(KNOWN_WITHIN).await;
@@ -78,27 +88,32 @@ impl Manifests {
         child: Child<'_>,
         rules: &ValidationSettings,
     ) -> Result<ChildLookup, RegistryError> {
-        let found = match child {
-            _ if !is_required(child, rules)? => return Ok(ChildLookup::NotAsked),
+        if !is_required(child, rules)? {
+            return Ok(ChildLookup::NotRequired);
+        }
+
+        let stored = match child {
             Child::Blob(blob) | Child::Foreign(blob) => {
                 self.backend.settle_blob(name, &blob.digest).await?
             }
             Child::Manifest(manifest) => {
                 let link = layout::revision_link(name, &manifest.digest);
                 match self.backend.settle_linked(link, &manifest.digest).await? {
+                    // An index may also list blobs, as the build caches of BuildKit do.
                     None => self.backend.settle_blob(name, &manifest.digest).await?,
                     found => found,
                 }
             }
         };
-        let stated = Some(child.descriptor().size);
-        Ok(match found {
-            None => ChildLookup::Absent,
-            Some((found, size)) if self.backend.is_damaged(&found, size, stated).await? => {
-                ChildLookup::Damaged
-            }
-            Some((found, _)) => ChildLookup::Found(found),
-        })
+        let Some((digest, size)) = stored else {
+            return Ok(ChildLookup::Absent);
+        };
+
+        let stated_size = Some(child.descriptor().size);
+        if self.backend.is_damaged(&digest, size, stated_size).await? {
+            return Ok(ChildLookup::Damaged);
+        }
+        Ok(ChildLookup::Found(digest))
     }
 }
 
@@ -108,7 +123,7 @@ enum ChildLookup {
     Absent,
     Damaged,
     /// The reference need not be in the repository.
-    NotAsked,
+    NotRequired,
 }
 
 /// Whether the repository must contain the reference. Fails for a URL that is not allowed.
@@ -116,20 +131,26 @@ pub(super) fn is_required(
     child: Child<'_>,
     rules: &ValidationSettings,
 ) -> Result<bool, RegistryError> {
-    match child {
-        Child::Foreign(layer) if layer.urls.as_ref().is_some_and(|it| !it.is_empty()) => {
-            check_urls(layer, rules).map(|()| false)
-        }
-        _ => Ok(must_be_present(child, rules)),
+    // Clients fetch a foreign layer from its URLs, and do not push it.
+    if let Child::Foreign(layer) = child
+        && layer.urls.as_ref().is_some_and(|urls| !urls.is_empty())
+    {
+        check_urls(layer, rules)?;
+        return Ok(false);
     }
+
+    Ok(must_be_present(child, rules))
 }
 
 fn must_be_present(child: Child<'_>, rules: &ValidationSettings) -> bool {
     let Child::Manifest(child) = child else {
         return !rules.allows_missing_layers;
     };
+    if rules.disabled {
+        return false;
+    }
+
     match &rules.indexes {
-        _ if rules.disabled => false,
         RequiredPlatforms::All => true,
         RequiredPlatforms::None => false,
         RequiredPlatforms::List(listed) => child.platform.as_ref().is_some_and(|platform| {
@@ -143,15 +164,22 @@ fn must_be_present(child: Child<'_>, rules: &ValidationSettings) -> bool {
 /// Checks the URLs of a layer that clients fetch from other servers: http or https, without a fragment, and allowed by
 /// the rules.
 fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), RegistryError> {
+    if rules.disabled {
+        return Ok(());
+    }
+
     let ManifestUrls { allow, deny } = &rules.manifest_urls;
-    let unruled = allow.is_empty() && deny.is_empty();
+    // Without any rule, no URL is allowed. With only `deny`, all others are.
+    let has_rules = !allow.is_empty() || !deny.is_empty();
+
     for url in layer.urls.iter().flatten() {
-        let lower = url.to_ascii_lowercase();
-        let is_web =
-            (lower.starts_with("http://") || lower.starts_with("https://")) && !url.contains('#');
-        let allowed = allow.is_empty() || allow.iter().any(|pattern| pattern.is_match(url));
-        let denied = deny.iter().any(|pattern| pattern.is_match(url));
-        if !rules.disabled && (unruled || !is_web || !allowed || denied) {
+        let lowercase = url.to_ascii_lowercase();
+        let is_http = lowercase.starts_with("http://") || lowercase.starts_with("https://");
+        let is_well_formed = is_http && !url.contains('#');
+        let is_allowed = allow.is_empty() || allow.iter().any(|pattern| pattern.is_match(url));
+        let is_denied = deny.iter().any(|pattern| pattern.is_match(url));
+
+        if !has_rules || !is_well_formed || !is_allowed || is_denied {
             let digest = &layer.digest;
             return Err(RegistryError::ManifestRefused(format!(
                 "layer {digest} has a URL that validation.manifests.urls does not allow"
