@@ -57,22 +57,30 @@ struct BlocklistState {
 }
 
 impl BlocklistState {
+    /// Computes `all` from the list and the known platforms, and forgets the digests that are no longer blocked.
     fn expand(&mut self) {
-        let listed = self.listed.keys().map(|it| (it.clone(), it.clone()));
+        let listed = self
+            .listed
+            .keys()
+            .map(|digest| (digest.clone(), digest.clone()));
         self.all = listed.clone().collect();
+
         let mut pending: Vec<_> = listed.collect();
-        while let Some((digest, listed)) = pending.pop() {
+        while let Some((digest, list_entry)) = pending.pop() {
             for platform in self.platforms.get(&digest).into_iter().flatten() {
                 if !self.all.contains_key(platform) {
-                    self.all.insert(platform.clone(), listed.clone());
-                    pending.push((platform.clone(), listed.clone()));
+                    self.all.insert(platform.clone(), list_entry.clone());
+                    pending.push((platform.clone(), list_entry.clone()));
                 }
             }
         }
-        self.platforms.retain(|it, _| self.all.contains_key(it));
+
+        self.platforms
+            .retain(|blocked, _| self.all.contains_key(blocked));
         self.essentials
             .retain(|blocked, _| self.all.contains_key(blocked));
-        self.aliases.retain(|_, it| self.all.contains_key(it));
+        self.aliases
+            .retain(|_, blocked| self.all.contains_key(blocked));
     }
 }
 
@@ -93,6 +101,7 @@ impl Blocklist {
         state.listed.clone_from(listed);
         state.fingerprint = fingerprint(&listed.keys());
         state.expand();
+
         self.has_entries
             .store(!listed.is_empty(), Ordering::Release);
         self.changed.notify_one();
@@ -104,9 +113,14 @@ impl Blocklist {
 
     /// Why this digest is blocked, if it is.
     pub fn find(&self, digest: &Digest) -> Option<BlockedContent> {
-        let state = (!self.is_empty()).then(|| self.state.read())?;
+        if self.is_empty() {
+            return None;
+        }
+
+        let state = self.state.read();
         let by_alias = || state.all.get(state.aliases.get(digest)?);
         let listed = state.all.get(digest).or_else(by_alias)?;
+
         Some(BlockedContent {
             digest: digest.clone(),
             listed: listed.clone(),
@@ -120,16 +134,19 @@ impl Blocklist {
         if self.is_empty() {
             return None;
         }
+
         if let Some(blocked) = self.find(digest) {
+            // If this is an index, its platforms are blocked from now on, even if the store lacks it.
             self.add_platforms(digest, bytes);
             return Some(blocked);
         }
-        let layer = References::of(bytes)
-            .blobs
-            .iter()
-            .find_map(|it| self.find(it))?;
-        let digest = digest.clone();
-        Some(BlockedContent { digest, ..layer })
+
+        let references = References::of(bytes);
+        let blocked_layer = references.blobs.iter().find_map(|blob| self.find(blob))?;
+        Some(BlockedContent {
+            digest: digest.clone(),
+            ..blocked_layer
+        })
     }
 
     /// Refuses a blocked digest, with an audit line.
@@ -166,7 +183,11 @@ impl Blocklist {
                 .all(|platform| self.find(&platform.digest).is_some()),
             Shape::Image { .. } => self.add_essentials(&blocked.listed, &manifest),
         });
-        refuse(name, (!stops_copies).then_some(blocked))
+        if stops_copies {
+            return Ok(());
+        }
+
+        refuse(name, Some(blocked))
     }
 
     /// Refuses such a client a blob that it needs to copy a blocked image.
@@ -175,11 +196,15 @@ impl Blocklist {
         let image = state
             .essentials
             .iter()
-            .find(|(_, blobs)| blobs.contains(blob));
-        let image = image.map(|(image, _)| image.clone());
+            .find(|(_, blobs)| blobs.contains(blob))
+            .map(|(image, _)| image.clone());
+        // `check` takes the lock again.
         drop(state);
 
-        image.map_or(Ok(()), |image| self.check(name, &image))
+        match image {
+            Some(image) => self.check(name, &image),
+            None => Ok(()),
+        }
     }
 
     /// Records the configuration of an image, which a copy reads even if it has all layers. Artifacts share the configuration
@@ -201,10 +226,12 @@ impl Blocklist {
         !blobs.is_empty()
     }
 
+    /// Records the bytes of a blocked digest as read, and blocks the platforms that they list, if any.
     fn add_platforms(&self, digest: &Digest, bytes: &[u8]) {
         if self.state.read().platforms.contains_key(digest) {
             return;
         }
+
         let manifest = Manifest::parse(bytes, None).ok();
         if let Some(manifest) = &manifest {
             // Another node may have sent the manifest.
@@ -212,17 +239,10 @@ impl Blocklist {
         }
 
         let children = manifest.iter().flat_map(Manifest::children);
-        // The index of a build cache lists layers, which other images share.
-        let platforms = children.filter_map(|child| match child {
-            Child::Manifest(it)
-                if it.media_type.is_empty() || MediaType::of_manifest(&it.media_type).is_some() =>
-            {
-                Some(it.digest.clone())
-            }
-            _ => None,
-        });
-        let platforms: Vec<_> = platforms.collect();
-        let (mut state, is_index) = (self.state.write(), !platforms.is_empty());
+        let platforms: Vec<_> = children.filter_map(platform_digest).collect();
+        let is_index = !platforms.is_empty();
+
+        let mut state = self.state.write();
         state.platforms.insert(digest.clone(), platforms);
         if is_index {
             state.expand();
@@ -234,7 +254,7 @@ impl Blocklist {
         let unread = state
             .all
             .keys()
-            .filter(|it| !state.platforms.contains_key(it));
+            .filter(|digest| !state.platforms.contains_key(digest));
         unread.cloned().collect()
     }
 
@@ -242,12 +262,15 @@ impl Blocklist {
     pub async fn read_platforms(&self, reader: &ManifestReader, disk: &DiskCache) {
         let read = |digest: Digest| async move {
             if let Some(bytes) = disk.read(&digest, LARGEST_INDEX).await {
-                return self.add_platforms(&digest, &bytes);
+                self.add_platforms(&digest, &bytes);
+                return;
             }
+
             match reader.peek(&digest).await {
                 Ok(Some(content)) => self.add_platforms(&digest, &content),
                 Ok(None) => {}
                 Err(RegistryError::Store(StoreError::TooLarge { .. })) => {
+                    // Too large for an index. With no platforms recorded, it no longer counts as unread.
                     self.add_platforms(&digest, &[]);
                 }
                 Err(error) => {
@@ -255,13 +278,16 @@ impl Blocklist {
                 }
             }
         };
+
+        // An index may list further indexes, which the next round reads. A missing digest is tried only once.
         let mut tried = HashSet::new();
         loop {
             let mut unread = self.unread();
-            unread.retain(|it| tried.insert(it.clone()));
+            unread.retain(|digest| tried.insert(digest.clone()));
             if unread.is_empty() {
                 return;
             }
+
             futures::stream::iter(unread)
                 .for_each_concurrent(AT_ONCE, read)
                 .await;
@@ -270,13 +296,17 @@ impl Blocklist {
 
     /// Hashes the blocked content that the store has, since a client may push the same bytes under the other algorithm.
     async fn read_aliases(&self, store: &dyn Driver) {
-        let mut stored: HashSet<_> = self.state.read().platforms.keys().cloned().collect();
+        // The keys of `platforms` are the blocked digests whose content was found.
+        let mut unhashed: HashSet<_> = self.state.read().platforms.keys().cloned().collect();
         for hashed in self.state.read().aliases.values() {
-            stored.remove(hashed);
+            unhashed.remove(hashed);
         }
-        for digest in stored {
+
+        for digest in unhashed {
             match alias_of(store, &digest).await {
-                Ok(Some(alias)) => drop(self.state.write().aliases.insert(alias, digest)),
+                Ok(Some(alias)) => {
+                    self.state.write().aliases.insert(alias, digest);
+                }
                 Ok(None) | Err(RegistryError::Store(StoreError::NotFound(_))) => {}
                 Err(error) => {
                     tracing::warn!(%digest, %error, "could not read a blocked digest; its bytes are not yet blocked under another algorithm's digest");
@@ -294,6 +324,7 @@ impl Blocklist {
                 self.read_aliases(store).await;
                 tokio::time::sleep(pause).await;
             };
+
             pause = tokio::select! {
                 () = round => LONGEST_PAUSE.min(pause * 2),
                 () = self.changed.notified() => FIRST_PAUSE,
@@ -302,18 +333,33 @@ impl Blocklist {
     }
 }
 
+/// The digest of an index's entry, if that is a manifest. The index of a build cache lists layers, which other images share.
+fn platform_digest(child: Child<'_>) -> Option<Digest> {
+    let Child::Manifest(descriptor) = child else {
+        return None;
+    };
+
+    let media_type = &descriptor.media_type;
+    let is_manifest = media_type.is_empty() || MediaType::of_manifest(media_type).is_some();
+    is_manifest.then(|| descriptor.digest.clone())
+}
+
 /// The digest of stored content in the other algorithm. `None` for a damaged file, whose bytes are other content.
 async fn alias_of(store: &dyn Driver, digest: &Digest) -> Result<Option<Digest>, RegistryError> {
     let opened = store.open(&layout::blob_data(digest)).await?;
+
     let [mut short, mut long] = Algorithm::ALL.map(Hasher::new);
     let mut pieces = opened.object.read(0..opened.size);
     while let Some(piece) = pieces.next().await.transpose()? {
         short = hash(short, vec![piece.clone()]).await?;
         long = hash(long, vec![piece]).await?;
     }
+
     let digests = [short.finish(), long.finish()];
-    let is_sound = digests.contains(digest);
-    Ok(digests.into_iter().find(|it| is_sound && it != digest))
+    if !digests.contains(digest) {
+        return Ok(None);
+    }
+    Ok(digests.into_iter().find(|computed| computed != digest))
 }
 
 /// Fails for blocked content, and writes an audit line. The request's log context adds the user and the client's address.
@@ -321,6 +367,7 @@ fn refuse(repository: &Name, blocked: Option<BlockedContent>) -> Result<(), Regi
     let Some(blocked) = blocked else {
         return Ok(());
     };
+
     let BlockedContent {
         digest,
         listed,

@@ -118,6 +118,7 @@ impl ImageReader {
         let Some(name) = &images.view.name else {
             return Ok(());
         };
+
         let records = self.records().await?;
         let history = match self.journals.get() {
             Some(journals) => journals.history(&*self.store, name).await?,
@@ -135,14 +136,15 @@ impl ImageReader {
         name: &Name,
     ) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.report(name).await?;
+
         let records = self.records().await?;
         let may_have_deleted = self
             .journals
             .get()
             .is_none_or(|journals| journals.may_keep_deleted(name, records));
 
-        if may_have_deleted && !images.view.is_mirror && images.view.without_tag().next().is_none()
-        {
+        // If a manifest lacks a tag, `decide` has taken these steps already.
+        if may_have_deleted && !images.view.is_mirror && !images.has_untagged() {
             self.add_dates(&mut images).boxed().await?;
             self.add_implied(&mut images).await?;
         }
@@ -150,11 +152,10 @@ impl ImageReader {
     }
 
     async fn add_implied(&self, images: &mut RepositoryImages) -> Result<(), RegistryError> {
-        match images
-            .inventory
-            .add_implied(&*self.store, slice::from_mut(&mut images.view))
-            .await
-        {
+        let views = slice::from_mut(&mut images.view);
+        let added = images.inventory.add_implied(&*self.store, views).await;
+
+        match added {
             Ok(dangling) => images.is_damaged |= !dangling.is_empty(),
             Err(error) => images.view.unreadable.push(error.into_entry()?),
         }
@@ -164,61 +165,90 @@ impl ImageReader {
     /// Reads a repository, and finds why each manifest is kept. If all manifests have a tag, none is read.
     pub async fn read(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.list(name, true).await?;
-        if images.view.without_tag().next().is_some() {
-            if !self.needs_layers {
-                self.load_indexed(&mut images.inventory, &images.view).await;
-            }
-            self.decide(&mut images).await?;
-        } else {
+        if !images.has_untagged() {
             images.apply_rule();
+            return Ok(images);
         }
+
+        if !self.needs_layers {
+            self.load_indexed(&mut images.inventory, &images.view).await;
+        }
+        self.decide(&mut images).await?;
         Ok(images)
     }
 
     /// As `read`, but also checks whether an index in another repository keeps an image that looks like garbage here.
     pub async fn report(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.read(name).await?;
-        let wait = self.index.as_ref().map_or(Duration::MAX, |_| OTHERS_WITHIN);
-        let read_all = || async move {
-            match timeout(wait, Box::pin(self.read_all(self.records().await?))).await {
-                Ok(Ok(all)) => Ok(Ok(all)),
-                Ok(Err(CollectError::Refused { .. })) => Ok(Err(Hold::Damage)),
-                Ok(Err(error)) => Err(RegistryError::from(error)),
-                Err(_elapsed) => Ok(Err(Hold::Unused)),
-            }
-        };
+
         for (revision, hold) in images.view.revisions.iter().zip(&mut images.holds) {
-            if *hold == Hold::Released {
-                let key = ManifestKey::of(name, &images.inventory.digest(revision.name));
-                *hold = match self.all_holds.get_or_try_init(read_all).await? {
-                    Ok(all) => all.get(&key).map_or(*hold, |it| Hold::Attached.min(*it)),
-                    Err(instead) => *instead,
-                };
+            if *hold != Hold::Released {
+                continue;
+            }
+
+            let key = ManifestKey::of(name, &images.inventory.digest(revision.name));
+            let read = || self.read_all_in_time();
+            match self.all_holds.get_or_try_init(read).await? {
+                Ok(all) => {
+                    // The manifest has no tag here, so a tag in another repository counts only as `Attached`.
+                    if let Some(hold_in_store) = all.get(&key) {
+                        *hold = Hold::Attached.min(*hold_in_store);
+                    }
+                }
+                Err(substitute) => *hold = *substitute,
             }
         }
         Ok(images)
     }
 
+    /// The holds in the whole store. After damage or a timeout, the inner error is the hold to print in place of `Released`.
+    async fn read_all_in_time(&self) -> Result<Result<StoreHolds, Hold>, RegistryError> {
+        let wait = if self.index.is_some() {
+            OTHERS_WITHIN
+        } else {
+            Duration::MAX
+        };
+        let records = self.records().await?;
+
+        match timeout(wait, Box::pin(self.read_all(records))).await {
+            Ok(Ok(all)) => Ok(Ok(all)),
+            Ok(Err(CollectError::Refused { .. })) => Ok(Err(Hold::Damage)),
+            Ok(Err(error)) => Err(RegistryError::from(error)),
+            Err(_elapsed) => Ok(Err(Hold::Unused)),
+        }
+    }
+
     async fn read_all(&self, records: &HoldRecords) -> Result<StoreHolds, CollectError> {
-        let (store, mut inventory) = (&*self.store, Inventory::default());
-        let (paths, mirrors) = (walk::repositories(store).await?, &self.mirrors);
+        let store = &*self.store;
+        let mirrors = &self.mirrors;
+        let mut inventory = Inventory::default();
+
+        let paths = walk::repositories(store).await?;
         let mut views = inventory.read_repositories(store, paths, mirrors).await?;
-        self.journals()
-            .await?
+        let journals = self.journals().await?;
+        journals
             .add_to(store, records, mirrors, &mut inventory, &mut views)
             .boxed()
             .await?;
+
         for view in &mut views {
             inventory.mark_fetched(store, view).await?;
             self.load_indexed(&mut inventory, view).await;
         }
         inventory.read_manifests(store, &mut views).await?;
         inventory.add_implied(store, &mut views).await?;
-        let (holds, mut all) = (holds(&views, &inventory, &MarkRules::PLAIN), HashMap::new());
-        for (view, holds) in views.iter().zip(holds) {
-            let Some(name) = &view.name else { continue };
-            let digests = view.revisions.iter().map(|it| inventory.digest(it.name));
-            all.extend(digests.map(|it| ManifestKey::of(name, &it)).zip(holds));
+
+        let holds_by_view = holds(&views, &inventory, &MarkRules::PLAIN);
+        let mut all = StoreHolds::new();
+        for (view, view_holds) in views.iter().zip(holds_by_view) {
+            let Some(name) = &view.name else {
+                continue;
+            };
+            let keys = view
+                .revisions
+                .iter()
+                .map(|revision| ManifestKey::of(name, &inventory.digest(revision.name)));
+            all.extend(keys.zip(view_holds));
         }
         Ok(all)
     }
@@ -232,12 +262,13 @@ impl ImageReader {
     }
 
     async fn load_indexed(&self, inventory: &mut Inventory, view: &RepositoryView) {
-        if let (Some(index), Some(name)) = (&self.index, &view.name)
-            && let Ok(Some(index)) = Box::pin(index.searched(name, false)).await
+        if let Some(index) = &self.index
+            && let Some(name) = &view.name
+            && let Ok(Some(searched)) = Box::pin(index.searched(name, false)).await
         {
-            for id in view.revisions.iter().map(|it| it.content) {
-                if let Some(references) = index.references(&inventory.digest(id)) {
-                    inventory.remember(id, &references);
+            for revision in &view.revisions {
+                if let Some(references) = searched.references(&inventory.digest(revision.content)) {
+                    inventory.remember(revision.content, &references);
                 }
             }
         }
@@ -246,17 +277,21 @@ impl ImageReader {
     /// Reads only the tags and the untagged manifests. `decide` reads the rest.
     pub async fn read_untagged(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
         let mut images = self.list(name, false).await?;
-        let (inventory, view) = (&mut images.inventory, &images.view);
-        let unread = inventory.unread(view.without_tag().map(|it| it.content));
+        let inventory = &mut images.inventory;
+        let view = &images.view;
+
+        let unread = inventory.unread(view.without_tag().map(|revision| revision.content));
         self.load(inventory, &unread).await?;
+
         images.graph = ManifestGraph::new(slice::from_ref(view), inventory);
         Ok(images)
     }
 
     async fn list(&self, name: &Name, is_strict: bool) -> Result<RepositoryImages, RegistryError> {
         let mut inventory = Inventory::default();
-        let view = inventory.read_repository(&*self.store, name, &self.mirrors, is_strict);
-        let view = Box::pin(view).await?;
+        let reading = inventory.read_repository(&*self.store, name, &self.mirrors, is_strict);
+        let view = Box::pin(reading).await?;
+
         Ok(RepositoryImages {
             graph: ManifestGraph::default(),
             is_damaged: view.has_unreadable(),
@@ -271,18 +306,16 @@ impl ImageReader {
         let store = &*self.store;
         self.add_dates(images).boxed().await?;
 
-        let unread = images.inventory.unread(
-            images
-                .view
-                .revisions
-                .iter()
-                .map(|revision| revision.content),
-        );
+        let revisions = images.view.revisions.iter();
+        let unread = images
+            .inventory
+            .unread(revisions.map(|revision| revision.content));
         self.load(&mut images.inventory, &unread).await?;
         images
             .inventory
             .read_manifests(store, slice::from_mut(&mut images.view))
             .await?;
+
         // Skips mirrors: missing manifests are normal there, and a collection keeps all that a mirror has.
         if !images.view.is_mirror {
             self.add_implied(images).await?;
@@ -290,6 +323,7 @@ impl ImageReader {
 
         images.graph = ManifestGraph::new(slice::from_ref(&images.view), &images.inventory);
         images.is_damaged |= images.view.has_unreadable();
+
         // Other repositories are listed only for a referrer to which no tag leads.
         images.apply_rule();
         for id in images.absent_subjects() {
@@ -298,20 +332,27 @@ impl ImageReader {
                 images.view.roots.subjects.push((Hold::Attached, id));
             }
         }
+
+        // Again, since the subjects that were found keep their referrers.
         images.apply_rule();
         Ok(())
     }
 
     /// Reads within the registry's limits of memory. Damaged manifests are left to the inventory.
     async fn load(&self, inventory: &mut Inventory, ids: &[DigestId]) -> Result<(), RegistryError> {
-        for ids in ids.chunks(AT_ONCE) {
-            let digests: Vec<_> = ids.iter().map(|id| inventory.digest(*id)).collect();
-            let read = try_join_all(digests.iter().map(|it| self.manifests.references(it)));
-            for (id, references) in ids.iter().zip(read.await?) {
+        for chunk in ids.chunks(AT_ONCE) {
+            let digests: Vec<_> = chunk.iter().map(|id| inventory.digest(*id)).collect();
+            let read = try_join_all(
+                digests
+                    .iter()
+                    .map(|digest| self.manifests.references(digest)),
+            );
+            for (id, references) in chunk.iter().zip(read.await?) {
                 if let Some(references) = references {
                     inventory.remember(*id, &references);
                 }
             }
+
             // Cached files are read without a wait, and requests share this thread.
             tokio::task::yield_now().await;
         }
@@ -320,6 +361,10 @@ impl ImageReader {
 }
 
 impl RepositoryImages {
+    fn has_untagged(&self) -> bool {
+        self.view.without_tag().next().is_some()
+    }
+
     fn apply_rule(&mut self) {
         let views = slice::from_ref(&self.view);
         self.holds = holds(views, &self.inventory, &MarkRules::PLAIN).concat();
@@ -327,17 +372,25 @@ impl RepositoryImages {
 
     /// The subjects that the repository's referrers name and that it lacks. Skips referrers that a tag is known to keep.
     pub fn absent_subjects(&self) -> Vec<DigestId> {
-        let (linked, all) = (self.view.linked(), self.view.revisions.iter().enumerate());
-        let untagged = all.filter(|(at, _)| self.holds.get(*at) != Some(&Hold::Tagged));
-        let named = untagged.flat_map(|(_, it)| self.inventory.refs(it.content).subjects());
-        named.copied().filter(|id| !linked.contains(id)).collect()
+        let linked = self.view.linked();
+
+        let mut absent = Vec::new();
+        for (at, revision) in self.view.revisions.iter().enumerate() {
+            if self.holds.get(at) == Some(&Hold::Tagged) {
+                continue;
+            }
+            let subjects = self.inventory.refs(revision.content).subjects();
+            absent.extend(subjects.iter().copied().filter(|id| !linked.contains(id)));
+        }
+        absent
     }
 
     /// These manifests, the manifests that they list, and all referrers of those, recursively.
     pub fn below(&self, mut roots: Vec<Digest>) -> Vec<Digest> {
         let known = &self.inventory.digests;
-        let ids = roots.iter().filter_map(|it| known.find(it));
+        let ids = roots.iter().filter_map(|root| known.find(root));
         let below = self.graph.below(ids);
+
         roots.extend(below.into_iter().map(|id| known.digest(id)));
         roots.sort_unstable();
         roots.dedup();

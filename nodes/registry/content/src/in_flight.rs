@@ -18,7 +18,9 @@ const REMEMBERED_UPLOADS: usize = 4096;
 const QUICK_UPLOAD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Default)]
-pub struct InFlightRequests(Arc<InFlightState>);
+pub struct InFlightRequests {
+    state: Arc<InFlightState>,
+}
 
 #[derive(Debug, Default)]
 struct InFlightState {
@@ -31,8 +33,8 @@ struct InFlightState {
 struct RequestTable {
     next_id: u64,
     by_id: HashMap<u64, RequestObjects>,
-    /// Hashes of the links that pushes have uploaded, mounted or looked up, the oldest first.
-    layers: VecDeque<(u64, Timestamp)>,
+    /// The links that pushes have uploaded, mounted or looked up, the oldest first.
+    layers: VecDeque<LayerUse>,
     /// `layers` has all links from this time on.
     layers_since: Timestamp,
     /// The uploads whose bytes are arriving, by the id of the request.
@@ -51,6 +53,33 @@ impl Default for RequestTable {
             ended_uploads: VecDeque::new(),
         }
     }
+}
+
+impl RequestTable {
+    fn new_id(&mut self) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        id
+    }
+
+    fn remember_layer(&mut self, link_hash: u64) {
+        if self.layers.len() == REMEMBERED_LAYERS
+            && let Some(forgotten) = self.layers.pop_front()
+        {
+            self.layers_since = forgotten.at;
+        }
+
+        self.layers.push_back(LayerUse {
+            link_hash,
+            at: now(),
+        });
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LayerUse {
+    link_hash: u64,
+    at: Timestamp,
 }
 
 /// An upload that has sent bytes to this node.
@@ -73,20 +102,14 @@ impl InFlightRequests {
     /// Registers a request until the returned guard is dropped. A write may write links to its objects.
     pub(crate) fn register(&self, objects: Arc<[GcObject]>, is_write: bool) -> InFlightGuard {
         let mut requests = self.lock();
-        if let (true, [link @ GcObject::Layer { .. }, _data]) = (is_write, &*objects) {
-            if requests.layers.len() == REMEMBERED_LAYERS
-                && let Some((_, forgotten_at)) = requests.layers.pop_front()
-            {
-                requests.layers_since = forgotten_at;
-            }
-            requests
-                .layers
-                .push_back((self.0.hasher.hash_one(link), now()));
+        if is_write && let [link @ GcObject::Layer { .. }, _data] = &*objects {
+            requests.remember_layer(self.state.hasher.hash_one(link));
         }
-        let id = requests.next_id;
-        requests.next_id += 1;
+
+        let id = requests.new_id();
         let request = RequestObjects { objects, is_write };
         requests.by_id.insert(id, request);
+
         InFlightGuard {
             requests: self.clone(),
             id,
@@ -102,8 +125,7 @@ impl InFlightRequests {
         };
 
         let mut requests = self.lock();
-        let id = requests.next_id;
-        requests.next_id += 1;
+        let id = requests.new_id();
         requests.running_uploads.insert(id, activity);
         ChunkGuard { requests: self, id }
     }
@@ -134,14 +156,21 @@ impl InFlightRequests {
     /// Tells when a push last uploaded, mounted or looked up a layer at this node.
     pub fn layer_times(&self) -> impl Fn(&GcObject) -> Option<Timestamp> {
         let layers = self.lock().layers.clone();
-        let times: HashMap<_, _> = layers.into_iter().collect();
-        move |link| times.get(&self.0.hasher.hash_one(link)).copied()
+        let times: HashMap<_, _> = layers
+            .into_iter()
+            .map(|layer| (layer.link_hash, layer.at))
+            .collect();
+
+        move |link| times.get(&self.state.hasher.hash_one(link)).copied()
     }
 
     /// The objects of all requests that pass the filter.
     pub fn objects(&self, filter: impl Fn(&GcObject) -> bool) -> Vec<GcObject> {
         let requests = self.lock();
-        let objects = requests.by_id.values().flat_map(|it| it.objects.iter());
+        let objects = requests
+            .by_id
+            .values()
+            .flat_map(|request| request.objects.iter());
         let matching: BTreeSet<&GcObject> = objects.filter(|object| filter(object)).collect();
         matching.into_iter().cloned().collect()
     }
@@ -157,15 +186,22 @@ impl InFlightRequests {
             objects.contains(object)
                 || manifest_repository(object).is_some_and(|name| repositories.contains(name))
         };
+
+        // Writes that begin later are not awaited.
         let mut awaited: Vec<u64> = {
             let requests = self.lock();
-            let writes = requests.by_id.iter().filter(|(_, it)| it.is_write);
-            let affected = writes.filter(|(_, it)| it.objects.iter().any(is_affected));
+            let writes = requests
+                .by_id
+                .iter()
+                .filter(|(_, request)| request.is_write);
+            let affected = writes.filter(|(_, write)| write.objects.iter().any(is_affected));
             affected.map(|(id, _)| *id).collect()
         };
+
         loop {
             // Before the check, so that no notification is missed.
-            let write_ended = self.0.write_ended.notified();
+            let write_ended = self.state.write_ended.notified();
+
             {
                 let requests = self.lock();
                 awaited.retain(|id| requests.by_id.contains_key(id));
@@ -173,12 +209,13 @@ impl InFlightRequests {
             if awaited.is_empty() {
                 return;
             }
+
             write_ended.await;
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, RequestTable> {
-        self.0.requests.lock()
+        self.state.requests.lock()
     }
 }
 
@@ -205,16 +242,21 @@ impl Drop for ChunkGuard<'_> {
     fn drop(&mut self) {
         let now = now();
         let mut requests = self.requests.lock();
-        let ended = requests.running_uploads.remove(&self.id);
-        let Some(mut upload) = ended.filter(|upload| upload.opened.plus(QUICK_UPLOAD) < now) else {
+        let Some(mut upload) = requests.running_uploads.remove(&self.id) else {
             return;
         };
+
+        let is_quick = now <= upload.opened.plus(QUICK_UPLOAD);
+        if is_quick {
+            return;
+        }
         upload.ended = Some(now);
 
         // The entry of an earlier chunk says nothing more.
         requests
             .ended_uploads
             .retain(|other| other.opened != upload.opened || other.repository != upload.repository);
+
         if requests.ended_uploads.len() == REMEMBERED_UPLOADS {
             requests.ended_uploads.pop_front();
         }
@@ -241,7 +283,7 @@ impl Drop for InFlightGuard {
     fn drop(&mut self) {
         let request = self.requests.lock().by_id.remove(&self.id);
         if request.is_some_and(|request| request.is_write) {
-            self.requests.0.write_ended.notify_waiters();
+            self.requests.state.write_ended.notify_waiters();
         }
     }
 }

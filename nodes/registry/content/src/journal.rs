@@ -83,13 +83,13 @@ impl Journal {
 
     pub(crate) fn for_writing(self, config: &Config, refuses: &Arc<AtomicBool>) -> Arc<Self> {
         let undo = config.history.undo.unwrap_or_default();
+        let retention = config.retention.as_ref();
+        let longest_undo = retention.map_or(undo, |retention| retention.undo.max(undo));
+
         Arc::new(Self {
             replicates: config.replication.is_some(),
             undo,
-            longest_undo: config
-                .retention
-                .as_ref()
-                .map_or(undo, |retention| retention.undo.max(undo)),
+            longest_undo,
             refuses_writes: Arc::clone(refuses),
             ..self
         })
@@ -106,18 +106,20 @@ impl Journal {
         tag: Option<&Tag>,
         wanted: Wanted,
     ) -> Result<History, StoreError> {
+        // Queue, batches, segments: in any other order, an entry that moves on meanwhile could be missed.
         let mut entries = self.queue.entries(name);
+
         let batches = Box::pin(self.batches(Some(name))).await?;
-        let edits = changes_in(&batches).filter(|it| it.repository == *name);
-        entries.extend(edits.flat_map(|it| it.entries.clone()));
-        entries.retain(|it| tag.is_none() || it.tag() == tag);
+        let edits = changes_in(&batches).filter(|edit| edit.repository == *name);
+        entries.extend(edits.flat_map(|edit| edit.entries.clone()));
+        if tag.is_some() {
+            entries.retain(|entry| entry.tag() == tag);
+        }
 
         let files = JournalFiles::list(&*self.store, directory(name)?).await?;
-        entries.extend(
-            Box::pin(files.read_segments(&*self.store, tag, wanted))
-                .await?
-                .entries,
-        );
+        let segments = Box::pin(files.read_segments(&*self.store, tag, wanted)).await?;
+        entries.extend(segments.entries);
+
         Ok(History::new(name, entries))
     }
 
@@ -132,10 +134,12 @@ impl Journal {
     }
 
     async fn read_or_empty(&self, name: &Name, tag: Option<&Tag>, wanted: Wanted) -> History {
-        match tokio::try_join!(
+        let read = tokio::try_join!(
             self.read_wanted(name, tag, wanted),
             StoreCopy::find(&*self.store)
-        ) {
+        );
+
+        match read {
             Ok((history, copy)) => History { copy, ..history },
             Err(error) => {
                 tracing::warn!(%error, repository = %name, "could not read the history of tags; their file times count as push times");

@@ -125,8 +125,12 @@ impl PullRecorder {
     }
 
     pub(crate) fn for_retention(store: Arc<dyn Driver>, config: &Config) -> Self {
-        let (settings, cluster) = (config.retention.as_ref(), config.cluster.as_ref());
-        let is_node = cluster.is_some_and(|it| !it.metadata.is_empty());
+        let settings = config.retention.as_ref();
+        let is_node = config
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| !cluster.metadata.is_empty());
+        let replicates = config.replication.is_some();
         let is_read_only = config.storage.read_only;
 
         // A read-only registry leaves it to the writing one to shorten the period.
@@ -136,12 +140,12 @@ impl PullRecorder {
         };
 
         Self {
-            rules: settings.map(|it| RetentionRules::new(&it.rules)),
+            rules: settings.map(|settings| RetentionRules::new(&settings.rules)),
             period,
             is_read_only,
-            ignored: settings.map_or_else(Vec::new, |it| it.ignore_pulls.clone()),
-            is_shared: config.replication.is_some() || is_node || is_read_only,
-            activity: (is_node && config.replication.is_some()).then(Activity::default),
+            ignored: settings.map_or_else(Vec::new, |settings| settings.ignore_pulls.clone()),
+            is_shared: replicates || is_node || is_read_only,
+            activity: (is_node && replicates).then(Activity::default),
             ..Self::new(store, PullFormat::Manifests, system_clock())
         }
     }
@@ -149,13 +153,16 @@ impl PullRecorder {
     /// Keeps pulls in this directory while the store refuses them, and loads those that are there. Needs retention
     /// rules.
     pub fn keep_unsaved_in(&self, directory: &Path) -> io::Result<()> {
-        if self.rules.is_some() {
-            let (local, pulls) = UnsavedPulls::read(directory)?;
-            for (key, pins) in pulls {
-                self.record_key(key, pins);
-            }
-            self.local.get_or_init(|| Arc::new(Mutex::new(local)));
+        if self.rules.is_none() {
+            return Ok(());
         }
+
+        let (local, pulls) = UnsavedPulls::read(directory)?;
+        for (key, pins) in pulls {
+            self.record_key(key, pins);
+        }
+
+        self.local.get_or_init(|| Arc::new(Mutex::new(local)));
         Ok(())
     }
 
@@ -164,10 +171,13 @@ impl PullRecorder {
         let Some(local) = self.local.get().cloned() else {
             return;
         };
+
         let mut pulls = Vec::new();
         if !is_saved {
-            pulls.extend(self.unsaved.lock().iter().map(|(key, it)| (*key, it.pins)));
+            let unsaved = self.unsaved.lock();
+            pulls.extend(unsaved.iter().map(|(key, pull)| (*key, pull.pins)));
         }
+
         let replaced = tokio::task::spawn_blocking(move || local.lock().replace(&pulls)).await;
         if let Ok(Err(error)) = replaced {
             tracing::debug!(%error, "could not keep the unsaved pulls in metadata.dir");
@@ -182,20 +192,24 @@ impl PullRecorder {
         reference: &Reference,
         digest: &Digest,
     ) {
-        let names = client.map_or([None; 2], |it| [it.user(), it.token()]);
-        if self
-            .ignored
-            .iter()
-            .any(|it| names.contains(&Some(it.as_str())))
-        {
+        if client.is_some_and(|client| self.ignores(client)) {
             return;
         }
+
+        let manifest = (name.clone(), digest.clone());
+        let compute_key = || ManifestKey::of(name, digest);
+        let key = KEYS.with_borrow_mut(|keys| *keys.get_or_insert(manifest, compute_key));
+
         let pins = matches!(reference, Reference::Digest(_));
-        let (manifest, hash) = ((name.clone(), digest.clone()), || {
-            ManifestKey::of(name, digest)
-        });
-        let key = KEYS.with_borrow_mut(|keys| *keys.get_or_insert(manifest, hash));
         self.record_key(key, pins);
+    }
+
+    /// Whether the settings exclude the pulls of this user or access token.
+    fn ignores(&self, client: &Granted) -> bool {
+        let names = [client.user(), client.token()];
+        self.ignored
+            .iter()
+            .any(|ignored| names.contains(&Some(ignored.as_str())))
     }
 
     /// Counts a pull of a manifest or a layer in [`PullFormat::Mirror`]. Does no I/O.
@@ -205,8 +219,11 @@ impl PullRecorder {
 
     /// Counts a use at another site like one here. Does no I/O.
     pub fn record_at_peer(&self, key: ManifestKey, used: ManifestUse) {
-        let (known, mut unsaved) = (self.saved().find(key), self.at_peers.lock());
-        if known.merged(used) != known && unsaved.len() < PullTimes::LIMIT {
+        let known = self.saved().find(key);
+        let is_news = known.merged(used) != known;
+
+        let mut unsaved = self.at_peers.lock();
+        if is_news && unsaved.len() < PullTimes::LIMIT {
             let earlier = unsaved.entry(key).or_default();
             *earlier = earlier.merged(used);
         }
@@ -214,9 +231,11 @@ impl PullRecorder {
 
     fn record_key(&self, key: ManifestKey, pins: bool) {
         let at = Instant::now();
+
         let mut unsaved = self.unsaved.lock();
         if let Some(pull) = unsaved.get_mut(&key) {
-            (pull.at, pull.pins) = (at, pull.pins || pins);
+            pull.at = at;
+            pull.pins |= pins;
         } else if unsaved.len() < PullTimes::LIMIT {
             unsaved.insert(key, RecentPull { at, pins });
         }
@@ -224,58 +243,81 @@ impl PullRecorder {
 
     /// Forgets saved pulls before `since`, except those of `kept`. The next save in [`PullFormat::Mirror`] omits them.
     pub fn forget_before(&self, since: Timestamp, kept: &HashSet<ManifestKey>) {
-        let is_kept = |key, it: ManifestUse| it.pulled >= Some(since) || kept.contains(&key);
-        Arc::make_mut(&mut self.saved.lock().0).retain(is_kept);
+        let is_kept = |key, used: ManifestUse| used.pulled >= Some(since) || kept.contains(&key);
+
+        let mut saved = self.saved.lock();
+        let (times, _read_at) = &mut *saved;
+        Arc::make_mut(times).retain(is_kept);
     }
 
     /// Saves pulls until cancelled, and then once more. With retention rules, it writes the first record at once.
     pub async fn keep_saving(&self, cancelled: &CancellationToken) {
-        if self.is_read_only
-            && cancelled
+        // A read-only registry writes only if retention depends on its pulls.
+        if self.is_read_only {
+            let waited = cancelled
                 .run_until_cancelled(self.until_retention_is_used())
-                .await
-                .is_none()
-        {
-            return;
+                .await;
+            if waited.is_none() {
+                return;
+            }
         }
 
-        let saving = async {
-            let mut last = (self.rules.is_none() && !self.is_read_only).then(Instant::now);
-            let worker = Worker::new("pull times", "could not save when images were last pulled");
-            loop {
-                if last.is_none_or(|last| self.is_due(last.elapsed())) {
-                    let saved = worker.timed(Box::pin(self.save_recent())).await;
-                    if saved.is_err() {
-                        self.update_local(false).await;
-                    }
-                    match saved {
-                        Ok(()) => {
-                            worker.succeeded();
-                            last = Some(Instant::now());
-                        }
-                        Err(error) if worker.failed(&error) => self.report(&error),
-                        Err(_logged_before) => sleep(RELOAD_AFTER).await,
-                    }
-                } else {
-                    // Another caller has saved the pulls.
-                    worker.succeeded();
-                }
-                sleep(SAVE_PAUSE).await;
-            }
-        };
-        cancelled.run_until_cancelled(saving).await;
+        cancelled
+            .run_until_cancelled(self.save_whenever_due())
+            .await;
+
         if self.has_unsaved() {
-            let within = match self.format {
-                PullFormat::Manifests => LAST_SAVE_WITHIN,
-                PullFormat::Mirror => Duration::MAX,
-            };
-            match timeout(within, Box::pin(self.save_recent())).await {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => self.report(&error),
-                Err(_elapsed) => self.report(&"the storage does not answer"),
-            }
-            self.update_local(false).await;
+            self.save_at_shutdown().await;
         }
+    }
+
+    /// Never returns.
+    async fn save_whenever_due(&self) {
+        let saves_at_once = self.rules.is_some() || self.is_read_only;
+        let mut last_save = if saves_at_once {
+            None
+        } else {
+            Some(Instant::now())
+        };
+        let worker = Worker::new("pull times", "could not save when images were last pulled");
+
+        loop {
+            if last_save.is_none_or(|at| self.is_due(at.elapsed())) {
+                let saved = worker.timed(Box::pin(self.save_recent())).await;
+                if saved.is_err() {
+                    self.update_local(false).await;
+                }
+
+                match saved {
+                    Ok(()) => {
+                        worker.succeeded();
+                        last_save = Some(Instant::now());
+                    }
+                    Err(error) if worker.failed(&error) => self.report(&error),
+                    Err(_logged_before) => sleep(RELOAD_AFTER).await,
+                }
+            } else {
+                // Another caller has saved the pulls.
+                worker.succeeded();
+            }
+
+            sleep(SAVE_PAUSE).await;
+        }
+    }
+
+    /// After a failure, the pulls go to the local copy, from which the next process loads them.
+    async fn save_at_shutdown(&self) {
+        let within = match self.format {
+            PullFormat::Manifests => LAST_SAVE_WITHIN,
+            PullFormat::Mirror => Duration::MAX,
+        };
+
+        match timeout(within, Box::pin(self.save_recent())).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => self.report(&error),
+            Err(_elapsed) => self.report(&"the storage does not answer"),
+        }
+        self.update_local(false).await;
     }
 
     /// Whether the stored record shows that some server applies retention to this storage.
@@ -298,30 +340,32 @@ impl PullRecorder {
 
     /// The period for which a pull by digest keeps its manifest.
     fn in_use(&self) -> Duration {
-        self.saved()
-            .period()
-            .max(self.period.duration().unwrap_or_default())
+        let stored = self.saved().period();
+        let configured = self.period.duration().unwrap_or_default();
+        stored.max(configured)
     }
 
     fn report(&self, error: &dyn std::fmt::Display) {
         if self.is_read_only {
-            return tracing::warn!(%error, "{}; {}", Self::UNSAVED_WHILE_READ_ONLY, Self::READ_ONLY_REMEDY);
+            tracing::warn!(%error, "{}; {}", Self::UNSAVED_WHILE_READ_ONLY, Self::READ_ONLY_REMEDY);
+        } else {
+            tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
         }
-        tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
     }
 
     /// The manifests that are in use by pulls which are not saved yet. Call it before reading the saved pulls.
     pub fn unsaved_uses(&self) -> Vec<UnsavedUse> {
         let in_use = self.in_use();
+
         let unsaved = self.unsaved.lock();
-        let uses = unsaved
+        unsaved
             .iter()
-            .filter(|(_, pull)| pull.pins && pull.at.elapsed() < in_use);
-        uses.map(|(key, pull)| UnsavedUse {
-            key: *key,
-            at: Some(pull.at),
-        })
-        .collect()
+            .filter(|(_, pull)| pull.pins && pull.at.elapsed() < in_use)
+            .map(|(key, pull)| UnsavedUse {
+                key: *key,
+                at: Some(pull.at),
+            })
+            .collect()
     }
 
     /// The deletion of an index and `history forget` make earlier pulls void. A repeated pull then matters, and is saved at once.
@@ -351,10 +395,15 @@ impl PullRecorder {
         let in_use = self.in_use();
         let saved = self.saved();
         let unsaved = self.unsaved.lock();
-        if !self.at_peers.lock().is_empty() || (!unsaved.is_empty() && since_last >= SAVE_INTERVAL)
-        {
+
+        if !self.at_peers.lock().is_empty() {
             return true;
         }
+        if !unsaved.is_empty() && since_last >= SAVE_INTERVAL {
+            return true;
+        }
+
+        // After earlier pulls were made void, only a new pull keeps a manifest, however recent the saved one is.
         let counts_repetitions = !in_use.is_zero()
             && self
                 .voided
@@ -365,14 +414,26 @@ impl PullRecorder {
         }
 
         let now = Timestamp::from((self.clock)());
+
         // Until such a pull is saved, other nodes' web UI shows no pull or an old one, and peers do not keep the image.
         let is_news = |(key, pull): (&ManifestKey, &RecentPull)| {
-            let (known, old) = (saved.find(*key), Some(now.minus(NEWS_AFTER)));
-            known.pulled < old || (pull.pins && known.pinned_until < old)
+            let known = saved.find(*key);
+            let recent = Some(now.minus(NEWS_AFTER));
+            known.pulled < recent || (pull.pins && known.pinned_until < recent)
         };
         if self.is_shared && since_last >= RELOAD_AFTER && unsaved.iter().any(is_news) {
             return true;
         }
+
+        let has_rules = self.rules.is_some();
+        if has_rules && since_last >= IDLE_INTERVAL {
+            return true;
+        }
+        if !has_rules && in_use.is_zero() {
+            return false;
+        }
+
+        // A pull matters once the saved one has used up half of the period for which it protects the manifest.
         let pull_period = self
             .rules
             .as_ref()
@@ -383,17 +444,17 @@ impl PullRecorder {
             let known = saved.find(*key);
             known.pulled < pulled_after || (pull.pins && known.pinned_until < pinned_after)
         };
-        let has_rules = self.rules.is_some();
-        (has_rules && since_last >= IDLE_INTERVAL)
-            || ((has_rules || !in_use.is_zero()) && unsaved.iter().any(matters))
+        unsaved.iter().any(matters)
     }
 
     /// Reads the pulls of other nodes for [`last_pull`](Self::last_pull), unless that happened moments ago.
     pub async fn reload(&self) {
-        let read = self.saved.lock().1;
-        if read.is_some_and(|read| read.elapsed() < RELOAD_AFTER) {
+        let (_, read_at) = *self.saved.lock();
+        if read_at.is_some_and(|at| at.elapsed() < RELOAD_AFTER) {
             return;
         }
+
+        // Set before the read, so that calls during it, or after its failure, do not read again.
         self.saved.lock().1 = Some(Instant::now());
 
         let mut times = PullTimes::clone(&self.saved());
@@ -404,21 +465,28 @@ impl PullRecorder {
     }
 
     pub fn last_pull(&self, key: ManifestKey) -> Option<SystemTime> {
-        let own = self.unsaved.lock().get(&key).copied();
-        let own = own.and_then(|pull| (self.clock)().checked_sub(pull.at.elapsed()));
-        own.max(self.saved.lock().0.find(key).pulled.map(SystemTime::from))
+        let unsaved = self.unsaved.lock().get(&key).copied();
+        let unsaved_time = unsaved.and_then(|pull| (self.clock)().checked_sub(pull.at.elapsed()));
+
+        let saved = self.saved.lock();
+        let (times, _read_at) = &*saved;
+        let saved_time = times.find(key).pulled.map(SystemTime::from);
+
+        unsaved_time.max(saved_time)
     }
 }
 
 impl ChangeListener for PullRecorder {
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
-        if let ContentChange::Tags(_, changes) = change
-            && changes
+        if let ContentChange::Tags(_, changes) = change {
+            let deletes_index = changes
                 .iter()
-                .any(|change| change.reference.tag().is_none() && !change.parts.is_empty())
-        {
-            self.expect_repetitions();
+                .any(|change| change.reference.tag().is_none() && !change.parts.is_empty());
+            if deletes_index {
+                self.expect_repetitions();
+            }
         }
+
         async {}.boxed()
     }
 }

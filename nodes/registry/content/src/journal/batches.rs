@@ -79,8 +79,23 @@ impl PendingChange {
 }
 
 pub fn changes_in(batches: &[Batch]) -> impl Iterator<Item = &PendingEdit> {
-    let readable = batches.iter().flat_map(|batch| &batch.1);
-    readable.flat_map(|it| it.iter().filter_map(PendingChange::edit))
+    let readable = batches.iter().flat_map(|(_name, changes)| changes);
+    readable.flat_map(|changes| changes.iter().filter_map(PendingChange::edit))
+}
+
+/// Whether the batch may have changes for peers, and is so recent that a node with replication may still take it.
+fn is_left_to_replication(batch: &Batch) -> bool {
+    let (name, changes) = batch;
+
+    let is_local = |change: &PendingChange| change.edit().is_some_and(|edit| edit.keys.is_empty());
+    if changes
+        .as_ref()
+        .is_some_and(|changes| changes.iter().all(is_local))
+    {
+        return false;
+    }
+
+    time_in(name).is_some_and(|saved| saved >= super::now().minus(LEFT_TO_REPLICATION))
 }
 
 async fn batch_names(store: &dyn Driver, limit: usize) -> Result<Vec<String>, StoreError> {
@@ -91,24 +106,27 @@ async fn batch_names(store: &dyn Driver, limit: usize) -> Result<Vec<String>, St
 
 /// A cache of the batches that were read, by file name. A batch never changes.
 #[derive(Default)]
-pub(super) struct KnownBatches(Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>);
+pub(super) struct KnownBatches {
+    by_name: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
+}
 
 impl KnownBatches {
     pub(super) async fn read(
         &self,
         store: &dyn Driver,
-        of: Option<&Name>,
+        repository: Option<&Name>,
         limit: usize,
     ) -> Result<Vec<Batch>, StoreError> {
         let mut names = batch_names(store, limit).await?;
-        self.0
+        self.by_name
             .lock()
             .retain(|name, _| names.binary_search(name).is_ok());
-        if let Some(wanted) = of.map(hash) {
+
+        if let Some(wanted) = repository.map(hash) {
             names.retain(|name| {
-                wanted
-                    .hex()
-                    .starts_with(name.split('-').nth(2).unwrap_or(""))
+                // A name without a hash matches every repository, since its batch may concern any.
+                let hash_prefix = name.split('-').nth(2).unwrap_or("");
+                wanted.hex().starts_with(hash_prefix)
             });
         }
 
@@ -123,7 +141,7 @@ impl KnownBatches {
         store: &dyn Driver,
         name: String,
     ) -> Result<Option<Batch>, StoreError> {
-        let known = self.0.lock().get(&name).cloned();
+        let known = self.by_name.lock().get(&name).cloned();
         if let Some(changes) = known {
             return Ok(Some((name, changes)));
         }
@@ -137,7 +155,7 @@ impl KnownBatches {
             content => serde_json::from_slice(&content?).ok().map(Arc::new),
         };
 
-        let mut known = self.0.lock();
+        let mut known = self.by_name.lock();
         if known.len() < Journal::PAGE {
             known.insert(name.clone(), changes.clone());
         }
@@ -152,12 +170,15 @@ impl Journal {
     /// Writes a batch, and returns its name.
     pub async fn save(store: &dyn Driver, changes: &[PendingChange]) -> Result<String, StoreError> {
         let edits = changes.iter().filter_map(PendingChange::edit);
-        let mut names: Vec<&Name> = edits.map(|it| &it.repository).collect();
-        names.dedup();
-        let name = match names[..] {
+        let mut repositories: Vec<&Name> = edits.map(|edit| &edit.repository).collect();
+        repositories.dedup();
+
+        // With the hash in the name, readers of other repositories skip the batch.
+        let name = match repositories[..] {
             [only] => format!("{}-{:.16}", new_name(), hash(only).hex()),
             _ => new_name(),
         };
+
         let record = JsonRecord::new(REPLICATION_PENDING.join(&name)?, LIMIT);
         record.save(store, &changes).await?;
         Ok(name)
@@ -169,15 +190,15 @@ impl Journal {
         store: &dyn Driver,
         manifests: Vec<(Name, Digest)>,
     ) -> Result<(), StoreError> {
-        if manifests.is_empty()
-            || store
-                .list(&REPLICATION_LOG, None, 1)
-                .await
-                .optional()?
-                .is_none_or(|it| it.is_empty())
-        {
+        if manifests.is_empty() {
             return Ok(());
         }
+
+        let log = store.list(&REPLICATION_LOG, None, 1).await.optional()?;
+        if log.is_none_or(|files| files.is_empty()) {
+            return Ok(());
+        }
+
         for together in manifests.chunks(Self::PAGE) {
             let changes = together.iter().map(|(name, digest)| {
                 PendingChange::Change(PendingEdit {
@@ -192,46 +213,38 @@ impl Journal {
             let changes: Vec<_> = changes.collect();
             Self::save(store, &changes).await?;
         }
+
         Activity::default().announce(store).await;
         Ok(())
     }
 
     /// When the oldest batch was saved.
     pub async fn oldest_batch(&self) -> Result<Option<Timestamp>, StoreError> {
-        Ok(batch_names(&*self.store, 1)
-            .await?
-            .pop()
-            .and_then(|name| time_in(&name)))
+        let oldest = batch_names(&*self.store, 1).await?.pop();
+        Ok(oldest.and_then(|name| time_in(&name)))
     }
 
     /// With a repository, all batches that may concern it. Without one, the oldest [`PAGE`](Self::PAGE) batches.
     pub async fn batches(&self, of: Option<&Name>) -> Result<Vec<Batch>, StoreError> {
-        let limit = of.map_or(Self::PAGE, |_| usize::MAX);
+        let limit = if of.is_some() { usize::MAX } else { Self::PAGE };
         self.known.read(&*self.store, of, limit).await
     }
 
     /// Compacts the batches of all nodes, unless replication does. Returns their number.
     pub async fn compact_all(&self) -> Result<usize, StoreError> {
-        let is_local =
-            |change: &PendingChange| change.edit().is_some_and(|edit| edit.keys.is_empty());
-
         self.save_kept_notes().await?;
 
         let mut compacted = 0;
         let mut has_more = !self.replicates;
         while has_more {
             let mut batches = self.batches(None).await?;
-            batches.retain(|(name, changes)| {
-                changes
-                    .as_ref()
-                    .is_some_and(|changes| changes.iter().all(is_local))
-                    || time_in(name) < Some(super::now().minus(LEFT_TO_REPLICATION))
-            });
+            batches.retain(|batch| !is_left_to_replication(batch));
 
             let found = batches.len();
             if !self.compact(batches).await? {
                 break;
             }
+
             compacted += found;
             has_more = found == Self::PAGE;
         }
@@ -248,27 +261,42 @@ impl Journal {
     /// whether all succeeded.
     pub async fn compact(&self, mut batches: Vec<Batch>) -> Result<bool, StoreError> {
         let mut added = HashMap::<Name, Vec<JournalEntry>>::new();
-        for edit in changes_in(&batches).filter(|it| !it.entries.is_empty()) {
+        for edit in changes_in(&batches).filter(|edit| !edit.entries.is_empty()) {
             let entries = added.entry(edit.repository.clone()).or_default();
             entries.extend_from_slice(&edit.entries);
         }
+
         let merges = stream::iter(added).map(|(name, entries)| async move {
-            let added = Segments {
-                repository: Some(name.clone()),
-                entries,
-            };
-            let merged = async { self.merge(&directory(&name)?, added).await }.await;
+            let merged = self.add_to_segments(&name, entries).await;
             merged.err().map(|error| (name, error))
         });
-        let failed: Vec<_> = merges.buffer_unordered(AT_ONCE).collect().await;
-        let (failed, mut errors): (HashSet<_>, Vec<_>) = failed.into_iter().flatten().unzip();
-        batches.retain(|it| {
-            !changes_in(std::slice::from_ref(it)).any(|it| failed.contains(&it.repository))
+        let failures: Vec<_> = merges.buffer_unordered(AT_ONCE).collect().await;
+        let (failed, mut errors): (HashSet<_>, Vec<_>) = failures.into_iter().flatten().unzip();
+
+        // A batch that stays is merged again for its other repositories, too. Readers drop the duplicates.
+        batches.retain(|batch| {
+            let mut edits = changes_in(std::slice::from_ref(batch));
+            !edits.any(|edit| failed.contains(&edit.repository))
         });
-        let paths = batches.iter().map(|it| REPLICATION_PENDING.join(&it.0));
-        let paths = paths.collect::<Result<Vec<_>, _>>()?;
+        let paths = batches
+            .iter()
+            .map(|(name, _changes)| REPLICATION_PENDING.join(name))
+            .collect::<Result<Vec<_>, _>>()?;
         self.store.remove_files(&paths).await?;
+
         self.report_compaction(&errors.pop().map_or(Ok(()), Err));
         Ok(failed.is_empty())
+    }
+
+    async fn add_to_segments(
+        &self,
+        name: &Name,
+        entries: Vec<JournalEntry>,
+    ) -> Result<(), StoreError> {
+        let added = Segments {
+            repository: Some(name.clone()),
+            entries,
+        };
+        self.merge(&directory(name)?, added).await
     }
 }

@@ -42,63 +42,91 @@ fn key(reference: &Reference) -> &str {
 
 /// Sorts entries and removes duplicates: an entry is in two files while it is compacted.
 pub(super) fn sort(entries: &mut Vec<JournalEntry>) {
-    fn order(it: &JournalEntry) -> impl Ord {
-        (key(&it.reference), it.at, it.serial, &it.new)
+    fn order(entry: &JournalEntry) -> impl Ord {
+        (key(&entry.reference), entry.at, entry.serial, &entry.new)
     }
+
     entries.sort_by(|one, other| order(one).cmp(&order(other)));
     entries.dedup();
+}
+
+fn has_same_reference(one: &JournalEntry, other: &JournalEntry) -> bool {
+    one.reference == other.reference
 }
 
 /// Corrects the order of one tag's entries after a clock was wrong. Where an entry does not continue from the one before it,
 /// and a later run of entries fits exactly into that gap but not into its own place, the run moves there.
 fn follow_digests(entries: &mut [JournalEntry]) {
-    let follows = |entries: &[JournalEntry], at: usize| {
-        entries[at].old == at.checked_sub(1).and_then(|it| entries[it].new.clone())
-    };
-    let recent = entries.len().saturating_sub(STATES_OF_TAG);
-    for gap in recent..entries.len() {
-        let before = gap.checked_sub(1).map(|it| &entries[it]);
-        let (from, to) = (before.and_then(|it| it.new.as_ref()), &entries[gap]);
-        // Pushes at the same time may have seen the same digest.
-        if follows(entries, gap) || before.is_some_and(|it| it.at > to.began) {
+    let first_recent = entries.len().saturating_sub(STATES_OF_TAG);
+    for gap in first_recent..entries.len() {
+        if follows_previous(entries, gap) {
             continue;
         }
-        let begins = |at: &usize| entries[*at].old.as_ref() == from && !follows(entries, *at);
-        let Some(first) = (gap + 1..entries.len()).find(begins) else {
+
+        // Pushes at the same time may have seen the same digest, so an overlap is no gap.
+        let gap_time = entries[gap].began;
+        if entries[..gap]
+            .last()
+            .is_some_and(|previous| previous.at > gap_time)
+        {
+            continue;
+        }
+
+        let begins_run = |at: &usize| {
+            entries[*at].old.as_ref() == image_before(entries, gap)
+                && !follows_previous(entries, *at)
+        };
+        let Some(first) = (gap + 1..entries.len()).find(begins_run) else {
             continue;
         };
-        let mut run = (first..entries.len()).take_while(|at| *at == first || follows(entries, *at));
-        let Some(last) = run.find(|at| entries[*at].new == to.old) else {
+        let mut run =
+            (first..entries.len()).take_while(|at| *at == first || follows_previous(entries, *at));
+        let Some(last) = run.find(|at| entries[*at].new == entries[gap].old) else {
             continue;
         };
-        let time = to.began;
+
+        // The run's own times are wrong, and later steps search and sort by time.
         for entry in &mut entries[first..=last] {
-            (entry.began, entry.at) = (time, time);
+            entry.began = gap_time;
+            entry.at = gap_time;
         }
-        entries[gap..=last].rotate_right(last + 1 - first);
+        let run_length = last + 1 - first;
+        entries[gap..=last].rotate_right(run_length);
     }
+}
+
+/// The image that the entry before this position has given the tag.
+fn image_before(entries: &[JournalEntry], at: usize) -> Option<&Digest> {
+    let previous = entries[..at].last()?;
+    previous.new.as_ref()
+}
+
+/// Whether the entry at this position has replaced the image that the previous entry left.
+fn follows_previous(entries: &[JournalEntry], at: usize) -> bool {
+    entries[at].old.as_ref() == image_before(entries, at)
 }
 
 /// The last change of a tag, and those that overlapped it: the store has kept any one of them.
 pub(super) fn latest(entries: &[JournalEntry]) -> impl Iterator<Item = &JournalEntry> {
-    let (last, all) = (entries.last(), entries.iter().rev());
-    all.take_while(move |it| last.is_some_and(|last| it.at > last.began || *it == last))
+    let last = entries.last();
+    let newest_first = entries.iter().rev();
+    newest_first
+        .take_while(move |entry| last.is_some_and(|last| entry.at > last.began || *entry == last))
 }
 
 /// Splits sorted entries into those that may explain a present tag, and all others.
 pub(super) fn split_present(entries: &[JournalEntry]) -> (Vec<&JournalEntry>, Vec<&JournalEntry>) {
     let mut present = Vec::new();
     let mut past = Vec::new();
-    for changes in entries.chunk_by(|one, next| one.reference == next.reference) {
+    for changes in entries.chunk_by(has_same_reference) {
         let is_tagged = latest(changes).any(|entry| entry.tag().is_some() && entry.new.is_some());
-        let (earlier, last) = changes.split_at(
-            changes.len()
-                - if is_tagged {
-                    latest(changes).count()
-                } else {
-                    0
-                },
-        );
+        let present_count = if is_tagged {
+            latest(changes).count()
+        } else {
+            0
+        };
+
+        let (earlier, last) = changes.split_at(changes.len() - present_count);
         past.extend(earlier);
         present.extend(last);
     }
@@ -112,24 +140,30 @@ fn explains(
     from: Timestamp,
     to: Timestamp,
 ) -> bool {
-    let (before, later) = entries.split_at(entries.partition_point(|it| it.at <= from));
+    let (before, later) = entries.split_at(entries.partition_point(|entry| entry.at <= from));
+
+    // Before a tag's first entry, only the images that later changes replaced tell what the link was.
+    if before.is_empty() && later.iter().any(|entry| entry.old.as_ref() == link) {
+        return true;
+    }
+
     let meanwhile = later
         .iter()
-        .filter(|it| it.began <= to && !it.is_repetition());
-    let is_initial = before.is_empty() && later.iter().any(|it| it.old.as_ref() == link);
-    is_initial
-        || latest(before)
-            .chain(meanwhile)
-            .any(|it| it.new.as_ref() == link)
+        .filter(|entry| entry.began <= to && !entry.is_repetition());
+    latest(before)
+        .chain(meanwhile)
+        .any(|entry| entry.new.as_ref() == link)
 }
 
 impl History {
     pub(super) fn new(name: &Name, mut entries: Vec<JournalEntry>) -> Self {
         sort(&mut entries);
-        let references = entries.chunk_by_mut(|one, next| one.reference == next.reference);
-        references
-            .filter(|it| it[0].tag().is_some())
-            .for_each(follow_digests);
+        for changes in entries.chunk_by_mut(has_same_reference) {
+            if changes[0].tag().is_some() {
+                follow_digests(changes);
+            }
+        }
+
         Self {
             name: name.clone(),
             entries,
@@ -139,9 +173,14 @@ impl History {
 
     /// The entries of a tag or digest, the oldest first.
     pub fn of(&self, reference: &Reference) -> &[JournalEntry] {
-        let (all, wanted) = (&self.entries, key(reference));
-        let rest = &all[all.partition_point(|it| key(&it.reference) < wanted)..];
-        &rest[..rest.partition_point(|it| it.reference == *reference)]
+        let wanted = key(reference);
+        let start = self
+            .entries
+            .partition_point(|entry| key(&entry.reference) < wanted);
+
+        let rest = &self.entries[start..];
+        let count = rest.partition_point(|entry| entry.reference == *reference);
+        &rest[..count]
     }
 
     fn of_tag(&self, tag: &Tag) -> &[JournalEntry] {
@@ -151,30 +190,42 @@ impl History {
     /// When this image was last pushed under this tag.
     pub fn last_push(&self, tag: &Tag, digest: &Digest) -> Option<Timestamp> {
         let mut entries = self.of_tag(tag).iter();
-        let entry = entries.rfind(|it| it.new.as_ref() == Some(digest))?;
+        let entry = entries.rfind(|entry| entry.new.as_ref() == Some(digest))?;
         Some(entry.pushed.unwrap_or(entry.at))
     }
 
     fn present(&self, tag: &Tag, digest: &Digest) -> Option<&JournalEntry> {
-        latest(self.of_tag(tag)).find(|it| it.new.as_ref() == Some(digest))
+        latest(self.of_tag(tag)).find(|entry| entry.new.as_ref() == Some(digest))
     }
 
     /// The actor whose push gave the tag its present image.
     pub fn pushed_by(&self, tag: &Tag, digest: &Digest) -> Option<String> {
         self.present(tag, digest)?;
-        let entries = self.of_tag(tag).iter().filter(|it| !it.is_repetition());
-        let mut pushes = entries.filter(|it| !it.cause.is_restoration());
-        pushes.rfind(|it| it.new.as_ref() == Some(digest))?.actor()
+
+        let mut pushes = self
+            .of_tag(tag)
+            .iter()
+            .filter(|entry| !entry.is_repetition() && !entry.cause.is_restoration());
+        let push = pushes.rfind(|entry| entry.new.as_ref() == Some(digest))?;
+        push.actor()
     }
 
     /// The entry that explains a link with this digest and file time. `None` if the time fits neither the entry nor a
     /// copy of the storage: another program may have pushed the same image again.
     pub fn entry_of(&self, tag: &Tag, digest: &Digest, file: SystemTime) -> Option<&JournalEntry> {
-        let (entry, file) = (self.present(tag, digest)?, Timestamp::from(file));
+        let entry = self.present(tag, digest)?;
+        let file_time = Timestamp::from(file);
+
         // Only an entry with an original push time allows for clock skew: for other pushes, the file time is right anyway.
-        let error = entry.pushed.map_or(Duration::ZERO, |_| CLOCK_ERROR);
-        let written = entry.began.minus(TIME_STEP + error)..=entry.at.plus(error);
-        (written.contains(&file) || self.copy.contains(file)).then_some(entry)
+        let skew = if entry.pushed.is_some() {
+            CLOCK_ERROR
+        } else {
+            Duration::ZERO
+        };
+        let written = entry.began.minus(TIME_STEP + skew)..=entry.at.plus(skew);
+
+        let fits = written.contains(&file_time) || self.copy.contains(file_time);
+        fits.then_some(entry)
     }
 
     /// If no entry explains the link, whose reading began at `read`, returns an entry for a change by another program.
@@ -185,35 +236,44 @@ impl History {
         read: Timestamp,
     ) -> Option<JournalEntry> {
         let entries = self.of_tag(tag);
-        let is_explained =
-            explains(entries, link.as_ref(), read, NEVER) || (entries.is_empty() && link.is_none());
-        (!is_explained).then(|| outside(Reference::Tag(tag.clone()), entries.last(), link, read))
+        let is_unknown_tag = entries.is_empty() && link.is_none();
+        if is_unknown_tag || explains(entries, link.as_ref(), read, NEVER) {
+            return None;
+        }
+
+        let reference = Reference::Tag(tag.clone());
+        Some(outside(reference, entries.last(), link, read))
     }
 
     /// The changes that operators see, the newest first, with those that other programs have made between two entries.
     pub(super) fn changes(&self) -> Vec<JournalEntry> {
         let mut changes = Vec::new();
-        for entries in self.entries.chunk_by(|a, b| a.reference == b.reference) {
-            let mut last = None::<&JournalEntry>;
+        for entries in self.entries.chunk_by(has_same_reference) {
+            let mut previous: Option<&JournalEntry> = None;
             for entry in entries {
-                let follows = last.map_or_else(
-                    || !entry.is_repetition(),
-                    |it| {
-                        it.new == entry.old
+                let is_explained = match previous {
+                    // A repetition is not shown, so as a first entry it would leave the tag's image without a row.
+                    None => !entry.is_repetition(),
+                    Some(previous) => {
+                        previous.new == entry.old
                             || explains(entries, entry.old.as_ref(), entry.began, entry.at)
-                    },
-                );
-                if !follows && entry.tag().is_some() {
-                    let (tag, found) = (entry.reference.clone(), entry.old.clone());
-                    changes.push(outside(tag, last, found, entry.began));
+                    }
+                };
+                if !is_explained && entry.tag().is_some() {
+                    let tag = entry.reference.clone();
+                    let found = entry.old.clone();
+                    changes.push(outside(tag, previous, found, entry.began));
                 }
+
                 changes.push(entry.clone());
-                last = Some(entry);
+                previous = Some(entry);
             }
         }
-        changes.retain(|it| !it.is_repetition() && !it.is_untagged_push());
+        changes.retain(|change| !change.is_repetition() && !change.is_untagged_push());
+
+        // The sort is stable, so without the reversal a tag's changes of the same time would have the oldest first.
         changes.reverse();
-        changes.sort_by_key(|it| (Reverse(it.at), it.tag().is_some()));
+        changes.sort_by_key(|change| (Reverse(change.at), change.tag().is_some()));
         changes
     }
 }
@@ -225,8 +285,10 @@ fn outside(
     new: Option<Digest>,
     at: Timestamp,
 ) -> JournalEntry {
-    let change = LinkChange::new(tag, last.and_then(|it| it.new.clone()), new);
-    let at = last.map_or(at, |it| it.at.max(at));
+    let old = last.and_then(|entry| entry.new.clone());
+    let change = LinkChange::new(tag, old, new);
+
+    let at = last.map_or(at, |entry| entry.at.max(at));
     JournalEntry::new(&Origin::of(Cause::Outside), change, at, at)
 }
 
@@ -237,33 +299,62 @@ pub(super) fn prune(entries: &mut Vec<JournalEntry>, now: Timestamp, undo: Durat
         .iter()
         .map(JournalEntry::undo_period)
         .fold(undo, Duration::max);
+    let undo_since = now.minus(undo);
 
     // `ends` gets the time at which each entry was superseded, the last entry first. `None` drops the entry.
-    let (mut ends, guaranteed) = (Vec::new(), now.minus(undo));
-    for all in entries
-        .chunk_by(|one, next| one.reference == next.reference)
-        .rev()
-    {
-        let (present, mut states) = (latest(all).count(), 0);
-        let (mut ended, mut later) = (NEVER, None::<&JournalEntry>);
-        for (number, entry) in all.iter().rev().enumerate() {
-            let is_tagged = entry.tag().is_some() && entry.new.is_some();
-            let is_renewed = (entry.is_repetition() || entry.is_untagged_push())
-                && later.is_some_and(|it| it.new == entry.new);
-            let end = if is_tagged { ended } else { entry.at };
-            ends.push((!is_renewed && (states < STATES_OF_TAG || end > guaranteed)).then_some(end));
-            states += usize::from(!entry.is_repetition() && !is_renewed);
-            if !entry.is_repetition() && (!is_tagged || number + 1 >= present) {
-                ended = entry.at;
-            }
-            later = Some(entry);
-        }
+    let mut ends = Vec::new();
+    for changes in entries.chunk_by(has_same_reference).rev() {
+        add_end_times(changes, undo_since, &mut ends);
     }
-    let mut past: Vec<_> = ends.iter().flatten().filter(|it| **it != NEVER).collect();
-    past.sort_unstable_by_key(|it| Reverse(**it));
-    let excess = past
+
+    let mut past_ends: Vec<Timestamp> = ends
+        .iter()
+        .flatten()
+        .copied()
+        .filter(|end| *end != NEVER)
+        .collect();
+    past_ends.sort_unstable_by_key(|end| Reverse(*end));
+    let limit_by_count = past_ends
         .get(STATES_OF_REPOSITORY)
-        .map_or(Timestamp(0), |it| **it);
-    let oldest = excess.max(now.minus(KEPT_FOR)).min(guaranteed);
-    entries.retain(|_| ends.pop().flatten() >= Some(oldest));
+        .copied()
+        .unwrap_or(Timestamp(0));
+    let limit_by_age = now.minus(KEPT_FOR);
+
+    // Neither limit drops an entry that an undo may still need.
+    let oldest_kept = limit_by_count.max(limit_by_age).min(undo_since);
+    entries.retain(|_entry| ends.pop().flatten().is_some_and(|end| end >= oldest_kept));
+}
+
+/// Appends the time at which each entry of one tag or manifest was superseded, the last entry first. An entry gets `None` if a
+/// later push has renewed it, or if it is beyond [`STATES_OF_TAG`] and no undo needs it.
+fn add_end_times(
+    changes: &[JournalEntry],
+    undo_since: Timestamp,
+    ends: &mut Vec<Option<Timestamp>>,
+) {
+    let overlapping = latest(changes).count();
+    let mut later_states = 0;
+    let mut superseded_at = NEVER;
+    let mut later: Option<&JournalEntry> = None;
+
+    for (position, entry) in changes.iter().rev().enumerate() {
+        let is_tagged = entry.tag().is_some() && entry.new.is_some();
+        let end = if is_tagged { superseded_at } else { entry.at };
+
+        let is_renewed = (entry.is_repetition() || entry.is_untagged_push())
+            && later.is_some_and(|later| later.new == entry.new);
+        let is_kept = !is_renewed && (later_states < STATES_OF_TAG || end > undo_since);
+        ends.push(is_kept.then_some(end));
+
+        if !entry.is_repetition() && !is_renewed {
+            later_states += 1;
+        }
+
+        // Pushes that overlap the last change do not supersede each other: the store may have kept any of them.
+        let overlaps_earlier = is_tagged && position + 1 < overlapping;
+        if !entry.is_repetition() && !overlaps_earlier {
+            superseded_at = entry.at;
+        }
+        later = Some(entry);
+    }
 }

@@ -41,7 +41,7 @@ impl HistoryQuery<'_> {
         let Some(Reference::Digest(digest)) = &self.only else {
             return true;
         };
-        [change.former(), change.new.as_ref()].contains(&Some(digest))
+        change.former() == Some(digest) || change.new.as_ref() == Some(digest)
     }
 }
 
@@ -62,6 +62,7 @@ impl Journal {
     pub async fn page(&self, query: &HistoryQuery<'_>) -> Result<HistoryPage, RegistryError> {
         let mut changes = self.read(query.name, query.tag()).await?.changes();
         let emptied = self.emptied(query, &changes).await?;
+
         let collections = self.collections(query.name).await?;
         add_collected(&mut changes, &collections, query);
         changes.retain(|change| query.has(change));
@@ -71,38 +72,42 @@ impl Journal {
         } else {
             changes.chunks(1).map(<[_]>::to_vec).collect()
         };
-        let (mut rows, mut manifests) = (Vec::new(), ReadManifests::new());
+
+        // Grouping may turn many changes into one row, so a page can take several rounds to fill.
         let from = query.from.min(batches.len());
         let mut end = from;
+        let mut rows = Vec::new();
+        let mut manifests = ReadManifests::new();
         while rows.len() < query.rows && end < batches.len() {
-            let (start, mut size) = (end, rows.len());
-            while size < query.rows && end < batches.len() {
-                (size, end) = (size + batches[end].len(), end + 1);
-            }
-            let some = &batches[start..end];
-            let wanted = some.iter().flat_map(|it| needed_manifests(it)).collect();
+            let round = first_batches(&batches[end..], query.rows - rows.len());
+            end += round.len();
+
+            let wanted = round
+                .iter()
+                .flat_map(|batch| needed_manifests(batch))
+                .collect();
             self.read_manifests(wanted, &mut manifests).await?;
-            rows.extend(some.iter().flat_map(|it| rows::group(it, &manifests)));
+            rows.extend(
+                round
+                    .iter()
+                    .flat_map(|batch| rows::group(batch, &manifests)),
+            );
         }
+
         let mut tags = tags_in(&batches[from..end]);
         tags.extend(query.tag().cloned());
-        let (mut rows, links) = self.compare(query, tags, &batches[..from], rows).await?;
-        let formers = rows.iter().filter_map(|it| it.change.former().cloned());
-        let formers = formers.collect();
-        self.read_manifests(formers, &mut manifests).await?;
-        self.mark(query.name, &mut rows, &links, &manifests).await?;
+        let links = self
+            .compare_with_links(query, tags, &batches[..from], &mut rows)
+            .await?;
 
-        let collected: HashMap<_, _> = collections
+        let former_images = rows
             .iter()
-            .map(|note| (&note.digest, note))
+            .filter_map(|row| row.change.former().cloned())
             .collect();
-        for row in rows.iter_mut().filter(|row| !row.is_undone) {
-            let note = row.change.former().and_then(|digest| collected.get(digest));
-            // A change by another program has no time.
-            let is_later =
-                |note: &&&ImageNote| row.change.time().is_none() || note.noted >= row.change.at;
-            row.fate = note.filter(is_later).map(|note| Fate::Collected(note.at));
-        }
+        self.read_manifests(former_images, &mut manifests).await?;
+        self.mark_former_images(query.name, &mut rows, &links, &manifests)
+            .await?;
+        add_collection_dates(&mut rows, &collections);
 
         Ok(HistoryPage {
             rows,
@@ -119,6 +124,7 @@ impl Journal {
             .notes(name)
             .await
             .or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?;
+
         notes.retain(|note| note.kind == NoteKind::Collected);
         notes.sort_unstable();
         Ok(notes)
@@ -130,96 +136,114 @@ impl Journal {
         mut wanted: BTreeSet<Digest>,
         manifests: &mut ReadManifests,
     ) -> Result<(), RegistryError> {
-        wanted.retain(|it| !manifests.contains_key(it));
-        let reader = ManifestReader::uncached(Arc::clone(&self.store));
+        wanted.retain(|digest| !manifests.contains_key(digest));
         let wanted = Vec::from_iter(wanted);
+
+        let reader = ManifestReader::uncached(Arc::clone(&self.store));
         for digests in wanted.chunks(AT_ONCE) {
-            let read = try_join_all(digests.iter().map(|it| reader.references(it))).await?;
-            let without_layers = |it| References {
-                blobs: Vec::new(),
-                ..it
-            };
-            let read = read.into_iter().map(|it| it.map(without_layers));
-            manifests.extend(digests.iter().cloned().zip(read));
+            let read = try_join_all(digests.iter().map(|digest| reader.references(digest))).await?;
+            for (digest, references) in digests.iter().zip(read) {
+                let without_layers = references.map(|references| References {
+                    blobs: Vec::new(),
+                    ..references
+                });
+                manifests.insert(digest.clone(), without_layers);
+            }
         }
         Ok(())
     }
 
     /// Reads these tags' links, and prepends a row for each that another program changed, unless a `newer` page shows it.
-    async fn compare(
+    async fn compare_with_links(
         &self,
         query: &HistoryQuery<'_>,
         tags: BTreeSet<Tag>,
         newer: &[Vec<JournalEntry>],
-        rows: Vec<HistoryRow>,
-    ) -> Result<(Vec<HistoryRow>, Links), StoreError> {
-        let (began, tags, mut links) = (now(), Vec::from_iter(tags), Links::new());
-        for tags in tags.chunks(AT_ONCE) {
-            let read = try_join_all(tags.iter().map(|it| self.link(query.name, it))).await?;
-            links.extend(tags.iter().cloned().zip(read));
+        rows: &mut Vec<HistoryRow>,
+    ) -> Result<Links, StoreError> {
+        let began = now();
+        let tags = Vec::from_iter(tags);
+        let mut links = Links::new();
+        for chunk in tags.chunks(AT_ONCE) {
+            let read = try_join_all(chunk.iter().map(|tag| self.link(query.name, tag))).await?;
+            links.extend(chunk.iter().cloned().zip(read));
         }
+
         // Reads the journal again: only after the links were read does it have the entries of all pushes that they show.
-        let (history, newer) = (self.read(query.name, query.tag()).await?, tags_in(newer));
-        let own = tags.iter().filter(|it| !newer.contains(it));
-        let outside = own.filter_map(|it| history.unexplained(it, links.get(it)?.clone(), began));
-        let outside = outside.filter(|it| query.has(it)).map(HistoryRow::new);
-        let rows = outside.chain(rows).collect();
-        Ok((rows, links))
+        let history = self.read(query.name, query.tag()).await?;
+
+        let on_newer_pages = tags_in(newer);
+        let outside_rows = tags
+            .iter()
+            .filter(|tag| !on_newer_pages.contains(tag))
+            .filter_map(|tag| history.unexplained(tag, links.get(tag)?.clone(), began))
+            .filter(|change| query.has(change))
+            .map(HistoryRow::new);
+        *rows = outside_rows.chain(std::mem::take(rows)).collect();
+        Ok(links)
     }
 
     async fn link(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, StoreError> {
         let link = layout::tag_current(name, tag);
         let content = self.store.get_lenient(&link, layout::LINK_LIMIT).await?;
-        Ok(content.and_then(|it| layout::link_target(&it)))
+        Ok(content.and_then(|bytes| layout::link_target(&bytes)))
     }
 
     /// Finds out what has become of each row's former image.
-    async fn mark(
+    async fn mark_former_images(
         &self,
         name: &Name,
         rows: &mut [HistoryRow],
         links: &Links,
         manifests: &ReadManifests,
     ) -> Result<(), StoreError> {
-        let (mut deleted, mut revisions) = (Vec::new(), Vec::new());
+        let mut deletions = Vec::new();
+        let mut revision_links = Vec::new();
         for row in rows {
             let Some(former) = row.change.former() else {
                 continue;
             };
             row.is_collected = matches!(manifests.get(former), Some(None));
+
             if let Some(tag) = row.change.tag() {
-                row.is_undone = links.get(tag).and_then(Option::as_ref) == Some(former);
+                let present_image = links.get(tag).and_then(Option::as_ref);
+                row.is_undone = present_image == Some(former);
             } else {
-                revisions.push(layout::revision_link(name, former));
-                deleted.push(row);
+                revision_links.push(layout::revision_link(name, former));
+                deletions.push(row);
             }
         }
-        let exist = self.store.which_exist(&revisions).await?;
-        for (row, exists) in deleted.into_iter().zip(exist) {
+
+        let exist = self.store.which_exist(&revision_links).await?;
+        for (row, exists) in deletions.into_iter().zip(exist) {
             row.is_undone = exists;
         }
         Ok(())
     }
 
+    /// See [`HistoryPage::emptied`].
     async fn emptied(
         &self,
         query: &HistoryQuery<'_>,
         changes: &[JournalEntry],
     ) -> Result<Option<RangeInclusive<Timestamp>>, StoreError> {
         // In a large repository, a pause lies between the deletion of the tags and that of the manifests.
-        let mut last = Vec::new();
+        let mut last_changes: Vec<&JournalEntry> = Vec::new();
         for action in changes.chunk_by(rows::is_same_action) {
-            last.extend(action);
-            if action.iter().any(|it| it.tag().is_some()) {
+            last_changes.extend(action);
+            if action.iter().any(|change| change.tag().is_some()) {
                 break;
             }
         }
-        let [newest, .., oldest] = last[..] else {
+        let [newest, .., oldest] = last_changes[..] else {
             return Ok(None);
         };
-        let is_deletion = query.only.is_none() && last.iter().all(|it| it.new.is_none());
-        let is_empty = is_deletion && !self.has_tags(query.name).await?;
-        Ok(is_empty.then_some(oldest.at..=newest.at))
+
+        let is_deletion = last_changes.iter().all(|change| change.new.is_none());
+        if query.only.is_some() || !is_deletion || self.has_tags(query.name).await? {
+            return Ok(None);
+        }
+        Ok(Some(oldest.at..=newest.at))
     }
 
     pub async fn has_tags(&self, name: &Name) -> Result<bool, StoreError> {
@@ -236,6 +260,7 @@ fn add_collected(
     if query.tag().is_some() {
         return;
     }
+
     let mut shown: BTreeSet<_> = changes
         .iter()
         .filter_map(JournalEntry::former)
@@ -247,14 +272,46 @@ fn add_collected(
 
     let mut origin = Origin::of(Cause::Collection);
     *origin.actor = Actor::default();
-    for note in collections
-        .iter()
-        .filter(|note| !shown.contains(&note.digest))
-    {
+    for note in collections {
+        if shown.contains(&note.digest) {
+            continue;
+        }
         let change = LinkChange::new(Reference::Digest(note.digest.clone()), None, None);
         changes.push(JournalEntry::new(&origin, change, note.noted, note.noted));
     }
+
     changes.sort_by_key(|change| Reverse(change.at));
+}
+
+/// Sets the fate of each row whose former image was collected after the change. `collections` has the oldest first.
+fn add_collection_dates(rows: &mut [HistoryRow], collections: &[ImageNote]) {
+    let last_collections: HashMap<&Digest, &ImageNote> = collections
+        .iter()
+        .map(|note| (&note.digest, note))
+        .collect();
+
+    for row in rows.iter_mut().filter(|row| !row.is_undone) {
+        let change = &row.change;
+        let collection = change
+            .former()
+            .and_then(|digest| last_collections.get(digest));
+
+        // A change by another program has no time, so any collection counts as later.
+        row.fate = collection
+            .filter(|note| change.time().is_none() || note.noted >= change.at)
+            .map(|note| Fate::Collected(note.at));
+    }
+}
+
+/// The fewest batches from the beginning that have so many changes together, or else all.
+fn first_batches(batches: &[Vec<JournalEntry>], wanted_changes: usize) -> &[Vec<JournalEntry>] {
+    let mut end = 0;
+    let mut changes = 0;
+    while changes < wanted_changes && end < batches.len() {
+        changes += batches[end].len();
+        end += 1;
+    }
+    &batches[..end]
 }
 
 /// The present image of each tag that was read.
@@ -268,6 +325,9 @@ fn tags_in(batches: &[Vec<JournalEntry>]) -> BTreeSet<Tag> {
 /// The manifests that tell which changes of a batch belong together.
 fn needed_manifests(batch: &[JournalEntry]) -> Vec<Digest> {
     let has_parts = batch.len() > 1 && batch.iter().any(rows::may_be_part);
-    let images = batch.iter().filter(|_| has_parts).filter_map(rows::image);
-    images.cloned().collect()
+    if !has_parts {
+        return Vec::new();
+    }
+
+    batch.iter().filter_map(rows::image).cloned().collect()
 }

@@ -58,19 +58,23 @@ impl HistoryRow {
 
     /// The image that a restoration would bring back.
     pub fn restorable(&self) -> Option<&Digest> {
-        let is_lost = !self.is_collected && !self.is_undone;
-        self.change.former().filter(|_| is_lost)
+        if self.is_collected || self.is_undone {
+            return None;
+        }
+        self.change.former()
     }
 
     /// The tag as it is shown: the digest in an attachment's tag is shortened.
     pub fn tag_label(&self) -> Option<String> {
         let tag = self.change.tag()?;
-        Some(
-            match subject_of(tag).filter(|_| is_attachment(tag.as_str())) {
-                Some(it) => tag.as_str().replace(it.hex(), &(short_digest(&it) + "…")),
-                None => tag.to_string(),
-            },
-        )
+
+        if let Some(subject) = subject_of(tag)
+            && is_attachment(tag.as_str())
+        {
+            let shortened = short_digest(&subject) + "…";
+            return Some(tag.as_str().replace(subject.hex(), &shortened));
+        }
+        Some(tag.to_string())
     }
 }
 
@@ -79,33 +83,40 @@ pub fn short_digest(digest: &Digest) -> String {
     digest.hex().chars().take(12).collect()
 }
 
+/// The image that a change is about: the new one, or after a removal the former one.
 pub(super) fn image(change: &JournalEntry) -> Option<&Digest> {
     change.new.as_ref().or_else(|| change.former())
 }
 
 /// Whether this change may be folded into its image's row. An overwrite keeps its own row, to be undone from there.
 pub(super) fn may_be_part(change: &JournalEntry) -> bool {
+    let Some(tag) = change.tag() else {
+        return true;
+    };
+
     let is_overwrite = change.old.is_some() && change.new.is_some();
-    let tag = change.tag();
-    tag.is_none_or(|it| is_attachment(it.as_str()) && !is_overwrite)
+    is_attachment(tag.as_str()) && !is_overwrite
 }
 
 pub(super) fn is_same_action(later: &JournalEntry, earlier: &JournalEntry) -> bool {
-    let kind = |it: &JournalEntry| (it.cause, it.actor(), it.new.is_some());
-    kind(later) == kind(earlier) && later.began <= earlier.at.plus(PAUSE)
+    later.cause == earlier.cause
+        && later.actor() == earlier.actor()
+        && later.new.is_some() == earlier.new.is_some()
+        && later.began <= earlier.at.plus(PAUSE)
 }
 
 /// Splits changes into actions, and large actions into batches. A manifest's entry is dropped if its tag has one.
 pub(super) fn batches(changes: &[JournalEntry]) -> Vec<Vec<JournalEntry>> {
     let mut batches = Vec::new();
     for action in changes.chunk_by(is_same_action) {
-        let tags = action.iter().filter(|it| it.tag().is_some());
-        let tagged: HashSet<_> = tags.map(image).collect();
+        let tag_changes = action.iter().filter(|change| change.tag().is_some());
+        let tagged: HashSet<_> = tag_changes.map(image).collect();
         let mut action = action.to_vec();
-        action.retain(|it| it.tag().is_some() || !tagged.contains(&image(it)));
+        action.retain(|change| change.tag().is_some() || !tagged.contains(&image(change)));
+
         // Tags first: a deleted repository loses its platforms last, so they would otherwise fill the first pages.
         if action.len() > BATCH {
-            action.sort_by_key(|it| it.new.is_none() && may_be_part(it));
+            action.sort_by_key(|change| change.new.is_none() && may_be_part(change));
         }
         batches.extend(action.chunks(BATCH).map(<[_]>::to_vec));
     }
@@ -115,49 +126,113 @@ pub(super) fn batches(changes: &[JournalEntry]) -> Vec<Vec<JournalEntry>> {
 /// The index of each platform, and the subject of each attachment.
 fn parents(batch: &[JournalEntry], manifests: &ReadManifests) -> HashMap<Digest, Digest> {
     let mut parents = HashMap::new();
-    for (change, digest) in batch.iter().filter_map(|it| Some((it, image(it)?))) {
-        let named = manifests.get(digest).and_then(Option::as_ref);
-        let children = named.iter().flat_map(|it| &it.manifests);
-        parents.extend(children.map(|it| (it.clone(), digest.clone())));
-        let subject = named.and_then(|it| it.subjects.first().cloned());
-        let subject = subject.or_else(|| subject_of(change.tag()?));
-        parents.extend(subject.map(|it| (digest.clone(), it)));
+    for change in batch {
+        let Some(digest) = image(change) else {
+            continue;
+        };
+        let references = manifests.get(digest).and_then(Option::as_ref);
+
+        if let Some(references) = references {
+            for platform in &references.manifests {
+                parents.insert(platform.clone(), digest.clone());
+            }
+        }
+
+        // If no manifest names the subject, the name of the tag may: cosign's tags contain the subject's digest.
+        let subject = references
+            .and_then(|references| references.subjects.first().cloned())
+            .or_else(|| subject_of(change.tag()?));
+        if let Some(subject) = subject {
+            parents.insert(digest.clone(), subject);
+        }
     }
     parents
 }
 
-/// The rows of a batch.
-pub(super) fn group(batch: &[JournalEntry], manifests: &ReadManifests) -> Vec<HistoryRow> {
-    let (parents, all) = (parents(batch, manifests), 0..batch.len());
-    let images: Vec<_> = batch.iter().map(image).collect();
-    let tags: Vec<_> = all.clone().filter(|it| !may_be_part(&batch[*it])).collect();
-    let is_collected =
-        |at: usize| matches!(images[at].and_then(|it| manifests.get(it)), Some(None));
-    let owner = |at: usize| {
-        if tags.contains(&at) {
+/// Relates the changes of a batch through their images. It names each change by its position in the batch.
+struct BatchRelations<'a> {
+    manifests: &'a ReadManifests,
+    parents: HashMap<Digest, Digest>,
+    /// The image of each change.
+    images: Vec<Option<&'a Digest>>,
+    /// The changes of tags that always keep a row of their own.
+    tags: Vec<usize>,
+}
+
+impl<'a> BatchRelations<'a> {
+    fn new(batch: &'a [JournalEntry], manifests: &'a ReadManifests) -> Self {
+        Self {
+            manifests,
+            parents: parents(batch, manifests),
+            images: batch.iter().map(image).collect(),
+            tags: (0..batch.len())
+                .filter(|at| !may_be_part(&batch[*at]))
+                .collect(),
+        }
+    }
+
+    fn is_collected(&self, at: usize) -> bool {
+        let manifest = self.images[at].and_then(|digest| self.manifests.get(digest));
+        matches!(manifest, Some(None))
+    }
+
+    /// The change whose row stands for this one. That is the change itself if it belongs to no other.
+    fn owner(&self, at: usize) -> usize {
+        if self.tags.contains(&at) {
             return at;
         }
-        let above = std::iter::successors(images[at], |it| parents.get(*it));
-        let above: Vec<_> = above.take(DEPTH).map(Some).collect();
-        let tagged = tags.iter().find(|it| above.contains(&images[**it]));
-        // A collected index no longer names its platforms.
-        let collected = tags
-            .iter()
-            .filter(|it| is_collected(at) && is_collected(**it));
-        let tag = tagged.or_else(|| collected.min_by_key(|it| it.abs_diff(at)));
-        let mut higher = above.iter().rev().filter(|it| **it != images[at]);
-        let highest = higher.find_map(|digest| images.iter().position(|it| it == digest));
-        tag.copied().or(highest).unwrap_or(at)
-    };
-    let owners: Vec<_> = all.clone().map(owner).collect();
-    // Manifests that name each other keep their rows.
-    let shown = all.filter(|at| owners[*at] == *at || owners[owners[*at]] != owners[*at]);
-    let rows = shown.map(|at| {
-        let parts = owners.iter().filter(|it| **it == at && owners[at] == at);
-        HistoryRow {
-            parts: parts.count().saturating_sub(1),
-            ..HistoryRow::new(batch[at].clone())
+
+        let own_image = self.images[at];
+        let own_and_ancestors: Vec<Option<&Digest>> =
+            std::iter::successors(own_image, |digest| self.parents.get(*digest))
+                .take(DEPTH)
+                .map(Some)
+                .collect();
+
+        let mut tags = self.tags.iter().copied();
+        if let Some(tag) = tags.find(|tag| own_and_ancestors.contains(&self.images[*tag])) {
+            return tag;
         }
-    });
-    rows.collect()
+
+        // A collected index no longer names its platforms, so they join the nearest tag whose image is collected, too.
+        if self.is_collected(at) {
+            let collected_tags = self
+                .tags
+                .iter()
+                .copied()
+                .filter(|tag| self.is_collected(*tag));
+            if let Some(nearest) = collected_tags.min_by_key(|tag| tag.abs_diff(at)) {
+                return nearest;
+            }
+        }
+
+        let highest_in_batch = own_and_ancestors
+            .iter()
+            .rev()
+            .filter(|ancestor| **ancestor != own_image)
+            .find_map(|ancestor| self.images.iter().position(|other| other == ancestor));
+        highest_in_batch.unwrap_or(at)
+    }
+}
+
+/// The rows of a batch.
+pub(super) fn group(batch: &[JournalEntry], manifests: &ReadManifests) -> Vec<HistoryRow> {
+    let relations = BatchRelations::new(batch, manifests);
+    let owners: Vec<usize> = (0..batch.len()).map(|at| relations.owner(at)).collect();
+
+    let mut rows = Vec::new();
+    for (at, change) in batch.iter().enumerate() {
+        let owner = owners[at];
+        if owner == at {
+            let with_own_change = owners.iter().filter(|other| **other == at).count();
+            rows.push(HistoryRow {
+                parts: with_own_change - 1,
+                ..HistoryRow::new(change.clone())
+            });
+        } else if owners[owner] != owner {
+            // Manifests that name each other keep their rows: no other row would stand for them.
+            rows.push(HistoryRow::new(change.clone()));
+        }
+    }
+    rows
 }

@@ -24,15 +24,20 @@ const AT_ONCE: usize = 16;
 
 /// The immutable tags in each undo list of release 1.1.0, so that a push reads only new lists, and those with its tag.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RestorableTags(Arc<Mutex<TagsByList>>);
+pub(super) struct RestorableTags {
+    by_list: Arc<Mutex<TagsByList>>,
+}
 
 type TagsByList = HashMap<StorePath, HashSet<(Name, Tag)>>;
 
 impl Tags {
     /// `history.undo` for this repository. `None` if it is off, and for a mirror, which can fetch its images again.
     pub(crate) fn undo_period(&self, name: &Name) -> Option<Duration> {
-        let period = self.backend.config.history.undo;
-        period.filter(|it| !it.is_zero() && !self.backend.is_mirrored(name))
+        let period = self.backend.config.history.undo?;
+        if period.is_zero() || self.backend.is_mirrored(name) {
+            return None;
+        }
+        Some(period)
     }
 
     /// Notes that images are about to be lost. Call it before their tags or, for untagged images, their links change.
@@ -50,18 +55,24 @@ impl Tags {
         (name, digest): (&Name, &Digest),
         moves: Vec<(Tag, Option<Digest>)>,
     ) -> Result<(), RegistryError> {
-        let (mut lost, mut pushed) = (Vec::new(), Vec::new());
+        let mut lost = Vec::new();
+        let mut pushed = Vec::new();
         for (tag, old) in moves {
-            if old.as_ref() != Some(digest) {
-                lost.extend(old.map(|old| (Some(tag.clone()), old)));
-                pushed.push((tag, digest));
+            if old.as_ref() == Some(digest) {
+                continue;
             }
+
+            if let Some(old) = old {
+                lost.push((Some(tag.clone()), old));
+            }
+            pushed.push((tag, digest));
         }
 
         // A concurrent push may overwrite the new image unseen. Its own push keeps it then, but a node of 1.1.0 has to be told.
         if self.undo_period(name).is_none() || self.backend.do_all_nodes_read_notes().await {
             pushed.clear();
         }
+
         self.note_images(name, lost, pushed).await
     }
 
@@ -71,8 +82,10 @@ impl Tags {
         lost: Vec<(Option<Tag>, Digest)>,
         pushes: Vec<(Tag, &Digest)>,
     ) -> Result<(), RegistryError> {
-        let has_images = !lost.is_empty() || !pushes.is_empty();
-        let Some(period) = self.undo_period(name).filter(|_| has_images) else {
+        if lost.is_empty() && pushes.is_empty() {
+            return Ok(());
+        }
+        let Some(period) = self.undo_period(name) else {
             return Ok(());
         };
 
@@ -99,6 +112,7 @@ impl Tags {
                 ..note(NoteKind::Push, digest)
             });
         }
+
         Ok(self.backend.write_notes(&notes).await?)
     }
 
@@ -131,9 +145,13 @@ impl Tags {
         for path in self.lists_with(name, tag).await? {
             removals.extend(self.read_list(&path).await?);
         }
+
         // The tags in a damaged file cannot be restored.
-        let notes = Box::pin(self.backend.journal.notes(name)).await;
-        removals.extend(notes.or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?);
+        let notes = Box::pin(self.backend.journal.notes(name))
+            .await
+            .or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?;
+        removals.extend(notes);
+
         removals.retain(|note| {
             note.kind == NoteKind::Removal
                 && note.repository == *name
@@ -148,15 +166,20 @@ impl Tags {
         Box::pin(UndoPeriods::read(store, hold_periods(&self.backend.config)))
             .await?
             .apply(&mut removals);
-        let last = removals.into_iter().rfind(|note| now < note.until);
-        let Some(last) = last.filter(|it| it.digest != *digest) else {
+
+        let Some(last) = removals.into_iter().rfind(|note| now < note.until) else {
             return Ok(());
         };
+        if last.digest == *digest {
+            return Ok(());
+        }
+
         // A client may have deleted the image since.
         let image = layout::revision_link(name, &last.digest);
         if !self.backend.exists(&image).await? {
             return Ok(());
         }
+
         Err(RegistryError::TagRestorable {
             name: last.repository,
             tag: tag.clone(),
@@ -165,24 +188,33 @@ impl Tags {
         })
     }
 
+    /// The undo lists of retention that name this immutable tag.
     async fn lists_with(&self, name: &Name, tag: &Tag) -> Result<Vec<StorePath>, RegistryError> {
         let listed = RemovedTagList::paths(&*self.backend.store).await?;
         let mut listed: HashSet<StorePath> = listed.into_iter().collect();
-        listed.retain(|it| ListKind::of(it) == ListKind::Retention);
-        let mut known = self.restorable.0.lock().await;
+        listed.retain(|path| ListKind::of(path) == ListKind::Retention);
+
+        // One pass drops the lists that are gone from `known`, and leaves only the new ones in `listed`.
+        let mut known = self.restorable.by_list.lock().await;
         known.retain(|path, _| listed.remove(path));
-        let new: Vec<StorePath> = listed.into_iter().collect();
-        for paths in new.chunks(AT_ONCE) {
+        let unread: Vec<StorePath> = listed.into_iter().collect();
+
+        for paths in unread.chunks(AT_ONCE) {
             let lists = try_join_all(paths.iter().map(|path| self.read_list(path))).await?;
-            // A list that reads as empty is not cached: it may be damaged, and be repaired later.
-            for (path, list) in paths.iter().zip(lists).filter(|(_, it)| !it.is_empty()) {
-                let tags = list
+            for (path, list) in paths.iter().zip(lists) {
+                // A list that reads as empty is not cached: it may be damaged, and be repaired later.
+                if list.is_empty() {
+                    continue;
+                }
+
+                let immutable_tags = list
                     .into_iter()
-                    .filter_map(|note| Some((note.repository, note.tag?)));
-                let tags = tags.filter(|(name, tag)| self.is_immutable(name, tag));
-                known.insert(path.clone(), tags.collect());
+                    .filter_map(|note| Some((note.repository, note.tag?)))
+                    .filter(|(name, tag)| self.is_immutable(name, tag));
+                known.insert(path.clone(), immutable_tags.collect());
             }
         }
+
         let wanted = (name.clone(), tag.clone());
         let lists = known.iter().filter(|(_, tags)| tags.contains(&wanted));
         Ok(lists.map(|(path, _)| path.clone()).collect())
