@@ -88,13 +88,24 @@ pub struct RestoredImage {
 
 impl RestoredImage {
     pub fn line(&self, dry_run: bool) -> String {
-        let (name, digest) = (&self.repository, short_digest(&self.digest));
-        let (image, target) = match &self.tag {
-            Some(tag) => (format!("{name}:{tag}"), format!(": {digest}")),
-            None => (format!("{name}@{digest}"), String::new()),
+        let name = &self.repository;
+        let digest = short_digest(&self.digest);
+
+        let image = match &self.tag {
+            Some(tag) => format!("{name}:{tag}"),
+            None => format!("{name}@{digest}"),
         };
-        let replaced = self.replaced.iter().map(short_digest);
-        let replaced: String = replaced.map(|it| ", replacing ".to_owned() + &it).collect();
+        // Without a tag, `image` already has the digest.
+        let target = if self.tag.is_some() {
+            format!(": {digest}")
+        } else {
+            String::new()
+        };
+        let replaced = match &self.replaced {
+            Some(replaced) => format!(", replacing {}", short_digest(replaced)),
+            None => String::new(),
+        };
+
         match (&self.error, dry_run) {
             (None, false) => format!("{image} restored{target}{replaced}"),
             (None, true) => format!("{image} would be restored{target}{replaced}"),
@@ -160,15 +171,22 @@ impl RetentionReply {
 
     /// The text of the next reply. `untagged` counts the removed untagged images, since `RunEnded` has only tags.
     pub fn line(&self, untagged: &mut usize) -> String {
-        *untagged += usize::from(matches!(self, Self::UntaggedRemoved(..)));
-        let (Self::RunEnded(tags, undo), 1..) = (self, *untagged) else {
-            return self.to_string();
-        };
-        let (tags, undo) = (counted(*tags, "tag", "tags"), Age(*undo));
-        let images = counted(*untagged, "untagged image", "untagged images");
-        format!(
-            "{tags} and {images} removed; they can be restored for {undo}, counted from the loss of their tag"
-        )
+        if matches!(self, Self::UntaggedRemoved(..)) {
+            *untagged += 1;
+        }
+
+        if let Self::RunEnded(tags, undo) = self
+            && *untagged > 0
+        {
+            let tags = counted(*tags, "tag", "tags");
+            let images = counted(*untagged, "untagged image", "untagged images");
+            let undo = Age(*undo);
+            return format!(
+                "{tags} and {images} removed; they can be restored for {undo}, counted from the loss of their tag"
+            );
+        }
+
+        self.to_string()
     }
 }
 
@@ -192,8 +210,10 @@ pub struct InvalidRetentionCommand(String);
 
 impl TagSelection {
     pub fn of(repository: &Name, tag: &Tag) -> Self {
-        let (repository, tag) = (repository.clone(), Some(tag.clone()));
-        Self { repository, tag }
+        Self {
+            repository: repository.clone(),
+            tag: Some(tag.clone()),
+        }
     }
 
     pub fn has(&self, repository: &Name, tag: &Tag) -> bool {
@@ -206,13 +226,22 @@ impl FromStr for TagSelection {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let invalid = || InvalidRetentionCommand(text.to_owned());
-        let (repository, tag) = text.split_once(':').unzip();
-        let repository = repository.unwrap_or(text);
-        let tag = tag.map(str::parse).transpose();
-        Ok(Self {
-            repository: repository.parse().map_err(|_malformed| invalid())?,
-            tag: tag.map_err(|_malformed| invalid())?,
-        })
+
+        let (repository, tag) = split_optional(text, ':');
+        let repository = repository.parse().map_err(|_malformed| invalid())?;
+        let tag = match tag {
+            Some(tag) => Some(tag.parse().map_err(|_malformed| invalid())?),
+            None => None,
+        };
+        Ok(Self { repository, tag })
+    }
+}
+
+/// The text before the first separator, and the text after it if there is a separator.
+fn split_optional(text: &str, separator: char) -> (&str, Option<&str>) {
+    match text.split_once(separator) {
+        Some((before, after)) => (before, Some(after)),
+        None => (text, None),
     }
 }
 
@@ -229,8 +258,10 @@ impl FromStr for ImageReference {
     type Err = InvalidRetentionCommand;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (tagged, digest) = text.split_once('@').unzip();
-        let TagSelection { repository, tag } = tagged.unwrap_or(text).parse()?;
+        let (tagged, digest) = split_optional(text, '@');
+        let TagSelection { repository, tag } = tagged.parse()?;
+
+        // With both a tag and a digest, the digest counts.
         let tag = tag.as_ref().map_or("latest", Tag::as_str);
         let reference = digest.unwrap_or(tag).parse();
         Ok(Self {
@@ -256,8 +287,9 @@ impl RetentionFingerprint {
     /// The keys of the settings that differ.
     pub fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
         let keys: BTreeSet<&String> = self.0.keys().chain(other.0.keys()).collect();
-        let keys = keys.into_iter().map(String::as_str);
-        keys.filter(|key| self.0.get(*key) != other.0.get(*key))
+        keys.into_iter()
+            .map(String::as_str)
+            .filter(|key| self.0.get(*key) != other.0.get(*key))
             .collect()
     }
 }
@@ -274,12 +306,17 @@ impl FromStr for RetentionFingerprint {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '=');
-        let settings = text.split(',').map(|setting| {
-            let parts = setting.split_once('=');
-            let (key, hash) = parts.filter(|_| setting.chars().all(is_plain))?;
-            Some((key.to_owned(), hash.to_owned()))
-        });
-        let settings = settings.collect::<Option<_>>().map(Self);
-        settings.ok_or_else(|| InvalidRetentionCommand(text.to_owned()))
+
+        let mut settings = BTreeMap::new();
+        for setting in text.split(',') {
+            if let Some((key, hash)) = setting.split_once('=')
+                && setting.chars().all(is_plain)
+            {
+                settings.insert(key.to_owned(), hash.to_owned());
+            } else {
+                return Err(InvalidRetentionCommand(text.to_owned()));
+            }
+        }
+        Ok(Self(settings))
     }
 }

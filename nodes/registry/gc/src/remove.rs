@@ -40,13 +40,13 @@ pub async fn remove_objects(
     let mut remaining = remove(store, &links, still).await?;
 
     // A blob stays if a link to it could not be removed.
-    let linked: BTreeSet<Digest> = remaining
+    let still_linked: BTreeSet<Digest> = remaining
         .iter()
         .map(|object| object_digest(object).clone())
         .collect();
     let (linked, unlinked): (Vec<&GcObject>, Vec<&GcObject>) = blobs
         .into_iter()
-        .partition(|object| linked.contains(object_digest(object)));
+        .partition(|object| still_linked.contains(object_digest(object)));
     remaining.extend(linked.into_iter().cloned());
     remaining.append(&mut remove(store, &unlinked, still).await?);
 
@@ -119,6 +119,14 @@ struct OrphanedEntry {
     manifest_link: StorePath,
 }
 
+/// The manifests that one tag ever pointed to.
+#[derive(Debug)]
+struct TagIndex {
+    /// The directory of the tag.
+    tag: StorePath,
+    listed: Vec<Digest>,
+}
+
 impl TagIndexEntries {
     /// Reads the entries of the manifests among these objects, and the orphaned ones of each repository that loses a link.
     pub async fn of_objects(
@@ -152,6 +160,7 @@ impl TagIndexEntries {
                 .iter()
                 .map(|(repository, digests)| Self::read_one(store, repository, digests)),
         );
+
         let mut all = Self::default();
         while let Some(found) = reads.try_next().await? {
             all.by_manifest.extend(found.by_manifest);
@@ -170,12 +179,13 @@ impl TagIndexEntries {
             Err(CollectError::Refused { .. }) if digests.is_empty() => return Ok(Self::default()),
             read => read?,
         };
+
         let mut found = Self {
             orphaned: orphaned(store, repository, &indexes).await?,
             ..Self::default()
         };
 
-        for (tag, listed) in &indexes {
+        for TagIndex { tag, listed } in &indexes {
             for digest in listed.iter().filter(|digest| digests.contains(digest)) {
                 let manifest = (repository.clone(), digest.clone());
                 found
@@ -225,16 +235,19 @@ impl TagIndexEntries {
     }
 }
 
-/// The directories of a repository's tags with the manifests in their indexes.
+/// The indexes of all tags of a repository.
 async fn read_indexes(
     store: &dyn Driver,
     repository: &StorePath,
-) -> Result<Vec<(StorePath, Vec<Digest>)>, CollectError> {
+) -> Result<Vec<TagIndex>, CollectError> {
     let tags = below(repository, walk::TAGS)?;
     let Some(files) = store.list_tree(&tags).await? else {
         let directories = walk::tag_directories(store, repository).await?;
-        let read =
-            |(_, tag)| async move { read_index(store, &tag).await.map(|digests| (tag, digests)) };
+        let read = |(_, tag)| async move {
+            read_index(store, &tag)
+                .await
+                .map(|listed| TagIndex { tag, listed })
+        };
         let reads: Vec<_> = directories.into_iter().map(read).collect();
         return stream::iter(reads)
             .buffered(CONCURRENT_READS)
@@ -254,7 +267,10 @@ async fn read_indexes(
 
     indexes
         .into_iter()
-        .map(|(tag, digests)| Ok((below(&tags, tag)?, digests)))
+        .map(|(name, listed)| {
+            let tag = below(&tags, name)?;
+            Ok(TagIndex { tag, listed })
+        })
         .collect()
 }
 
@@ -266,7 +282,7 @@ fn index_entry(tag: &StorePath, digest: &Digest) -> Result<StorePath, CollectErr
 async fn orphaned(
     store: &dyn Driver,
     repository: &StorePath,
-    indexes: &[(StorePath, Vec<Digest>)],
+    indexes: &[TagIndex],
 ) -> Result<Vec<OrphanedEntry>, CollectError> {
     let Ok(name) = repository_name(repository).parse::<Name>() else {
         return Ok(Vec::new());
@@ -283,8 +299,8 @@ async fn orphaned(
         .collect();
 
     let mut entries = Vec::new();
-    for (tag, digests) in indexes {
-        let missing: Vec<_> = digests
+    for TagIndex { tag, listed } in indexes {
+        let missing: Vec<_> = listed
             .iter()
             .filter(|digest| !present.contains(digest))
             .collect();

@@ -25,6 +25,11 @@ use files::{is_appended, period_of};
 const HEADER: &[u8] = b"roadstead pull times 1\n";
 const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
 
+/// The bytes of a field, and the fields of an entry in each [format](PullFormat).
+const FIELD_SIZE: usize = 8;
+const MANIFEST_FIELDS: usize = 4;
+const MIRROR_FIELDS: usize = 2;
+
 /// Digests of mirrors at most: a hundred thousand images, in 15 MB of memory and a file of 4 MB.
 const MIRROR_LIMIT: usize = 1 << 18;
 
@@ -78,8 +83,11 @@ impl ManifestKey {
     }
 
     fn hash(repository: &Name, digest: &str) -> Self {
-        let hash = Sha256::new().chain_update(repository.as_str());
-        let hash = hash.chain_update("@").chain_update(digest).finalize();
+        let hash = Sha256::new()
+            .chain_update(repository.as_str())
+            .chain_update("@")
+            .chain_update(digest)
+            .finalize();
         Self(hash.first_chunk().copied().map_or(0, u64::from_be_bytes))
     }
 }
@@ -121,7 +129,9 @@ pub struct PullTimes {
     format: PullFormat,
     /// The `inuse` period from which `pinned_until` and `marked_until` in `uses` were computed, if it is known.
     in_use: HoldPeriod,
+    /// See [`recorded_since`](Self::recorded_since).
     since: Timestamp,
+    /// The time of the latest save.
     written: Timestamp,
     /// Ordered by key.
     uses: Vec<(ManifestKey, ManifestUse)>,
@@ -172,8 +182,10 @@ impl PullTimes {
         in_use: HoldPeriod,
     ) -> Result<bool, CollectError> {
         let listed = PullFiles::list(store).await?;
-        let has_all_known = self.files.iter().all(|file| listed.0.contains(file));
-        if has_all_known && listed.0.len() == self.files.len() {
+        let PullFiles(paths) = &listed;
+
+        let has_all_known = self.files.iter().all(|file| paths.contains(file));
+        if has_all_known && paths.len() == self.files.len() {
             return Ok(false);
         }
 
@@ -200,9 +212,8 @@ impl PullTimes {
         times.add(uses);
         times.forget_beyond(Self::LIMIT);
 
-        store
-            .put_one(&files::new_appended(in_use)?, times.encode().into())
-            .await?;
+        let path = files::new_appended(in_use)?;
+        store.put_one(&path, times.encode().into()).await?;
         Ok(times)
     }
 
@@ -243,11 +254,12 @@ impl PullTimes {
         let mut vanished = None;
         for _ in 0..ATTEMPTS {
             let listed = PullFiles(files_in(store, &directory).await?);
+            let PullFiles(paths) = &listed;
             self.in_use = listed.period(self.in_use);
-            self.node_files.retain(|file| listed.0.contains(file));
+            self.node_files.retain(|file| paths.contains(file));
 
             let known: HashSet<_> = self.files.iter().chain(&self.node_files).collect();
-            let mut new = listed.0.clone();
+            let mut new = paths.clone();
             new.retain(|file| is_wanted(file) && !known.contains(file));
             has_new |= !new.is_empty();
 
@@ -259,7 +271,11 @@ impl PullTimes {
                 break;
             }
         }
-        vanished.map_or(Ok(has_new), |file| Err(StoreError::NotFound(file).into()))
+
+        match vanished {
+            Some(file) => Err(StoreError::NotFound(file).into()),
+            None => Ok(has_new),
+        }
     }
 
     /// Returns one of the files that a merge has replaced since they were listed.
@@ -269,14 +285,19 @@ impl PullTimes {
         files: Vec<StorePath>,
     ) -> Result<Option<StorePath>, CollectError> {
         let limit = match self.format {
-            PullFormat::Manifests => HEADER.len() + 16 + 32 * Self::LIMIT,
-            PullFormat::Mirror => MIRROR_HEADER.len() + 16 * MIRROR_LIMIT,
+            // The two further fields are `since` and `written`.
+            PullFormat::Manifests => {
+                HEADER.len() + FIELD_SIZE * (2 + MANIFEST_FIELDS * Self::LIMIT)
+            }
+            PullFormat::Mirror => MIRROR_HEADER.len() + FIELD_SIZE * MIRROR_FIELDS * MIRROR_LIMIT,
         };
         let (appended, merged): (Vec<_>, Vec<_>) = files.into_iter().partition(is_appended);
 
         let mut vanished = None;
-        for files in appended.chunks(READ_TOGETHER).chain(merged.chunks(1)) {
-            for (file, content) in files.iter().zip(store.get_each(files, limit).await?) {
+        // Merged files can be large, so only one is in memory at a time.
+        for batch in appended.chunks(READ_TOGETHER).chain(merged.chunks(1)) {
+            let contents = store.get_each(batch, limit).await?;
+            for (file, content) in batch.iter().zip(contents) {
                 match content {
                     Err(StoreError::NotFound(_)) => vanished = Some(file.clone()),
                     content => self.add_file(file.clone(), &content?)?,
@@ -288,34 +309,41 @@ impl PullTimes {
 
     /// An unreadable file stops retention and the collection, but not eviction: evicted content is fetched again.
     fn add_file(&mut self, path: StorePath, content: &[u8]) -> Result<(), CollectError> {
-        if self.format == PullFormat::Manifests {
-            let added = self.add_manifests(content, period_of(&path));
-            added.ok_or_else(|| CollectRefusal::DamagedPullTimes.at(&path))?;
-            self.files.push(path);
-            return Ok(());
+        match self.format {
+            PullFormat::Manifests => {
+                self.add_manifests(content, period_of(&path))
+                    .ok_or_else(|| CollectRefusal::DamagedPullTimes.at(&path))?;
+                self.files.push(path);
+            }
+            PullFormat::Mirror => {
+                if self.add_mirrored(content).is_none() {
+                    tracing::warn!(file = %path, "ignored a file with last uses of mirrored images: a newer release wrote it");
+                }
+                self.node_files.push(path);
+            }
         }
-        if self.add_mirrored(content).is_none() {
-            tracing::warn!(file = %path, "ignored a file with last uses of mirrored images: a newer release wrote it");
-        }
-        self.node_files.push(path);
         Ok(())
     }
 
     /// Writes a new file, and removes those that it replaces.
     pub async fn save(&mut self, store: &dyn Driver, now: Timestamp) -> Result<(), StoreError> {
-        (self.since, self.written) = (self.recorded_since(now), now);
-        let (path, limit) = match self.format {
-            PullFormat::Manifests => (files::new_merged(self.in_use, now)?, Self::LIMIT),
-            PullFormat::Mirror => (
-                own::MIRROR_USES.join(&NodeFiles::timed_name(now))?,
-                MIRROR_LIMIT,
-            ),
+        self.since = self.recorded_since(now);
+        self.written = now;
+
+        let path = match self.format {
+            PullFormat::Manifests => files::new_merged(self.in_use, now)?,
+            PullFormat::Mirror => own::MIRROR_USES.join(&NodeFiles::timed_name(now))?,
+        };
+        let limit = match self.format {
+            PullFormat::Manifests => Self::LIMIT,
+            PullFormat::Mirror => MIRROR_LIMIT,
         };
         self.forget_beyond(limit);
         store.put_one(&path, self.encode().into()).await?;
+
         // The files of builds before 1.0.0 stay: they show which content those builds have fetched.
         let is_replaced =
-            |it: &mut StorePath| !is_of_earlier_release(it) && is_superseded(it, &path, now);
+            |file: &mut StorePath| !is_of_earlier_release(file) && is_superseded(file, &path, now);
         self.files
             .extend(self.node_files.extract_if(.., is_replaced));
 
@@ -339,31 +367,40 @@ impl PullTimes {
     }
 
     pub fn find(&self, key: ManifestKey) -> ManifestUse {
-        let found = self.uses.binary_search_by_key(&key, |(key, _)| *key);
-        found.map(|at| self.uses[at].1).unwrap_or_default()
+        let Ok(position) = self.uses.binary_search_by_key(&key, |(key, _)| *key) else {
+            return ManifestUse::default();
+        };
+
+        let (_, used) = self.uses[position];
+        used
     }
 
     pub fn has_marks(&self, now: Timestamp) -> bool {
-        self.uses.iter().any(|(_, it)| it.marked_until > Some(now))
+        self.uses
+            .iter()
+            .any(|(_, used)| used.marked_until > Some(now))
     }
 
     pub fn latest_pull(&self) -> Option<Timestamp> {
-        self.uses.iter().filter_map(|(_, it)| it.pulled).max()
+        self.uses.iter().filter_map(|(_, used)| used.pulled).max()
     }
 
     pub fn retain(&mut self, is_kept: impl Fn(ManifestKey, ManifestUse) -> bool) {
-        self.uses.retain(|(key, it)| is_kept(*key, *it));
+        self.uses.retain(|(key, used)| is_kept(*key, *used));
     }
 
+    /// Adds uses. For a key that is already known, the latest time of each field counts.
     pub fn add(&mut self, uses: impl IntoIterator<Item = (ManifestKey, ManifestUse)>) {
         self.uses.extend(uses);
         // The stable sort merges ordered parts in linear time.
         self.uses.sort_by_key(|(key, _)| *key);
-        self.uses.dedup_by(|next, kept| {
-            if next.0 == kept.0 {
-                kept.1 = kept.1.merged(next.1);
+
+        self.uses.dedup_by(|(next_key, next), (kept_key, kept)| {
+            let is_duplicate = *next_key == *kept_key;
+            if is_duplicate {
+                *kept = kept.merged(*next);
             }
-            next.0 == kept.0
+            is_duplicate
         });
     }
 
@@ -374,70 +411,111 @@ impl PullTimes {
         if excess == 0 {
             return;
         }
-        self.uses
-            .sort_unstable_by_key(|(_, it)| it.pulled.max(it.pinned_until).max(it.marked_until));
-        let forgotten = self.uses.drain(..excess).filter_map(|(_, it)| it.pulled);
-        self.since = forgotten.fold(self.since, Timestamp::max);
+
+        self.uses.sort_unstable_by_key(|(_, used)| {
+            used.pulled.max(used.pinned_until).max(used.marked_until)
+        });
+        let forgotten_pulls = self
+            .uses
+            .drain(..excess)
+            .filter_map(|(_, used)| used.pulled);
+        self.since = forgotten_pulls.fold(self.since, Timestamp::max);
+
         self.uses.sort_unstable_by_key(|(key, _)| *key);
     }
 
     fn encode(&self) -> Vec<u8> {
-        let (header, times, entry_fields) = match self.format {
-            PullFormat::Manifests => (HEADER, vec![self.since.0, self.written.0], 4),
-            PullFormat::Mirror => (MIRROR_HEADER, Vec::new(), 2),
-        };
-        let time = |time: Option<Timestamp>| time.unwrap_or_default().0;
-        let entries = self.uses.iter().flat_map(|(key, it)| {
-            let [pulled, pinned, marked] = [it.pulled, it.pinned_until, it.marked_until].map(time);
-            [key.0, pulled, pinned, marked]
-                .into_iter()
-                .take(entry_fields)
-        });
-        let fields = times.into_iter().chain(entries);
-        let mut bytes = header.to_vec();
-        bytes.extend(fields.flat_map(u64::to_be_bytes));
+        match self.format {
+            PullFormat::Manifests => self.encode_manifests(),
+            PullFormat::Mirror => self.encode_mirrored(),
+        }
+    }
+
+    fn encode_manifests(&self) -> Vec<u8> {
+        let mut bytes = HEADER.to_vec();
+        bytes.extend(encode_time(Some(self.since)));
+        bytes.extend(encode_time(Some(self.written)));
+
+        for (ManifestKey(key), used) in &self.uses {
+            bytes.extend(key.to_be_bytes());
+            bytes.extend(encode_time(used.pulled));
+            bytes.extend(encode_time(used.pinned_until));
+            bytes.extend(encode_time(used.marked_until));
+        }
         bytes
     }
 
-    /// Merges a file that was written for the `inuse` period `stored`. `None` for another format, or a truncated file.
-    fn add_manifests(&mut self, bytes: &[u8], stored: Option<Duration>) -> Option<()> {
-        let ([since, written, entries @ ..], []) = bytes.strip_prefix(HEADER)?.as_chunks::<8>()
-        else {
+    fn encode_mirrored(&self) -> Vec<u8> {
+        let mut bytes = MIRROR_HEADER.to_vec();
+        for (ManifestKey(key), used) in &self.uses {
+            bytes.extend(key.to_be_bytes());
+            bytes.extend(encode_time(used.pulled));
+        }
+        bytes
+    }
+
+    /// Merges a file that was written for the `inuse` period `stored_period`. `None` for another format, or a truncated file.
+    fn add_manifests(&mut self, bytes: &[u8], stored_period: Option<Duration>) -> Option<()> {
+        let (fields, rest) = bytes.strip_prefix(HEADER)?.as_chunks::<FIELD_SIZE>();
+        let [since, written, entry_fields @ ..] = fields else {
             return None;
         };
-        let (entries, []) = entries.as_chunks::<4>() else {
+        let (entries, further_fields) = entry_fields.as_chunks::<MANIFEST_FIELDS>();
+        if !rest.is_empty() || !further_fields.is_empty() {
             return None;
-        };
-        let time =
-            |field: &[u8; 8]| Some(Timestamp(u64::from_be_bytes(*field))).filter(|it| it.0 > 0);
-        self.since = self.since.max(time(since)?);
-        let (written, present) = (time(written)?, self.in_use);
+        }
+
+        self.since = self.since.max(decode_time(*since)?);
+        let written = decode_time(*written)?;
         self.written = self.written.max(written);
+
         // Recomputes an end for the present period. If the file's is unknown, assumes the latest possible pull or mark.
-        let moved = |end: Timestamp, latest: Timestamp| {
-            let event = stored.map_or_else(|| end.min(latest), |it| end.minus(it));
-            present.end(event, end)
-        };
-        self.add(entries.iter().map(|[key, pulled, pinned, marked]| {
-            let used = ManifestUse {
-                pulled: time(pulled),
-                pinned_until: time(pinned).map(|it| moved(it, time(pulled).unwrap_or(written))),
-                marked_until: time(marked).map(|it| moved(it, written)),
+        let present_period = self.in_use;
+        let recompute = |stored_end: Timestamp, latest_event: Timestamp| {
+            let event = match stored_period {
+                Some(period) => stored_end.minus(period),
+                None => stored_end.min(latest_event),
             };
-            (ManifestKey(u64::from_be_bytes(*key)), used)
+            present_period.end(event, stored_end)
+        };
+
+        self.add(entries.iter().map(|&[key, pulled, pinned, marked]| {
+            let pulled = decode_time(pulled);
+            let latest_pull = pulled.unwrap_or(written);
+            let used = ManifestUse {
+                pulled,
+                pinned_until: decode_time(pinned).map(|end| recompute(end, latest_pull)),
+                marked_until: decode_time(marked).map(|end| recompute(end, written)),
+            };
+            (ManifestKey(u64::from_be_bytes(key)), used)
         }));
         Some(())
     }
 
     /// `None` for another format. A torn last entry is ignored.
     fn add_mirrored(&mut self, bytes: &[u8]) -> Option<()> {
-        let (fields, _torn) = bytes.strip_prefix(MIRROR_HEADER)?.as_chunks::<8>();
-        self.add(fields.as_chunks::<2>().0.iter().map(|entry| {
+        let (fields, _torn_field) = bytes.strip_prefix(MIRROR_HEADER)?.as_chunks::<FIELD_SIZE>();
+        let (entries, _torn_entry) = fields.as_chunks::<MIRROR_FIELDS>();
+
+        self.add(entries.iter().map(|entry| {
             let [key, pulled] = entry.map(u64::from_be_bytes);
             (ManifestKey(key), ManifestUse::pulled_at(Timestamp(pulled)))
         }));
         self.forget_beyond(MIRROR_LIMIT);
         Some(())
+    }
+}
+
+/// 0 stands for no time.
+fn encode_time(time: Option<Timestamp>) -> [u8; FIELD_SIZE] {
+    let Timestamp(millis) = time.unwrap_or_default();
+    millis.to_be_bytes()
+}
+
+fn decode_time(field: [u8; FIELD_SIZE]) -> Option<Timestamp> {
+    match u64::from_be_bytes(field) {
+        0 => None,
+        millis => Some(Timestamp(millis)),
     }
 }
 

@@ -51,17 +51,30 @@ pub struct RemovedTag {
     pub released: Vec<Digest>,
 }
 
+/// The list in which release 1.1.0 reads a note. `None` if it does not know this kind of note. It then only keeps more.
+fn list_for(note: NoteKind) -> Option<ListKind> {
+    match note {
+        NoteKind::Loss | NoteKind::MissingTag | NoteKind::Push => Some(ListKind::Undo),
+        NoteKind::Removal => Some(ListKind::Retention),
+        NoteKind::Forgotten => Some(ListKind::Forgotten),
+        NoteKind::DeletedIndex | NoteKind::GivenUp | NoteKind::Collected => None,
+    }
+}
+
 impl RemovedTag {
-    /// `None` if release 1.1.0 does not know this kind of note. It then only keeps more.
-    fn of(note: &ImageNote) -> Option<(ListKind, Self)> {
-        let (kind, pushed) = match note.kind {
-            NoteKind::Loss | NoteKind::MissingTag => (ListKind::Undo, note.pushed.min(note.at)),
-            NoteKind::Push => (ListKind::Undo, note.at.plus(Duration::from_millis(1))),
-            NoteKind::Removal => (ListKind::Retention, note.pushed),
-            NoteKind::Forgotten => (ListKind::Forgotten, note.noted),
-            NoteKind::DeletedIndex | NoteKind::GivenUp | NoteKind::Collected => return None,
+    fn of(note: &ImageNote) -> Self {
+        let pushed = match note.kind {
+            // In an undo list, only the order of `pushed` and `removed` tells a push from a loss.
+            NoteKind::Loss | NoteKind::MissingTag => note.pushed.min(note.at),
+            NoteKind::Push => note.at.plus(Duration::from_millis(1)),
+            NoteKind::Forgotten => note.noted,
+            NoteKind::Removal
+            | NoteKind::DeletedIndex
+            | NoteKind::GivenUp
+            | NoteKind::Collected => note.pushed,
         };
-        let entry = Self {
+
+        Self {
             repository: note.repository.clone(),
             tag: note.listed_tag(),
             digest: note.digest.clone(),
@@ -69,30 +82,43 @@ impl RemovedTag {
             removed: note.at,
             until: note.until,
             released: note.parts.clone(),
-        };
-        Some((kind, entry))
+        }
     }
 
     fn to_note(&self, list: ListKind) -> ImageNote {
-        // A bucket has told the time in whole seconds, so the entries of that second may lie before the removal.
-        let is_rounded = self.removed.0.is_multiple_of(1000);
-        let latest = self
-            .removed
-            .plus(Duration::from_secs(u64::from(is_rounded)));
-        let (kind, noted) = match list {
-            ListKind::Retention => (NoteKind::Removal, latest),
-            ListKind::Undo if self.pushed > self.removed => (NoteKind::Push, self.removed),
-            ListKind::Undo => (NoteKind::Loss, latest),
-            ListKind::Forgotten => (NoteKind::Forgotten, self.pushed),
+        let is_push = list == ListKind::Undo && self.pushed > self.removed;
+        let kind = match list {
+            ListKind::Retention => NoteKind::Removal,
+            ListKind::Undo if is_push => NoteKind::Push,
+            ListKind::Undo => NoteKind::Loss,
+            ListKind::Forgotten => NoteKind::Forgotten,
         };
+        let noted = match list {
+            ListKind::Undo if is_push => self.removed,
+            ListKind::Retention | ListKind::Undo => self.latest_removal(),
+            ListKind::Forgotten => self.pushed,
+        };
+
+        // Each line needs a tag, so an image without one is listed under a name made of its digest.
+        let has_tag = self.tag != ImageNote::name_of_untagged(&self.digest);
         ImageNote {
             noted,
-            tag: Some(self.tag.clone())
-                .filter(|tag| *tag != ImageNote::name_of_untagged(&self.digest)),
+            tag: has_tag.then(|| self.tag.clone()),
             pushed: self.pushed,
             until: self.until,
             parts: self.released.clone(),
             ..ImageNote::new(kind, &self.repository, &self.digest, self.removed)
+        }
+    }
+
+    /// The latest time at which the removal may have happened.
+    fn latest_removal(&self) -> Timestamp {
+        // A bucket has told the time in whole seconds, so the entries of that second may lie before the removal.
+        let Timestamp(millis) = self.removed;
+        if millis.is_multiple_of(1000) {
+            self.removed.plus(Duration::from_secs(1))
+        } else {
+            self.removed
         }
     }
 
@@ -102,6 +128,7 @@ impl RemovedTag {
             [] => "-".to_owned(),
             digests => digests.join(","),
         };
+
         let Self {
             repository,
             tag,
@@ -115,25 +142,32 @@ impl RemovedTag {
     }
 
     fn decode(line: &str) -> Option<Self> {
+        let time = |text: &str| text.parse().ok().map(Timestamp);
+
         let mut fields = line.split(' ');
-        let mut next = || fields.next();
-        let time = |text: Option<&str>| text?.parse().ok().map(Timestamp);
-        let read = Self {
-            repository: next()?.parse().ok()?,
-            tag: next()?.parse().ok()?,
-            digest: next()?.parse().ok()?,
-            pushed: time(next())?,
-            removed: time(next())?,
-            until: time(next())?,
-            released: match next()? {
-                "-" => Vec::new(),
-                digests => {
-                    let digests = digests.split(',').map(str::parse::<Digest>);
-                    digests.collect::<Result<Vec<_>, _>>().ok()?
-                }
-            },
+        let entry = Self {
+            repository: fields.next()?.parse().ok()?,
+            tag: fields.next()?.parse().ok()?,
+            digest: fields.next()?.parse().ok()?,
+            pushed: time(fields.next()?)?,
+            removed: time(fields.next()?)?,
+            until: time(fields.next()?)?,
+            released: Self::decode_released(fields.next()?)?,
         };
-        next().is_none().then_some(read)
+        if fields.next().is_some() {
+            return None;
+        }
+        Some(entry)
+    }
+
+    fn decode_released(field: &str) -> Option<Vec<Digest>> {
+        if field == "-" {
+            return Some(Vec::new());
+        }
+        field
+            .split(',')
+            .map(|digest| digest.parse::<Digest>().ok())
+            .collect()
     }
 }
 
@@ -154,6 +188,7 @@ impl RemovedTagList {
     /// Reads a list. `None` if another node has removed it.
     pub async fn read(store: &dyn Driver, path: StorePath) -> Result<Option<Self>, CollectError> {
         let damaged = || CollectRefusal::DamagedList.at(&path);
+
         let content = match store.get_optional(&path, LIST_LIMIT).await {
             Err(StoreError::TooLarge { .. }) => return Err(damaged()),
             content => content?,
@@ -161,12 +196,17 @@ impl RemovedTagList {
         let Some(content) = content else {
             return Ok(None);
         };
-        let lines = std::str::from_utf8(&content).ok();
-        let lines = lines.and_then(|text| text.strip_prefix(HEADER));
-        let tags = lines.ok_or_else(damaged)?.lines().map(RemovedTag::decode);
-        let tags = tags.collect::<Option<_>>().ok_or_else(damaged)?;
+
+        let tags = Self::decode(&content).ok_or_else(damaged)?;
         let kind = ListKind::of(&path);
         Ok(Some(Self { path, kind, tags }))
+    }
+
+    /// `None` for another format, or if any line is damaged.
+    fn decode(content: &[u8]) -> Option<Vec<RemovedTag>> {
+        let text = std::str::from_utf8(content).ok()?;
+        let lines = text.strip_prefix(HEADER)?.lines();
+        lines.map(RemovedTag::decode).collect()
     }
 
     pub fn notes(&self) -> Vec<ImageNote> {
@@ -179,9 +219,10 @@ impl RemovedTagList {
     /// Writes these notes as lists.
     pub async fn write(store: &dyn Driver, notes: &[ImageNote]) -> Result<(), StoreError> {
         for kind in [ListKind::Retention, ListKind::Undo, ListKind::Forgotten] {
-            let entries = notes.iter().filter_map(RemovedTag::of);
-            let entries: Vec<_> = entries
-                .filter_map(|(own, entry)| (own == kind).then_some(entry))
+            let entries: Vec<_> = notes
+                .iter()
+                .filter(|note| list_for(note.kind) == Some(kind))
+                .map(RemovedTag::of)
                 .collect();
             kind.record(store, &entries).await?;
         }
@@ -199,30 +240,45 @@ impl ListKind {
     }
 
     pub fn of(path: &StorePath) -> Self {
-        let mut kinds = [Self::Undo, Self::Forgotten].into_iter();
-        let kind = kinds.find(|it| path.name().starts_with(it.prefix()));
-        kind.unwrap_or(Self::Retention)
+        let name = path.name();
+        if name.starts_with(Self::Undo.prefix()) {
+            Self::Undo
+        } else if name.starts_with(Self::Forgotten.prefix()) {
+            Self::Forgotten
+        } else {
+            Self::Retention
+        }
     }
 
     /// Lists tags durably, before they are removed.
     pub async fn record(self, store: &dyn Driver, tags: &[RemovedTag]) -> Result<(), StoreError> {
-        let (mut tags, mut puts) = (tags.iter().peekable(), Vec::new());
-        while let Some(time) = tags.peek().map(|it| it.removed.0) {
+        if tags.is_empty() {
+            return Ok(());
+        }
+
+        let mut unlisted = tags.iter().peekable();
+        let mut puts = Vec::new();
+        while let Some(first) = unlisted.peek() {
+            let Timestamp(time) = first.removed;
             let name = format!(
                 "{}{time:016}-{}",
                 self.prefix(),
                 uuid::Uuid::new_v4().simple()
             );
+
             let mut list = HEADER.to_owned();
-            while let Some(tag) = tags.next_if(|_| list.len() <= LIST_SIZE) {
+            while list.len() <= LIST_SIZE
+                && let Some(tag) = unlisted.next()
+            {
                 list.push_str(&tag.encode());
             }
-            let (path, content) = (own::REMOVED_TAGS.join(&name)?, list.into());
-            puts.push(Put { path, content });
+
+            puts.push(Put {
+                path: own::REMOVED_TAGS.join(&name)?,
+                content: list.into(),
+            });
         }
-        if puts.is_empty() {
-            return Ok(());
-        }
+
         store.put(puts).await
     }
 }
@@ -230,10 +286,10 @@ impl ListKind {
 /// Reads all lists, in the order of their names.
 pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, CollectError> {
     let mut lists = Vec::new();
-    let mut before = Vec::new();
+    let mut former_paths = Vec::new();
     loop {
         let paths = RemovedTagList::paths(store).await?;
-        if paths == before {
+        if paths == former_paths {
             return Ok(lists);
         }
 
@@ -248,6 +304,6 @@ pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, Col
         if lists.len() == paths.len() {
             return Ok(lists);
         }
-        before = paths;
+        former_paths = paths;
     }
 }

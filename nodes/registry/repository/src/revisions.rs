@@ -14,10 +14,10 @@ pub async fn has_at_least(
     name: &Name,
     count: usize,
 ) -> Result<bool, StoreError> {
-    for directory in [
-        layout::tags(name),
-        layout::revisions(name).join(Algorithm::CANONICAL.as_str())?,
-    ] {
+    let tags = layout::tags(name);
+    let manifests = layout::revisions(name).join(Algorithm::CANONICAL.as_str())?;
+
+    for directory in [tags, manifests] {
         let entries = store.list(&directory, None, count).await.optional()?;
         if entries.is_some_and(|entries| entries.len() == count) {
             return Ok(true);
@@ -40,6 +40,7 @@ pub async fn layer_digests(store: &dyn Driver, name: &Name) -> Result<Vec<Digest
     Ok(links.into_iter().map(|(digest, _linked)| digest).collect())
 }
 
+/// The digests and times of the files `<parent>/<algorithm>/<hex>/link`. Skips invalid names, and directories without a link.
 async fn links_in(
     store: &dyn Driver,
     parent: &StorePath,
@@ -48,9 +49,11 @@ async fn links_in(
     for algorithm in Algorithm::ALL {
         let directory = parent.join(algorithm.as_str())?;
         let entries = store.scan(&directory, "link", ScanContent::Nothing).await?;
+
         found.extend(entries.into_iter().filter_map(|entry| {
             let digest = Digest::from_parts(algorithm, &entry.name).ok()?;
-            Some((digest, entry.file?.modified))
+            let link = entry.file?;
+            Some((digest, link.modified))
         }));
     }
     Ok(found)
@@ -64,10 +67,14 @@ pub async fn revisions_like(
     limit: usize,
 ) -> Result<Vec<Digest>, StoreError> {
     let directory = layout::revisions(name).join(Algorithm::Sha256.as_str())?;
-    let entries = store.list(&directory, Some(beginning), limit).await;
-    let entries = entries.optional()?.unwrap_or_default();
-    let matching = entries.iter().filter(|it| it.name.starts_with(beginning));
-    let digests = matching.filter_map(|it| Digest::from_parts(Algorithm::Sha256, &it.name).ok());
+    let listed = store.list(&directory, Some(beginning), limit).await;
+    let entries = listed.optional()?.unwrap_or_default();
+
+    // The listing only starts at this text, and goes on with other digests.
+    let digests = entries
+        .iter()
+        .filter(|entry| entry.name.starts_with(beginning))
+        .filter_map(|entry| Digest::from_parts(Algorithm::Sha256, &entry.name).ok());
     Ok(digests.collect())
 }
 
@@ -77,8 +84,10 @@ pub async fn last_change(
     name: &Name,
 ) -> Result<Option<SystemTime>, StoreError> {
     let manifests = layout::revisions(name).join(Algorithm::Sha256.as_str())?;
-    let tagged = store.modified(&layout::tags(name)).await?;
-    Ok(tagged.max(store.modified(&manifests).await?))
+
+    let tags_changed = store.modified(&layout::tags(name)).await?;
+    let manifests_changed = store.modified(&manifests).await?;
+    Ok(tags_changed.max(manifests_changed))
 }
 
 /// The manifests that a repository may have: in a directory, some may lack their links.
@@ -89,8 +98,12 @@ pub async fn list_revisions(
     let mut found = HashSet::new();
     for algorithm in Algorithm::ALL {
         let directory = layout::revisions(name).join(algorithm.as_str())?;
-        let entries = store.list_or_empty(&directory).await?.into_iter();
-        found.extend(entries.filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()));
+        let entries = store.list_or_empty(&directory).await?;
+
+        let digests = entries
+            .into_iter()
+            .filter_map(|entry| Digest::from_parts(algorithm, &entry.name).ok());
+        found.extend(digests);
     }
     Ok(found)
 }
@@ -103,7 +116,9 @@ pub async fn revision_times(
     let mut times = Vec::new();
     for algorithm in Algorithm::ALL {
         let directory = layout::revisions(name).join(algorithm.as_str())?;
-        times.extend(store.stat_optional(&directory).await?.map(|it| it.modified));
+        if let Some(stat) = store.stat_optional(&directory).await? {
+            times.push(stat.modified);
+        }
     }
     Ok(times)
 }

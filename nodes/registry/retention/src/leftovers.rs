@@ -54,6 +54,13 @@ struct Traces {
     deleted_indexes: HashMap<Digest, HashMap<Name, Vec<Digest>>>,
 }
 
+/// The tag of an attachment whose subject has no tag in the same repository.
+struct Attachment<'a> {
+    subject: Digest,
+    image: &'a TaggedImage,
+    decision: &'a mut Decision,
+}
+
 /// The decision about an image without a tag.
 #[derive(Debug)]
 pub struct UntaggedDecision {
@@ -73,7 +80,9 @@ impl UntaggedDecision {
 
 impl LeftoverSettings {
     pub(crate) fn new(config: &Config) -> Self {
-        let rules = config.retention.as_ref().map_or(&[][..], |it| &it.rules);
+        let retention = config.retention.as_ref();
+        let rules = retention.map_or(&[][..], |settings| &settings.rules);
+
         Self {
             rules: LeftoverRules::new(rules),
             immutable: ImmutableTags::widened(&config.immutable),
@@ -99,6 +108,7 @@ impl Leftovers {
     async fn read_traces(&self) -> Result<Traces, RegistryError> {
         let store = &*self.reader.store;
         let records = self.reader.records().await?;
+
         let is_restorable = |note: &ImageNote| {
             records.now < note.until && (note.is_deletion() || note.kind == NoteKind::MissingTag)
         };
@@ -108,12 +118,11 @@ impl Leftovers {
                 || matches!(note.kind, NoteKind::DeletedIndex | NoteKind::Forgotten)
         };
 
+        let listing = JournalListing::read(store, None).await?;
+        let notes = listing.all_notes(store, records, &is_trace).await?;
+
         let mut traces = Traces::default();
-        for note in JournalListing::read(store, None)
-            .await?
-            .all_notes(store, records, &is_trace)
-            .await?
-        {
+        for note in notes {
             if note.kind == NoteKind::DeletedIndex {
                 let repositories = traces
                     .deleted_indexes
@@ -127,47 +136,52 @@ impl Leftovers {
             }
 
             traces.released.extend(note.released().iter().cloned());
-            traces
-                .restorable
-                .extend(is_restorable(&note).then_some(note.digest));
+            if is_restorable(&note) {
+                traces.restorable.insert(note.digest);
+            }
         }
         Ok(traces)
     }
 
     /// Where an image is that this repository lacks.
     async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
-        let (store, records) = (&*self.reader.store, self.reader.records().await?);
+        let store = &*self.reader.store;
+        let records = self.reader.records().await?;
+
         if self.reader.present.contains(store, image).await? {
             return Ok(Presence::Present);
         }
-        let Traces {
-            restorable,
-            released,
-            deleted_indexes,
-        } = self
+
+        // An image counts as present while it can be restored, or `roadstead restore` would bring it back unsigned.
+        let traces = self
             .traces
             .get_or_try_init(|| Box::pin(self.read_traces()))
             .await?;
-        if restorable.contains(image) {
+        if traces.restorable.contains(image) {
             return Ok(Presence::Present);
         }
 
         let stored = store.stat_optional(&layout::blob_data(image)).await?;
         if stored.is_some()
-            && let Some(repositories) = deleted_indexes.get(image)
+            && let Some(repositories) = traces.deleted_indexes.get(image)
             && Box::pin(self.has_all_platforms(repositories)).await?
         {
             return Ok(Presence::Present);
         }
 
+        if let Some(stat) = stored {
+            return Ok(match stat.modified {
+                Some(written) if written < self.now => Presence::Gone,
+                // It may have been pushed since the listing.
+                _ => Presence::Present,
+            });
+        }
+
         let pulled = records.pulls.find(ManifestKey::of(name, image)).pulled;
-        Ok(match stored.map(|stat| stat.modified) {
-            Some(Some(written)) if written < self.now => Presence::Gone,
-            // It may have been pushed since the listing.
-            Some(_) => Presence::Present,
-            None if released.contains(image) || pulled.is_some() => Presence::Gone,
-            None => Presence::Unknown,
-        })
+        if traces.released.contains(image) || pulled.is_some() {
+            return Ok(Presence::Gone);
+        }
+        Ok(Presence::Unknown)
     }
 
     /// Whether any of the repositories still has all platforms of a deleted index, so that the index can be restored.
@@ -201,29 +215,44 @@ impl Leftovers {
         images: &mut [(TaggedImage, Decision)],
     ) -> Result<(), RegistryError> {
         let has_images = images.iter().any(|(image, _)| image.subject().is_none());
-        let tagged: HashSet<Digest> = images.iter().map(|(it, _)| it.digest.clone()).collect();
+        let tagged: HashSet<Digest> = images
+            .iter()
+            .map(|(image, _)| image.digest.clone())
+            .collect();
+
         let mut attachments = Vec::new();
         for (image, decision) in images {
             self.settings.immutable.spare(name, &image.tag, decision);
-            if let Some(subject) = image.subject().filter(|it| !tagged.contains(it)) {
-                attachments.push((subject, &*image, decision));
+
+            if let Some(subject) = image.subject()
+                && !tagged.contains(&subject)
+            {
+                attachments.push(Attachment {
+                    subject,
+                    image,
+                    decision,
+                });
             }
         }
-        let links = attachments
+
+        // A subject without a tag may still be in this repository.
+        let links: Vec<StorePath> = attachments
             .iter()
-            .map(|(it, ..)| layout::revision_link(name, it));
-        let links: Vec<StorePath> = links.collect();
+            .map(|attachment| layout::revision_link(name, &attachment.subject))
+            .collect();
         let exist = self.reader.store.which_exist(&links).await?;
-        for ((subject, image, decision), exists) in attachments.into_iter().zip(exist) {
-            if !exists {
-                *decision = self
-                    .decide_attachment(name, image, subject, has_images)
+
+        for (attachment, has_subject) in attachments.into_iter().zip(exist) {
+            if !has_subject {
+                *attachment.decision = self
+                    .decide_attachment(name, attachment.image, attachment.subject, has_images)
                     .await?;
             }
         }
         Ok(())
     }
 
+    /// Decides about the tag of an attachment whose subject this repository lacks.
     async fn decide_attachment(
         &self,
         name: &Name,
@@ -231,18 +260,27 @@ impl Leftovers {
         subject: Digest,
         has_images: bool,
     ) -> Result<Decision, RegistryError> {
-        let (rules, tag) = (&self.settings.rules, &image.tag);
         let presence = self.locate(name, &subject).await?;
-        let is_unknown = presence == Presence::Unknown;
-        let why = if presence == Presence::Present {
+        if presence == Presence::Present {
             return Ok(Decision::Keep(KeepReason::Attachment(subject)));
-        } else if let Some(Ok(left)) = image.marked_until.map(|it| it.duration_since(self.now)) {
-            return Ok(Decision::Keep(KeepReason::Marked { left }));
-        } else if image.pushed.is_none() {
-            return Ok(Decision::Keep(KeepReason::UnknownPush));
-        } else if rules.keeps_by_name(name, tag)
-            || (is_unknown && !has_images && rules.keeps(name, tag))
+        }
+
+        if let Some(marked_until) = image.marked_until
+            && let Ok(left) = marked_until.duration_since(self.now)
         {
+            return Ok(Decision::Keep(KeepReason::Marked { left }));
+        }
+        if image.pushed.is_none() {
+            return Ok(Decision::Keep(KeepReason::UnknownPush));
+        }
+
+        let rules = &self.settings.rules;
+        let is_unknown = presence == Presence::Unknown;
+        // The pattern `*` counts only in a repository without tagged images, which may hold signatures for another registry.
+        let is_kept_by_rule = rules.keeps_by_name(name, &image.tag)
+            || (is_unknown && !has_images && rules.keeps(name, &image.tag));
+
+        let why = if is_kept_by_rule {
             "a rule always keeps the tag"
         } else if is_unknown && self.is_early(image.pushed) {
             "may still be pushed: the tag is younger than gc.window"
@@ -263,13 +301,17 @@ impl Leftovers {
         if cosign_subject_of(&image.tag).is_some() {
             return Ok(true);
         }
-        let list = self.reader.manifests.references(&image.digest).await?;
-        let Some(list) = list.filter(|it| it.blobs.is_empty()) else {
+
+        let Some(list) = self.reader.manifests.references(&image.digest).await? else {
             return Ok(false);
         };
-        for referrer in &list.manifests {
-            let referrer = self.reader.manifests.references(referrer).await?;
-            if !referrer.is_some_and(|it| it.subjects.contains(subject)) {
+        if !list.blobs.is_empty() {
+            return Ok(false);
+        }
+
+        for listed in &list.manifests {
+            let references = self.reader.manifests.references(listed).await?;
+            if !references.is_some_and(|references| references.subjects.contains(subject)) {
                 return Ok(false);
             }
         }
@@ -288,29 +330,28 @@ impl Leftovers {
         } else if self.settings.rules.removes_untagged(name) {
             images = self.reader.read(name).await?;
         } else {
+            // Without `removeuntagged`, only referrers whose subject is absent can go.
             images = self.reader.read_untagged(name).await?;
             if images.absent_subjects().is_empty() {
                 return Ok(Vec::new());
             }
             self.reader.decide(&mut images).await?;
         }
+
+        // A tag that names its own image is an ordinary tag.
         let has_images = images.view.tags.iter().any(|(tag, digest)| {
             let subject = tag.parse().ok().and_then(|tag| subject_of(&tag));
-            subject.is_none_or(|it| it == *digest)
+            subject.is_none_or(|subject| subject == *digest)
         });
+
         let mut decided = Vec::new();
         for image in images.untagged() {
-            let mut removal = None;
-            // An undo goes on after the removal, so that the image does not wait for another run when it ends.
-            let is_unused = match image.state.hold {
-                Hold::Dated(date) => {
-                    !date.is_in_use() && !image.state.is_released && image.subjects.is_empty()
-                }
-                hold => hold == Hold::Unused,
+            let removal = if is_unused(&image) && !images.is_damaged && image.pushed.is_some() {
+                self.reason_to_remove(name, has_images, &image).await?
+            } else {
+                None
             };
-            if is_unused && !images.is_damaged && image.pushed.is_some() {
-                removal = self.reason_to_remove(name, has_images, &image).await?;
-            }
+
             if wants_all || removal.is_some() {
                 let manifests = images.below(vec![image.digest.clone()]);
                 decided.push(UntaggedDecision {
@@ -323,6 +364,7 @@ impl Leftovers {
         Ok(decided)
     }
 
+    /// `None` if the image stays. A referrer goes only if none of its subjects keeps it.
     async fn reason_to_remove(
         &self,
         name: &Name,
@@ -333,6 +375,7 @@ impl Leftovers {
             let goes = self.settings.rules.removes_untagged(name) && !self.is_early(image.pushed);
             return Ok(goes.then(|| "untagged, and a rule has removeuntagged".to_owned()));
         }
+
         let mut reason = None;
         for subject in &image.subjects {
             let stays = match self.locate(name, subject).await? {
@@ -347,5 +390,16 @@ impl Leftovers {
             reason = Some(RemoveReason::Detached(subject.clone()).to_string());
         }
         Ok(reason)
+    }
+}
+
+/// Whether the hold of an untagged image lets a run remove it.
+fn is_unused(image: &UntaggedImage) -> bool {
+    match image.state.hold {
+        // An undo goes on after the removal, so that the image does not wait for another run when it ends.
+        Hold::Dated(date) => {
+            !date.is_in_use() && !image.state.is_released && image.subjects.is_empty()
+        }
+        hold => hold == Hold::Unused,
     }
 }

@@ -13,7 +13,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::{ImageNote, NoteKind, store_time};
 use roadstead_storage_driver::{FileVersion, layout};
-use roadstead_tag_rules::{Decision, RemoveReason};
+use roadstead_tag_rules::{Decision, RemoveReason, TaggedImage};
 use roadstead_util::counted;
 
 use crate::deletions::Deletions;
@@ -31,6 +31,18 @@ const PARTS: usize = 64;
 /// Some stores report the time of a file in whole seconds in one answer and in milliseconds in another.
 const TIME_STEP: Duration = Duration::from_secs(1);
 
+/// The tag of an attachment that goes because the registry lacks its subject.
+struct DetachedTag<'a> {
+    attachment: &'a TaggedImage,
+    subject: &'a Digest,
+}
+
+/// An image without a tag that a run leaves to the garbage collection.
+struct UntaggedRemoval<'a> {
+    decision: &'a UntaggedDecision,
+    reason: &'a str,
+}
+
 impl Retention {
     /// Removes the tags that no rule keeps, and returns their number. A tag that was pushed since it was read stays.
     pub(crate) async fn remove_tags(
@@ -39,36 +51,44 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
         let name = &decided.name;
-        let kept = decided.images.iter();
-        let kept = kept.filter(|(_, decision)| matches!(decision, Decision::Keep(_)));
-        let kept: HashSet<&Digest> = kept.map(|(image, _)| &image.digest).collect();
         let to_remove: Vec<TagToRemove<'_>> = decided.removed().collect();
         if to_remove.is_empty() {
             return Ok(0);
         }
+
+        let kept: HashSet<&Digest> = decided
+            .images
+            .iter()
+            .filter(|(_, decision)| matches!(decision, Decision::Keep(_)))
+            .map(|(image, _)| &image.digest)
+            .collect();
         let graph = self.content.image_reader().read_untagged(name).await?;
-        let followers = Box::pin(self.attachments_of_collected(name, &to_remove)).await?;
-        if !followers.is_empty() {
-            let count = counted(followers.len(), "tag", "tags");
+
+        let without_undo = Box::pin(self.attachments_of_collected(name, &to_remove)).await?;
+        if !without_undo.is_empty() {
+            let count = counted(without_undo.len(), "tag", "tags");
             print(RetentionReply::Warning(format!(
                 "{name}: unlike other removed tags, the signatures and attachments of collected images cannot be restored ({count})"
             )));
         }
 
         let mut undo_starts = Box::pin(self.attachments_of_deleted(name, &to_remove)).await?;
-        undo_starts.extend(followers.into_iter().map(|tag| (tag, Timestamp(0))));
+        // An undo that began at the earliest possible time is already over.
+        undo_starts.extend(without_undo.into_iter().map(|tag| (tag, Timestamp(0))));
 
         let mut removed = 0;
         for batch in to_remove.chunks(BATCH) {
-            let entries = self
+            let notes = self
                 .notes_for(name, batch, &kept, &undo_starts, &graph)
                 .await?;
-            removed += match self.remove_batch(name, batch, &entries, print).await {
+            removed += match self.remove_batch(name, batch, &notes, print).await {
+                // With `undo: 0s`, tags go even if a full storage refuses their notes.
                 Err(error) if self.goes_on_unlisted(name, &error, print) => {
                     self.remove_batch(name, batch, &[], print).await?
                 }
                 count => count?,
             };
+
             if self.interrupted.is_cancelled() {
                 return Err(INTERRUPTED);
             }
@@ -86,39 +106,46 @@ impl Retention {
     ) -> Result<HashSet<Tag>, RegistryError> {
         let mut detached = Vec::new();
         for (attachment, reason) in to_remove {
-            if let RemoveReason::Detached(image) = reason {
-                detached.push((*attachment, image));
+            if let RemoveReason::Detached(subject) = reason {
+                detached.push(DetachedTag {
+                    attachment,
+                    subject,
+                });
             }
         }
         if detached.is_empty() || self.undo_period().is_zero() {
             return Ok(HashSet::new());
         }
 
-        let mut collected = HashMap::<Digest, Timestamp>::new();
+        let mut last_collected = HashMap::<Digest, Timestamp>::new();
         for note in self.content.backend.journal.notes(name).await? {
             if note.kind == NoteKind::Collected {
-                let last = collected.entry(note.digest).or_default();
+                let last = last_collected.entry(note.digest).or_default();
                 *last = note.at.max(*last);
             }
         }
-        detached.retain(|(attachment, image)| {
-            let pushed = attachment.last_push().map(Timestamp::from);
-            pushed.is_some() && pushed.as_ref() < collected.get(*image)
+
+        // An attachment that was pushed after the collection has not shared the image's undo.
+        detached.retain(|tag| {
+            match (tag.attachment.last_push(), last_collected.get(tag.subject)) {
+                (Some(pushed), Some(collected)) => Timestamp::from(pushed) < *collected,
+                _ => false,
+            }
         });
 
         // An image that was pushed and deleted again since then has its bytes, and can be restored.
         let paths: Vec<_> = detached
             .iter()
-            .map(|(_, image)| layout::blob_data(image))
+            .map(|tag| layout::blob_data(tag.subject))
             .collect();
         let are_stored = self.store().which_exist(&paths).await?;
-        let gone = detached
+
+        let tags = detached
             .into_iter()
             .zip(are_stored)
-            .filter(|(_, is_stored)| !is_stored);
-        Ok(gone
-            .map(|((attachment, _), _)| attachment.tag.clone())
-            .collect())
+            .filter(|(_, is_stored)| !is_stored)
+            .map(|(tag, _)| tag.attachment.tag.clone());
+        Ok(tags.collect())
     }
 
     /// The tags of attachments whose image a client has deleted from this repository, each with the time of that deletion.
@@ -127,18 +154,18 @@ impl Retention {
         name: &Name,
         to_remove: &[TagToRemove<'_>],
     ) -> Result<HashMap<Tag, Timestamp>, RegistryError> {
-        let mut starts = HashMap::new();
-        if !to_remove
+        let has_detached = to_remove
             .iter()
-            .any(|(_, reason)| matches!(reason, RemoveReason::Detached(_)))
-        {
-            return Ok(starts);
+            .any(|(_, reason)| matches!(reason, RemoveReason::Detached(_)));
+        if !has_detached {
+            return Ok(HashMap::new());
         }
 
         let deletions = self.read_deletions(name).await?;
+        let mut starts = HashMap::new();
         for (attachment, reason) in to_remove {
-            if let RemoveReason::Detached(image) = reason
-                && let Some(deleted) = deletions.of_subject(image, attachment.last_push())
+            if let RemoveReason::Detached(subject) = reason
+                && let Some(deleted) = deletions.of_subject(subject, attachment.last_push())
             {
                 starts.insert(attachment.tag.clone(), deleted);
             }
@@ -156,23 +183,28 @@ impl Retention {
             .map_or(Duration::ZERO, |settings| settings.undo)
     }
 
+    /// Writes the notes, and then removes the tags. Returns the number of removed tags.
     async fn remove_batch(
         &self,
         name: &Name,
         batch: &[TagToRemove<'_>],
-        entries: &[ImageNote],
+        notes: &[ImageNote],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let (tags, origin) = (&self.content.tags, Origin::of(Cause::Retention));
+        let tags = &self.content.tags;
+        let origin = Origin::of(Cause::Retention);
+
         let mut update = TagUpdate::new(name, &origin);
-        update.undo = entries;
+        update.undo = notes;
         update.announced = tags.any_tags();
+
         let mut edits = Vec::new();
         for together in batch.chunks(AT_ONCE) {
             edits.push(TagEdit::new(move |editor| {
                 Box::pin(self.remove_printed(editor, name, together, print))
             }));
         }
+
         Ok(tags.apply(update, edits).await?.len())
     }
 
@@ -188,19 +220,22 @@ impl Retention {
         let Ok(marked) = self.unless_interrupted(self.marked.lock()).await else {
             return Ok(());
         };
-        let to_remove = self.unmarked(name, to_remove, &marked).await?;
-        let unmoved = try_join_all(to_remove.iter().map(|it| self.unmoved(name, *it))).await?;
-        let removed = editor.remove(unmoved.into_iter().flatten().collect()).await;
-        for change in editor.changes().iter().filter(|it| it.is_confirmed) {
+
+        let unmarked = self.unmarked(name, to_remove, &marked).await?;
+        let unmoved = try_join_all(unmarked.iter().map(|tag| self.unmoved(name, *tag))).await?;
+        let result = editor.remove(unmoved.into_iter().flatten().collect()).await;
+
+        for change in editor.changes().iter().filter(|change| change.is_confirmed) {
             self.metrics.removed();
             if let Reference::Tag(tag) = &change.reference {
                 let reason = change.reason.clone().unwrap_or_default();
                 print(RetentionReply::Removed(TagSelection::of(name, tag), reason));
             }
         }
-        removed
+        result
     }
 
+    /// The notes by which these tags can be restored. A tag that is not in `undo_starts` gets a whole undo period from now.
     async fn notes_for(
         &self,
         repository: &Name,
@@ -211,7 +246,9 @@ impl Retention {
     ) -> Result<Vec<ImageNote>, RegistryError> {
         let removed = Timestamp::from(store_time(self.store()).await?);
         let undo = self.undo_period();
-        let entries = to_remove.iter().map(|(image, _)| async move {
+
+        let notes = to_remove.iter().map(|(image, _)| async move {
+            // An image that keeps another tag is not released.
             let released = if kept.contains(&image.digest) {
                 Vec::new()
             } else {
@@ -233,8 +270,9 @@ impl Retention {
             };
             Ok::<_, RegistryError>(note.with_undo(undo))
         });
-        let entries: Vec<_> = entries.collect();
-        stream::iter(entries).buffered(AT_ONCE).try_collect().await
+        let notes: Vec<_> = notes.collect();
+
+        stream::iter(notes).buffered(AT_ONCE).try_collect().await
     }
 
     /// The removal of a tag, unless it was pushed since it was read. The store compares it again when it removes it.
@@ -243,28 +281,34 @@ impl Retention {
         name: &Name,
         (image, reason): TagToRemove<'_>,
     ) -> Result<Option<(LinkChange, FileVersion)>, RegistryError> {
-        let link = layout::tag_current(name, &image.tag);
-        let Some((seen, old)) = self.content.tags.read_version(name, &image.tag).await? else {
+        let Some((version, digest)) = self.content.tags.read_version(name, &image.tag).await?
+        else {
             return Ok(None);
         };
-        let pushed = self.store().modified(&link).await?;
-        let is_newer = match (pushed, image.file.or(image.pushed)) {
+
+        // A push of the same image changes only the time of the link.
+        let link = layout::tag_current(name, &image.tag);
+        let modified = self.store().modified(&link).await?;
+        let is_newer = match (modified, image.file.or(image.pushed)) {
             (Some(now), Some(before)) => now > before + TIME_STEP,
             // Gone, or of unknown age.
             _ => true,
         };
-        if is_newer || old.as_ref() != Some(&image.digest) {
+        if is_newer || digest.as_ref() != Some(&image.digest) {
             return Ok(None);
         }
-        let mut change = LinkChange::new(Reference::Tag(image.tag.clone()), old, None);
+
+        let mut change = LinkChange::new(Reference::Tag(image.tag.clone()), digest, None);
         change.reason = Some(reason.to_string());
-        if self.config().replication.is_some() {
-            // The use of a manifest in an unreadable index keeps only itself.
-            let tree = self.content.manifests.reader.tree(&image.digest).await;
-            let parts = tree.into_iter().flatten().filter(|it| *it != image.digest);
+
+        // The use of a manifest in an unreadable index keeps only itself.
+        if self.config().replication.is_some()
+            && let Ok(tree) = self.content.manifests.reader.tree(&image.digest).await
+        {
+            let parts = tree.into_iter().filter(|part| *part != image.digest);
             change.parts = parts.take(PARTS).collect();
         }
-        Ok(Some((change, seen)))
+        Ok(Some((change, version)))
     }
 }
 
@@ -278,27 +322,28 @@ impl Retention {
         decided: &[UntaggedDecision],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let to_remove = decided
-            .iter()
-            .filter_map(|it| Some((it, it.tag(), it.removal.as_ref()?)));
-        let to_remove: Vec<_> = to_remove.collect();
+        let mut to_remove = Vec::new();
+        for decision in decided {
+            if let Some(reason) = &decision.removal {
+                to_remove.push(UntaggedRemoval { decision, reason });
+            }
+        }
         if to_remove.is_empty() {
             return Ok(());
         }
 
         let has_referrers = to_remove
             .iter()
-            .any(|(decision, ..)| !decision.image.subjects.is_empty());
+            .any(|removal| !removal.decision.image.subjects.is_empty());
         let deletions = if has_referrers {
             Box::pin(self.read_deletions(name)).await?
         } else {
             Deletions::default()
         };
 
-        let store = self.store();
-        let removed = Timestamp::from(store_time(store).await?);
+        let removed = Timestamp::from(store_time(self.store()).await?);
         let undo = self.undo_period();
-        let notes = to_remove.iter().map(|(decision, ..)| {
+        let notes = to_remove.iter().map(|UntaggedRemoval { decision, .. }| {
             let image = &decision.image;
             let since = image.state.since.max(deletions.of_all_subjects(image));
             let note = ImageNote {
@@ -318,11 +363,17 @@ impl Retention {
         }
         self.content.quotas.images_released(name).await;
 
-        for (it, tag, reason) in to_remove {
-            let digest = &it.image.digest;
+        for UntaggedRemoval { decision, reason } in to_remove {
+            let tag = decision.tag();
+            let digest = &decision.image.digest;
             tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");
-            let (tag, reason) = (TagSelection::of(name, &tag), reason.clone());
-            print(RetentionReply::UntaggedRemoved(tag, digest.clone(), reason));
+
+            let selection = TagSelection::of(name, &tag);
+            print(RetentionReply::UntaggedRemoved(
+                selection,
+                digest.clone(),
+                reason.to_owned(),
+            ));
         }
         Ok(())
     }

@@ -20,6 +20,13 @@ use crate::run::{DigestOnly, RetentionOutput};
 use crate::{AT_ONCE, INTERRUPTED, Retention};
 use losses::Loss;
 
+/// The outcome of an attempt to restore an image.
+struct RestoreOutcome {
+    image: RestoredImage,
+    /// The time of the restored tag's link, if it is known.
+    written: Option<SystemTime>,
+}
+
 impl Retention {
     /// Carries out a command, and prints its progress.
     pub async fn carry_out(
@@ -54,6 +61,7 @@ impl Retention {
                 Box::pin(self.undo_in_repositories(patterns, selection, *dry_run, print)).await
             }
         };
+
         if ended.is_err() && self.interrupted.is_cancelled() {
             tracing::info!("a command was interrupted, and changes no further tags");
         }
@@ -62,37 +70,36 @@ impl Retention {
 
     /// The tags that can be restored, each as it was removed last.
     pub async fn restorable(&self) -> Result<Vec<ImageNote>, RegistryError> {
-        let store = self.store();
         let notes = self.running_undos(&self.records().await?).await?;
-        let removals = notes
+
+        // A later removal of a tag replaces the earlier one in the map.
+        let last_removals: BTreeMap<_, _> = notes
             .into_iter()
-            .filter(|note| note.kind == NoteKind::Removal);
-        let last: BTreeMap<_, _> = removals
+            .filter(|note| note.kind == NoteKind::Removal)
             .map(|note| ((note.repository.clone(), note.listed_tag()), note))
             .collect();
+        let removals: Vec<ImageNote> = last_removals.into_values().collect();
 
-        let removed: Vec<ImageNote> = last.into_values().collect();
-        let links = removed.iter().map(|it| {
-            if it.is_deletion() {
-                return layout::revision_link(&it.repository, &it.digest);
-            }
-            layout::tag_current(&it.repository, &it.listed_tag())
-        });
-        let links: Vec<StorePath> = links.collect();
-        let exist = store.which_exist(&links).await?;
-        let absent = removed.into_iter().zip(exist);
-        Ok(absent
-            .filter_map(|(tag, exists)| (!exists).then_some(tag))
-            .collect())
+        // The link exists if it was pushed again, or if a crash came between the note and the removal.
+        let links: Vec<StorePath> = removals.iter().map(removed_link).collect();
+        let exist = self.store().which_exist(&links).await?;
+
+        let absent = removals
+            .into_iter()
+            .zip(exist)
+            .filter(|(_, exists)| !exists)
+            .map(|(note, _)| note);
+        Ok(absent.collect())
     }
 
     async fn list_restorable(&self, print: RetentionOutput<'_>) -> Result<(), RegistryError> {
         let restorable = self.restorable().await?;
         let now = Timestamp::from(store_time(self.store()).await?);
-        for it in &restorable {
-            let tag = TagSelection::of(&it.repository, &it.listed_tag());
-            let left = Duration::from_millis(it.until.0.saturating_sub(now.0));
-            print(RetentionReply::Restorable(tag, it.digest.clone(), left));
+
+        for note in &restorable {
+            let tag = TagSelection::of(&note.repository, &note.listed_tag());
+            let left = Duration::from_millis(note.until.0.saturating_sub(now.0));
+            print(RetentionReply::Restorable(tag, note.digest.clone(), left));
         }
         print(RetentionReply::ListEnded(restorable.len()));
         Ok(())
@@ -104,35 +111,47 @@ impl Retention {
         selected: &[TagSelection],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let mut removed = self.unless_interrupted(self.restorable()).await??;
+        let mut removals = self.unless_interrupted(self.restorable()).await??;
+
+        // A deleted manifest returns only with a proof that its repository had it. Notes that are not selected count, too.
         let mut deleted = BTreeMap::<Name, FormerManifests>::new();
-        for it in removed.iter().filter(|it| it.is_deletion()) {
-            let former = deleted.entry(it.repository.clone()).or_default();
-            former.all.insert(it.digest.clone());
+        for note in removals.iter().filter(|note| note.is_deletion()) {
+            let former = deleted.entry(note.repository.clone()).or_default();
+            former.all.insert(note.digest.clone());
         }
-        removed.retain(|tag| {
+
+        removals.retain(|note| {
             selected
                 .iter()
-                .any(|it| it.has(&tag.repository, &tag.listed_tag()))
+                .any(|selection| selection.has(&note.repository, &note.listed_tag()))
         });
-        let mut count = 0;
-        for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
-            let (manifests, name) = (&self.content.manifests, &repository[0].repository);
-            let mut restorer = ImageRestorer::new(manifests, name, Origin::of(Cause::Restore));
-            (restorer.origin.has_own_audit, restorer.former) = (true, deleted.get(name));
-            let images: Vec<Loss> = repository.iter().map(Loss::listed).collect();
-            let print = &|reply| print(self.report_tag(reply));
-            count += self.restore_images(&restorer, &images, print).await?;
-        }
-        let failed = removed.len() - count;
-        if count + failed == 0 {
+        if removals.is_empty() {
             return Err(RegistryError::Unsupported(
                 "no removed tag matches, or it exists again; `roadstead retention restore` lists those that can be restored",
             ));
         }
-        print(RetentionReply::RestoreEnded(count, failed));
-        let failure = RegistryError::Unsupported("some tags could not be restored");
-        (failed == 0).then_some(()).ok_or(failure)
+
+        let mut restored = 0;
+        for notes in removals.chunk_by(|one, next| one.repository == next.repository) {
+            let name = &notes[0].repository;
+            let mut restorer =
+                ImageRestorer::new(&self.content.manifests, name, Origin::of(Cause::Restore));
+            restorer.origin.has_own_audit = true;
+            restorer.former = deleted.get(name);
+
+            let images: Vec<Loss> = notes.iter().map(Loss::listed).collect();
+            let report = &|reply| print(self.report_tag(reply));
+            restored += self.restore_images(&restorer, &images, report).await?;
+        }
+
+        let failed = removals.len() - restored;
+        print(RetentionReply::RestoreEnded(restored, failed));
+        if failed > 0 {
+            return Err(RegistryError::Unsupported(
+                "some tags could not be restored",
+            ));
+        }
+        Ok(())
     }
 
     /// `retention restore` has its own audit line, metric and replies.
@@ -140,13 +159,17 @@ impl Retention {
         let RetentionReply::Image(image) = reply else {
             return reply;
         };
-        let (repository, name, digest) = (image.repository, image.tag.as_deref(), image.digest);
-        let tag = name.and_then(|it| it.parse().ok());
+        let repository = image.repository;
+        let digest = image.digest;
+        let tag_name = image.tag.as_deref();
+        let tag = tag_name.and_then(|name| name.parse().ok());
+
         if let Some(error) = image.error {
-            tracing::warn!(%error, %repository, tag = name, "retention: could not restore a tag");
+            tracing::warn!(%error, %repository, tag = tag_name, "retention: could not restore a tag");
             return RetentionReply::NotRestored(TagSelection { repository, tag }, error);
         }
-        tracing::info!(audit = "restore", %repository, tag = name, %digest, "retention: restored a tag");
+
+        tracing::info!(audit = "restore", %repository, tag = tag_name, %digest, "retention: restored a tag");
         self.metrics.restored();
         RetentionReply::Restored(TagSelection { repository, tag }, digest)
     }
@@ -158,68 +181,112 @@ impl Retention {
         images: &[Loss],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let (store, name) = (self.store(), restorer.name);
+        let store = self.store();
         let stay = roadstead_replication::restoration_stay(self.config());
-        let mut count = 0;
-        for images in images.chunks(TAGS_IN_RECORD) {
+
+        let mut restored = 0;
+        for batch in images.chunks(TAGS_IN_RECORD) {
             let mut record = Restoration::new(store_time(store).await?.into(), stay);
-            let add = |it: &Loss| Some(record.add(it.tag.as_ref()?, it.digest.clone(), it.pushed));
-            let places: Vec<_> = images.iter().map(add).collect();
-            let file = record.new_file(name)?;
+            let mut positions = add_tags(&mut record, batch).into_iter();
+            let file = record.new_file(restorer.name)?;
             if !restorer.dry_run {
                 file.save(store, &record).await?;
             }
-            let each = images.iter().map(|it| self.restore_image(restorer, it));
-            let each: Vec<_> = each.collect();
-            let mut ended = stream::iter(each)
+
+            // An interruption begins no further image, but those that have begun are completed.
+            let attempts: Vec<_> = batch
+                .iter()
+                .map(|image| self.restore_image(restorer, image))
+                .collect();
+            let mut outcomes = stream::iter(attempts)
                 .take_until(Box::pin(self.interrupted.cancelled()))
                 .buffered(AT_ONCE);
-            let mut places = places.into_iter();
-            while let Some((image, written)) = ended.next().await {
-                // Without this time, the tag has no rank either.
-                if let Some((at, written)) = places.next().flatten().zip(written) {
-                    record.set_written(at, written);
+
+            while let Some(RestoreOutcome { image, written }) = outcomes.next().await {
+                // Even if its time stays unknown, the tag takes no place among the newest.
+                if let Some(position) = positions.next().flatten()
+                    && let Some(written) = written
+                {
+                    record.set_written(position, written);
                 }
-                count += usize::from(image.error.is_none());
+
+                if image.error.is_none() {
+                    restored += 1;
+                }
                 print(RetentionReply::Image(image));
             }
-            let is_whole = places.len() == 0;
-            record.remove_last(places.flatten().count());
+
+            // The remaining positions belong to images that were not begun.
+            let is_interrupted = positions.len() > 0;
+            record.remove_last(positions.flatten().count());
             if !restorer.dry_run {
                 file.save(store, &record).await?;
             }
-            is_whole.then_some(()).ok_or(INTERRUPTED)?;
+
+            if is_interrupted {
+                return Err(INTERRUPTED);
+            }
         }
-        Ok(count)
+        Ok(restored)
     }
 
-    /// Also returns the time of the restored tag's link.
-    async fn restore_image(
-        &self,
-        restorer: &ImageRestorer<'_>,
-        image: &Loss,
-    ) -> (RestoredImage, Option<SystemTime>) {
-        let (name, tag, mut restorer) = (restorer.name, image.tag.as_ref(), restorer.clone());
+    async fn restore_image(&self, restorer: &ImageRestorer<'_>, image: &Loss) -> RestoreOutcome {
+        let name = restorer.name;
+        let tag = image.tag.as_ref();
+        let mut restorer = restorer.clone();
         restorer.origin.pushed = image.pushed;
-        let replaced = match tag.filter(|_| restorer.overwrites) {
-            Some(tag) => self.content.backend.read_tag(name, tag).await.ok(),
-            None => None,
-        };
-        // A new tag needs no second check of its image.
-        restorer.overwrites &= replaced != Some(None);
+
+        let mut replaced = None;
+        if restorer.overwrites
+            && let Some(tag) = tag
+            && let Ok(present) = self.content.backend.read_tag(name, tag).await
+        {
+            match present {
+                Some(digest) => replaced = Some(digest),
+                // A new tag needs no second check of its image.
+                None => restorer.overwrites = false,
+            }
+        }
+
         let result = Box::pin(restorer.restore(&image.digest, tag)).await;
-        let restored = tag.filter(|_| result.is_ok() && !restorer.dry_run);
-        let written = match restored.map(|tag| layout::tag_current(name, tag)) {
-            Some(link) => self.store().modified(&link).await.ok(),
-            None => None,
-        };
-        let restored = RestoredImage {
-            repository: name.clone(),
-            tag: tag.map(Tag::to_string),
-            digest: image.digest.clone(),
-            error: result.err().map(|it| it.to_string()),
-            replaced: replaced.flatten().filter(|it| *it != image.digest),
-        };
-        (restored, written.flatten())
+
+        let mut written = None;
+        if result.is_ok()
+            && !restorer.dry_run
+            && let Some(tag) = tag
+        {
+            let link = layout::tag_current(name, tag);
+            written = self.store().modified(&link).await.ok().flatten();
+        }
+
+        RestoreOutcome {
+            image: RestoredImage {
+                repository: name.clone(),
+                tag: tag.map(Tag::to_string),
+                digest: image.digest.clone(),
+                error: result.err().map(|error| error.to_string()),
+                replaced: replaced.filter(|digest| *digest != image.digest),
+            },
+            written,
+        }
     }
+}
+
+/// The link whose removal a note records.
+fn removed_link(note: &ImageNote) -> StorePath {
+    if note.is_deletion() {
+        layout::revision_link(&note.repository, &note.digest)
+    } else {
+        layout::tag_current(&note.repository, &note.listed_tag())
+    }
+}
+
+/// Adds the tags of these images to the record. Returns each image's position in it, or `None` if the image has no tag.
+fn add_tags(record: &mut Restoration, images: &[Loss]) -> Vec<Option<usize>> {
+    let mut positions = Vec::with_capacity(images.len());
+    for image in images {
+        let tag = image.tag.as_ref();
+        positions.push(tag.map(|tag| record.add(tag, image.digest.clone(), image.pushed)));
+    }
+    positions
 }

@@ -123,14 +123,13 @@ impl RequestRecord {
         if let Some((run_version, keys)) = self.condemned.take()
             && run_version <= version
         {
-            for scope in self
-                .open
-                .iter_mut()
-                .filter_map(|request| request.scope.as_mut())
-            {
-                scope.retain(|key| !keys.contains(key));
+            for request in &mut self.open {
+                if let Some(scope) = &mut request.scope {
+                    scope.retain(|key| !keys.contains(key));
+                }
             }
         }
+
         self.scope()
     }
 
@@ -144,8 +143,9 @@ impl RequestRecord {
                     && request.now == new.now
                     && request.skips_window == new.skips_window
             };
-            if let Some(at) = self.open.iter().rposition(is_covered) {
-                self.open.remove(at);
+
+            if let Some(position) = self.open.iter().rposition(is_covered) {
+                self.open.remove(position);
             } else if !new.is_immediate() {
                 return Err(StopReason::Other(
                     "another collection is already waiting".to_owned(),
@@ -159,7 +159,10 @@ impl RequestRecord {
 
     /// The objects that the open requests cover.
     pub(super) fn scope(&self) -> Option<BTreeSet<u64>> {
-        (!self.open.is_empty()).then(|| self.keys().collect())
+        if self.open.is_empty() {
+            return None;
+        }
+        Some(self.keys().collect())
     }
 
     /// Ends the selected requests. Returns the senders of their results.

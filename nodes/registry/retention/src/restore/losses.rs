@@ -22,6 +22,13 @@ pub(crate) struct Loss {
     pub(crate) deleter: Option<(Cause, String)>,
 }
 
+/// The tag or the manifest that a loss concerns. Tags sort first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum LostLink<'a> {
+    Tag(&'a Tag),
+    Manifest(&'a Digest),
+}
+
 impl Loss {
     pub(crate) fn new(tag: Option<Tag>, digest: &Digest, at: Timestamp) -> Self {
         Self {
@@ -50,32 +57,44 @@ impl Loss {
         }
     }
 
+    /// `None` if the change has lost no image.
     fn recorded(entry: &JournalEntry) -> Option<Self> {
-        let lost = entry.former().filter(|_| !entry.is_repetition())?;
-        let actor = (entry.cause, entry.user.clone().unwrap_or_default());
-        Some(Self {
-            deleter: entry.new.is_none().then_some(actor),
-            ..Self::new(entry.tag().cloned(), lost, entry.at)
-        })
+        if entry.is_repetition() {
+            return None;
+        }
+
+        let mut loss = Self::new(entry.tag().cloned(), entry.former()?, entry.at);
+        if entry.new.is_none() {
+            loss.deleter = Some((entry.cause, entry.user.clone().unwrap_or_default()));
+        }
+        Some(loss)
+    }
+
+    fn link(&self) -> LostLink<'_> {
+        match &self.tag {
+            Some(tag) => LostLink::Tag(tag),
+            None => LostLink::Manifest(&self.digest),
+        }
     }
 }
 
 /// The losses of a repository, the oldest first. They come from the entries, and from the notes where an entry is
 /// missing: after an earlier release, or a node that crashed before it wrote its entry.
 pub(crate) fn find(journal: &[JournalEntry], notes: &[ImageNote]) -> (Vec<Loss>, FormerManifests) {
-    let (mut former, mut pushes) = (FormerManifests::default(), HashMap::new());
+    let mut former = FormerManifests {
+        complete: complete_manifests(journal),
+        ..FormerManifests::default()
+    };
+
+    let last_pushes = last_pushes(journal);
+    let is_pushed_since = |digest: &Digest, time: Timestamp| {
+        last_pushes.get(digest).is_some_and(|pushed| *pushed > time)
+    };
+
     let mut losses: Vec<_> = journal.iter().filter_map(Loss::recorded).collect();
-    for entry in journal {
-        let checked = entry.new.as_ref().or_else(|| entry.former()).cloned();
-        former.complete.extend(checked.filter(|_| entry.complete));
-        if let Some(digest) = &entry.new {
-            let last = pushes.entry(digest.clone()).or_insert(entry.at);
-            *last = entry.at.max(*last);
-        }
-    }
-    let is_pushed_since = |digest: &Digest, time| pushes.get(digest).is_some_and(|it| *it > time);
-    let key = |it: &Loss| (it.tag.clone(), it.digest.clone());
-    let recorded: HashSet<_> = losses.iter().map(key).collect();
+    let tag_and_digest = |loss: &Loss| (loss.tag.clone(), loss.digest.clone());
+    let recorded: HashSet<_> = losses.iter().map(tag_and_digest).collect();
+
     for note in notes {
         let loss = Loss::noted(note);
         match note.kind {
@@ -87,48 +106,79 @@ pub(crate) fn find(journal: &[JournalEntry], notes: &[ImageNote]) -> (Vec<Loss>,
             NoteKind::Push | NoteKind::DeletedIndex => {
                 former.all.insert(loss.digest);
             }
-            NoteKind::Loss | NoteKind::Removal if !recorded.contains(&key(&loss)) => {
+            NoteKind::Loss | NoteKind::Removal if !recorded.contains(&tag_and_digest(&loss)) => {
                 losses.push(loss);
             }
             // Its entry is the proof that this repository had the image.
-            NoteKind::MissingTag if pushes.contains_key(&note.digest) => losses.push(loss),
+            NoteKind::MissingTag if last_pushes.contains_key(&note.digest) => losses.push(loss),
             _ => {}
         }
     }
-    losses.retain(|it| it.tag.is_some() || !is_pushed_since(&it.digest, it.at));
-    losses.sort_by_key(|it| it.at);
-    former.all.extend(pushes.into_keys());
-    former.all.extend(losses.iter().map(|it| it.digest.clone()));
+
+    // A deleted manifest that was pushed again is no longer lost.
+    losses.retain(|loss| loss.tag.is_some() || !is_pushed_since(&loss.digest, loss.at));
+    losses.sort_by_key(|loss| loss.at);
+
+    former.all.extend(last_pushes.into_keys());
+    former
+        .all
+        .extend(losses.iter().map(|loss| loss.digest.clone()));
     (losses, former)
+}
+
+/// The manifests for which an entry says that the repository had all their layers.
+fn complete_manifests(journal: &[JournalEntry]) -> HashSet<Digest> {
+    journal
+        .iter()
+        .filter(|entry| entry.complete)
+        .filter_map(|entry| entry.new.as_ref().or_else(|| entry.former()))
+        .cloned()
+        .collect()
+}
+
+fn last_pushes(journal: &[JournalEntry]) -> HashMap<Digest, Timestamp> {
+    let mut pushes = HashMap::new();
+    for entry in journal {
+        if let Some(digest) = &entry.new {
+            let last = pushes.entry(digest.clone()).or_insert(entry.at);
+            *last = entry.at.max(*last);
+        }
+    }
+    pushes
 }
 
 /// The first loss of each tag and each manifest.
 pub(crate) fn first_of_each(losses: &mut dyn Iterator<Item = &Loss>) -> Vec<Loss> {
     let mut first = BTreeMap::new();
     for loss in losses {
-        let key = loss.tag.as_ref().ok_or(&loss.digest);
-        first.entry(key).or_insert(loss);
+        first.entry(loss.link()).or_insert(loss);
     }
     first.into_values().cloned().collect()
 }
 
 /// The losses that happened with this one or later. Earlier deletions, as of a revoked signature, were intended.
 pub(crate) fn with_or_after(losses: &[Loss], loss: &Loss) -> Vec<Loss> {
-    let mut began = loss.at;
-    for other in losses.iter().rev().filter(|it| it.deleter.is_some()) {
-        if other.deleter == loss.deleter && began <= other.at.plus(PAUSE) {
-            began = began.min(other.at);
+    // A series of deletions has one deleter, and reaches back to the last pause.
+    let mut series_began = loss.at;
+    for other in losses.iter().rev() {
+        let has_same_deleter = other.deleter.is_some() && other.deleter == loss.deleter;
+        if has_same_deleter && series_began <= other.at.plus(PAUSE) {
+            series_began = series_began.min(other.at);
         }
     }
-    first_of_each(&mut losses.iter().rev().filter(|it| it.at >= began))
+
+    // In reverse order, so that the latest loss of each tag counts.
+    first_of_each(&mut losses.iter().rev().filter(|other| other.at >= series_began))
 }
 
 /// The tags that were lost with a manifest: those of the same request, if there are any.
 pub(crate) fn tags_of(losses: &[Loss], loss: &Loss) -> Vec<Loss> {
     let mut tags = with_or_after(losses, loss);
-    tags.retain(|it| it.tag.is_some() && it.digest == loss.digest);
-    if loss.tag.is_none() && tags.iter().any(|it| it.at == loss.at) {
-        tags.retain(|it| it.at == loss.at);
+    tags.retain(|other| other.tag.is_some() && other.digest == loss.digest);
+
+    let is_of_same_request = |other: &Loss| other.at == loss.at;
+    if loss.tag.is_none() && tags.iter().any(is_of_same_request) {
+        tags.retain(is_of_same_request);
     }
     tags
 }
