@@ -107,18 +107,24 @@ impl GatewayCall {
     ) -> (Self, Option<Incoming>) {
         let config = &gateway.options.config;
         let (mut parts, body) = request.into_parts();
-        let (path, query) = (parts.uri.path(), parts.uri.query());
-        let route = ProxyRoute::of(&parts.method, &config.http.prefix, path, query);
+
+        let path = parts.uri.path();
+        let route = ProxyRoute::of(&parts.method, &config.http.prefix, path, parts.uri.query());
+
         let connection = handle.connection();
         let host = host(&parts);
         let host_text = host.as_ref().and_then(|host| host.to_str().ok());
         let trusted = &config.proxies.trusted;
         let origin = ClientOrigin::of(&parts.headers, host_text, connection, trusted);
-        let given =
-            given_id(&parts.headers).filter(|_| is_trusted_peer(connection.address, trusted));
+
+        let given = given_id(&parts.headers);
+        let id_of_proxy = match &given {
+            Some(id) if is_trusted_peer(connection.address, trusted) => id.to_str().ok(),
+            _ => None,
+        };
         let mut buffer = Uuid::encode_buffer();
-        let id = given.as_ref().and_then(|it| it.to_str().ok());
-        let id = id.unwrap_or_else(|| new_id(&mut buffer));
+        let id = id_of_proxy.unwrap_or_else(|| new_id(&mut buffer));
+
         let length = length(&parts.headers, &body);
         let expects_continue = expects_continue(&parts.headers);
 
@@ -154,6 +160,7 @@ impl GatewayCall {
             expects_continue,
             failed_here: parts.extensions.remove(),
         };
+
         let body = call.body.as_ref().map(|stats| call.incoming(stats, body));
         (call, body)
     }
@@ -166,24 +173,24 @@ impl GatewayCall {
         self.target.path()
     }
 
+    /// The client's body, which records its progress and an early end in `stats`.
     fn incoming(&self, stats: &Arc<BodyStats>, body: Body) -> Incoming {
-        let (stats, on_error) = (Arc::clone(stats), Arc::clone(stats));
+        let on_piece = Arc::clone(stats);
+        let on_error = Arc::clone(stats);
+        let pieces = body
+            .into_data_stream()
+            .inspect_ok(move |piece| {
+                let length = piece.len() as u64;
+                on_piece.received.fetch_add(length, Ordering::Relaxed);
+            })
+            .map_err(move |_cut_off| {
+                on_error.client_aborted.store(true, Ordering::Relaxed);
+                BodyError::Aborted
+            });
+
+        let idle_limit = self.gateway.options.config.limits.body_idle;
         let is_sending = !self.expects_continue;
-        Incoming::new(
-            self.handle.watch(
-                body.into_data_stream()
-                    .inspect_ok(move |piece| {
-                        let length = piece.len() as u64;
-                        stats.received.fetch_add(length, Ordering::Relaxed);
-                    })
-                    .map_err(move |_cut_off| {
-                        on_error.client_aborted.store(true, Ordering::Relaxed);
-                        BodyError::Aborted
-                    }),
-            ),
-            self.gateway.options.config.limits.body_idle,
-            is_sending,
-        )
+        Incoming::new(self.handle.watch(pieces), idle_limit, is_sending)
     }
 
     /// Whether the client has closed its side of the connection: it has left, or may have.
@@ -194,7 +201,7 @@ impl GatewayCall {
     /// Whether the client's body ended early.
     pub(crate) fn client_aborted(&self) -> bool {
         let body = self.body.as_ref();
-        body.is_some_and(|it| it.client_aborted.load(Ordering::Relaxed))
+        body.is_some_and(|stats| stats.client_aborted.load(Ordering::Relaxed))
     }
 
     pub(crate) fn writes(&self) -> bool {
@@ -245,6 +252,7 @@ fn length(headers: &HeaderMap, body: &Body) -> Option<u64> {
     if headers.contains_key(TRANSFER_ENCODING) {
         return None;
     }
+
     let value = headers.get(CONTENT_LENGTH)?;
     value.to_str().ok()?.parse().ok()
 }

@@ -90,17 +90,20 @@ impl UpstreamConnector {
     ) -> io::Result<UpstreamConnection> {
         let kind = self.host_kind(node);
         let mut connection = self.open(&node.info, kind, client).await?;
+
         let Some(mut expected) = node.expected_proof() else {
             return Ok(connection);
         };
         if let Some((_, own)) = &self.as_node {
-            // It knows the id from its storage, also if it reaches no member.
+            // A node knows the cluster's id from its storage, also if it reaches no member.
             expected.cluster = own.cluster();
         }
-        let verifying = self
+
+        let is_still_open = self
             .challenger
-            .verify(&mut connection, node.name(), &expected);
-        if verifying.await? {
+            .verify(&mut connection, node.name(), &expected)
+            .await?;
+        if is_still_open {
             Ok(connection)
         } else if expected.is_optional {
             // A node of 1.0.0 answers one request on each connection while it shuts down.
@@ -127,13 +130,15 @@ impl UpstreamConnector {
         kind: HostKind,
         client: Option<SocketAddr>,
     ) -> io::Result<UpstreamConnection> {
-        // Linux takes an unspecified address for the loopback. That of IPv6 may be switched off.
         let is_own = self
             .as_node
             .as_ref()
             .is_some_and(|(_, own)| own.address() == to.name);
-        if let Some(socket) = self.own_socket.filter(|_| is_own) {
+
+        // The socket may have an unspecified address, which Linux takes for the loopback.
+        if is_own && let Some(socket) = self.own_socket {
             match self.open_in_time(&socket.into(), to, client).await {
+                // The loopback of IPv6 may be switched off, so the advertised address gets a try.
                 Err(error) if error.kind() != io::ErrorKind::TimedOut => {}
                 opened => return opened,
             }
@@ -169,23 +174,27 @@ impl UpstreamConnector {
         let class = SocketClass::next();
         let mut stream = class.connect(addresses).await?;
         roadstead_http_server::enable_tcp_keepalive(&stream);
+
         if let Some(version) = self.proxy {
             let header = proxy_header(version, client, stream.local_addr()?, stream.peer_addr()?)?;
             stream.write_all(&header).await?;
         }
-        let stream = match (&self.as_node, &self.tls) {
+
+        let encrypted = match (&self.as_node, &self.tls) {
             (Some((credentials, _)), _) => {
+                // Nodes use the port for clients. This byte announces TLS with the cluster's credentials.
                 stream.write_u8(NODE_TLS_MARK).await?;
                 credentials.handshake(stream, &to.server_name).await?
             }
             (None, Some(tls)) => tls.connect(stream, &to.server_name).await?,
             (None, None) => {
-                let stream = NodeStream::new(stream, |it| it, class);
+                let stream = NodeStream::new(stream, |tcp| tcp, class);
                 return self.handshake(stream).await;
             }
         };
-        self.handshake(NodeStream::new(stream, |it| it.get_ref().0, class))
-            .await
+
+        let stream = NodeStream::new(encrypted, |tls| tls.get_ref().0, class);
+        self.handshake(stream).await
     }
 
     async fn handshake<S>(&self, stream: NodeStream<S>) -> io::Result<UpstreamConnection>
@@ -195,6 +204,7 @@ impl UpstreamConnector {
         let is_narrow = stream.class.is_narrow;
         let stream = TokioIo::new(stream);
         let mut memory = BUFFERS.for_connection();
+
         let sender = if self.http2 {
             // The library cannot change a window later.
             let (window, frame) = if !is_narrow && memory.resize_if_plenty(WINDOW as usize) {
@@ -202,6 +212,7 @@ impl UpstreamConnector {
             } else {
                 (SMALL_WINDOW, SMALL_FRAME)
             };
+
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
                 .initial_stream_window_size(window)
                 .initial_connection_window_size(WINDOW)
@@ -209,8 +220,13 @@ impl UpstreamConnector {
                 .handshake(stream)
                 .await
                 .map_err(io::Error::other)?;
-            tokio::spawn(watched(connection, memory));
-            let scheme = self.tls.as_ref().map_or(Scheme::HTTP, |_| Scheme::HTTPS);
+            tokio::spawn(drive(connection, memory));
+
+            let scheme = if self.tls.is_some() {
+                Scheme::HTTPS
+            } else {
+                Scheme::HTTP
+            };
             RequestSender::Http2(sender, scheme)
         } else {
             let (sender, connection) = http1::Builder::new()
@@ -218,9 +234,11 @@ impl UpstreamConnector {
                 .handshake(stream)
                 .await
                 .map_err(io::Error::other)?;
-            tokio::spawn(watched(connection, memory));
+            tokio::spawn(drive(connection, memory));
+
             RequestSender::Http1(sender)
         };
+
         Ok(UpstreamConnection {
             sender,
             timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
@@ -229,7 +247,8 @@ impl UpstreamConnector {
     }
 }
 
-async fn watched(connection: impl Future<Output = hyper::Result<()>>, _window: Reservation) {
+/// Runs a connection until it closes, and holds its memory for so long.
+async fn drive(connection: impl Future<Output = hyper::Result<()>>, _memory: Reservation) {
     if let Err(error) = connection.await {
         tracing::debug!(%error, "connection to a node closed with an error");
     }
@@ -261,18 +280,20 @@ fn proxy_header(
 }
 
 /// Both addresses in the same family, as the protocol requires.
-fn same_family(a: SocketAddr, b: SocketAddr) -> (SocketAddr, SocketAddr) {
+fn same_family(source: SocketAddr, destination: SocketAddr) -> (SocketAddr, SocketAddr) {
     let canonical =
         |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-    let (a, b) = (canonical(a), canonical(b));
-    if a.is_ipv4() == b.is_ipv4() {
-        return (a, b);
+    let source = canonical(source);
+    let destination = canonical(destination);
+    if source.is_ipv4() == destination.is_ipv4() {
+        return (source, destination);
     }
+
     let mapped = |address: SocketAddr| match address.ip() {
         IpAddr::V4(ip) => SocketAddr::new(ip.to_ipv6_mapped().into(), address.port()),
         IpAddr::V6(_) => address,
     };
-    (mapped(a), mapped(b))
+    (mapped(source), mapped(destination))
 }
 
 #[cfg(test)]

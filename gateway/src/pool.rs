@@ -21,7 +21,7 @@ use crate::connector::UpstreamConnector;
 use crate::discovery::ClusterKnowledge;
 use crate::expectation::requires_login;
 use crate::options::GatewayOptions;
-use crate::upstream_node::{NodeState, SelectedNode, UpstreamNode};
+use crate::upstream_node::{NodeReadiness, NodeState, SelectedNode, UpstreamNode};
 
 /// If no node is healthy, requests wait only if one was healthy this recently: during a restart, not an outage.
 const RECENTLY: Duration = Duration::from_secs(30);
@@ -51,6 +51,38 @@ pub(crate) enum NoNodeReason {
     NoneHealthy,
     /// All nodes have reached their request limit.
     AllBusy,
+}
+
+/// The reasons against a healthy node for one request. Lower is better, and each field outweighs all below it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent keys of an order"
+)]
+struct NodeRank {
+    /// A read-only node gets a push only for lack of another, so that the client learns why it fails.
+    is_switched_off: bool,
+    readiness: NodeReadiness,
+    refuses_pushes: bool,
+    is_full: bool,
+    is_tried: bool,
+    /// It has recently failed a request that another node served.
+    is_avoided: bool,
+}
+
+/// A node in the draw for a request.
+#[derive(Debug)]
+struct Candidate<'a, R> {
+    rank: R,
+    /// Orders the nodes of one rank: by their distance from the session, or else randomly.
+    lot: u64,
+    node: &'a Arc<UpstreamNode>,
+}
+
+impl<R: Ord + Copy> Candidate<'_, R> {
+    fn is_before(&self, other: &Self) -> bool {
+        (self.rank, self.lot) < (other.rank, other.lot)
+    }
 }
 
 #[derive(Debug)]
@@ -114,7 +146,9 @@ impl NodePool {
         if self.options.node.is_some() {
             return None;
         }
-        let (key, nodes) = (self.options.receipts.as_ref()?, self.all());
+        let key = self.options.receipts.as_ref()?;
+
+        let nodes = self.all();
         let healthy = nodes.iter().filter(|node| node.state() == NodeState::Up);
         let report = GatewayReport {
             name: self.options.name.clone(),
@@ -133,7 +167,7 @@ impl NodePool {
         self.nodes
             .read()
             .iter()
-            .find(|it| it.name() == own)
+            .find(|node| node.name() == own)
             .cloned()
     }
 
@@ -177,9 +211,12 @@ impl NodePool {
     /// The concurrent requests that the nodes take together. Without a healthy node, those that may wait for one.
     pub(crate) fn capacity(&self) -> usize {
         let nodes = self.nodes.read();
-        let readiness = healthy(&nodes, false).map(|node| node.penalties.readiness());
-        let best = readiness.clone().min();
-        let used = readiness.filter(|it| Some(*it) == best).count();
+
+        // Only the nodes with the best readiness get requests.
+        let levels = healthy(&nodes, false).map(|node| node.penalties.readiness());
+        let best = levels.clone().min();
+        let used = levels.filter(|level| Some(*level) == best).count();
+
         used.max(1)
             .saturating_mul(self.options.settings.limits.per_node)
     }
@@ -205,6 +242,7 @@ impl NodePool {
     ) -> Result<SelectedNode, NoNodeReason> {
         let deadline = Instant::now() + self.options.settings.timeouts.wait_for_node;
         let mut ups = self.ups.subscribe();
+
         loop {
             ups.mark_unchanged();
             let until = match self.try_pick(criteria, tried) {
@@ -213,6 +251,7 @@ impl NodePool {
                 Err(NoNodeReason::NoneHealthy) if self.was_healthy_recently() => deadline,
                 selected => return selected,
             };
+
             let _up_or_due = tokio::time::timeout_at(until, ups.changed()).await;
         }
     }
@@ -227,35 +266,53 @@ impl NodePool {
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],
     ) -> Result<SelectedNode, NoNodeReason> {
-        let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
-        // Ready nodes, of those the ones with room, then untried ones, then those without a recent failure.
-        let ranked = healthy(&all, criteria.writes).map(|node| {
-            let (readiness, is_avoided) = node.penalties.rank();
-            let is_full = node.in_flight() >= per_node;
-            // A separate gateway keeps trying such a node: only a push shows that its storage works again.
-            let refuses = self.options.node.is_some() && !node.takes_pushes();
-            let is_tried = !is_untried(node, tried);
-            // A read-only node gets a push only for lack of another, so that the client learns why it fails.
-            let is_off = criteria.is_switched_off_at(node);
-            (
-                (is_off, readiness, refuses, is_full, is_tried, is_avoided),
-                node,
-            )
-        });
-        let node = self.best(ranked, criteria.session.as_deref());
-        let node = node.ok_or(NoNodeReason::NoneHealthy)?;
-        let selected = (node.in_flight() < per_node).then(|| node.select());
-        selected.ok_or(NoNodeReason::AllBusy)
+        let all = self.nodes.read();
+        let ranked =
+            healthy(&all, criteria.writes).map(|node| (self.rank(node, criteria, tried), node));
+
+        let best = self.best(ranked, criteria.session.as_deref());
+        let node = best.ok_or(NoNodeReason::NoneHealthy)?;
+        if self.is_full(node) {
+            return Err(NoNodeReason::AllBusy);
+        }
+
+        Ok(node.select())
+    }
+
+    fn rank(
+        &self,
+        node: &Arc<UpstreamNode>,
+        criteria: &NodeCriteria,
+        tried: &[Arc<UpstreamNode>],
+    ) -> NodeRank {
+        let (readiness, is_avoided) = node.penalties.rank();
+        let is_full = self.is_full(node);
+        // A separate gateway keeps trying such a node: only a push shows that its storage works again.
+        let refuses_pushes = self.options.node.is_some() && !node.takes_pushes();
+
+        NodeRank {
+            is_switched_off: criteria.is_switched_off_at(node),
+            readiness,
+            refuses_pushes,
+            is_full,
+            is_tried: !is_untried(node, tried),
+            is_avoided,
+        }
+    }
+
+    fn is_full(&self, node: &UpstreamNode) -> bool {
+        node.in_flight() >= self.options.settings.limits.per_node
     }
 
     /// An untried degraded node with room, for a read.
     pub(crate) fn pick_degraded(&self, tried: &[Arc<UpstreamNode>]) -> Option<SelectedNode> {
-        let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
-        let ranked = healthy(&all, false)
+        let all = self.nodes.read();
+        let equally_ranked = healthy(&all, false)
             .filter(|node| node.penalties.is_degraded() && is_untried(node, tried))
-            .filter(|node| node.in_flight() < per_node)
+            .filter(|node| !self.is_full(node))
             .map(|node| ((), node));
-        self.best(ranked, None).map(UpstreamNode::select)
+
+        self.best(equally_ranked, None).map(UpstreamNode::select)
     }
 
     /// Whether an untried node has a working storage.
@@ -285,26 +342,36 @@ impl NodePool {
         ranked: impl Iterator<Item = (R, &'a Arc<UpstreamNode>)>,
         session: Option<&str>,
     ) -> Option<&'a Arc<UpstreamNode>> {
-        let lot = |node: &UpstreamNode| {
-            session.map_or_else(|| fastrand::u64(..), |it| distance(it, node))
-        };
-        let mut drawn = ranked.map(|(rank, node)| ((rank, lot(node)), node));
-        let (mut first, mut second) = (drawn.next()?, None);
-        for mut other in drawn {
-            if other.0 < first.0 {
+        let mut candidates = ranked.map(|(rank, node)| {
+            let lot = match session {
+                Some(session) => distance(session, node),
+                None => fastrand::u64(..),
+            };
+            Candidate { rank, lot, node }
+        });
+
+        // One pass finds the first two, so that a request allocates no list.
+        let mut first = candidates.next()?;
+        let mut second: Option<Candidate<'a, R>> = None;
+        for mut other in candidates {
+            if other.is_before(&first) {
                 std::mem::swap(&mut first, &mut other);
             }
-            second = second
-                .into_iter()
-                .chain([other])
-                .min_by_key(|it: &((R, u64), _)| it.0);
+            if second.as_ref().is_none_or(|second| other.is_before(second)) {
+                second = Some(other);
+            }
         }
-        let load = |node: &UpstreamNode| node.load(self.options.settings.health.slow_start);
-        let ((lowest, _), node) = first;
-        let rival = second.filter(|((rank, _), rival)| {
-            session.is_none() && *rank == lowest && load(rival) < load(node)
-        });
-        Some(rival.unwrap_or(first).1)
+
+        // A session keeps its node, whatever the load.
+        let slow_start = self.options.settings.health.slow_start;
+        if session.is_none()
+            && let Some(second) = second
+            && second.rank == first.rank
+            && second.node.load(slow_start) < first.node.load(slow_start)
+        {
+            return Some(second.node);
+        }
+        Some(first.node)
     }
 }
 

@@ -92,6 +92,7 @@ pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Resul
     if matches!(config.storage.driver, DriverKind::Unnamed) {
         bail!(storage::NO_DRIVER);
     }
+
     let remote = Arc::new(metadata::client_on(&**platform, config, BUDGET)?);
     refuse_unused_directory(config, &remote).await?;
 
@@ -100,8 +101,12 @@ pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Resul
     let (driver, lock, start) = storage::shared(config, platform).await?;
     let events = storage::event_file::of_node(config)?;
     let bucket = start.as_ref().map(|start| start.driver.clone());
-    let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
+
+    // The lease holds back the registry's writes, and the gate its calls to the metadata service.
+    let claim_lease = ClaimLease::pending();
+    let (claim_sender, claim_receiver) = oneshot::channel();
     let gate = Arc::new(remote.closed());
+
     let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
     let id = platform.new_node_id()?;
     let claiming = StorageClaiming {
@@ -116,16 +121,19 @@ pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Resul
         start,
     };
     let mut node_when_claimed: Pin<Box<dyn Future<Output = _> + Send>> =
-        Box::pin(claiming.run(claimed));
+        Box::pin(claiming.run(claim_sender));
+
     // No port is open meanwhile, so that load balancers pass this node over.
     let node = tokio::select! {
         biased;
         node = &mut node_when_claimed => Some(node?),
         () = cold_start.is_due() => None,
     };
+    // The caller awaits the claim in both cases, and a finished future must not be polled again.
     if let Some(node) = node {
         node_when_claimed = Box::pin(std::future::ready(Ok(node)));
     }
+
     Ok(OpenStorage {
         driver: Arc::new(ClaimedDriver::new(Arc::clone(&driver), claim_lease.clone())),
         bucket,
@@ -140,7 +148,7 @@ pub(crate) async fn open(config: &Config, platform: &Arc<dyn Platform>) -> Resul
         node: Some(StartingNode {
             id: Uuid::from_bytes(id.0),
             claiming: node_when_claimed,
-            claim: Some(claim),
+            claim: Some(claim_receiver),
             claim_given_up: CancellationToken::new(),
             cold_start,
             remote,
@@ -170,21 +178,8 @@ impl JoiningNode {
         let config = &*backend.config;
         backend.collection.set_cluster_id(self.cluster.0);
         let id = self.proof.node;
-        let keys = backend.keys().clone();
-        let copy = self.claiming.secrets.clone();
-        let update_keys: SecretsHook = Arc::new(move |secrets| copy.update(secrets, &keys));
-        let platform = Arc::clone(&self.claiming.platform);
-        let hooks = LeaseHooks {
-            has_ended: Some(Arc::new(move |node| platform.has_ended(node))),
-            secrets: SigningKeys::fixed_secret(&config.http)
-                .is_none()
-                .then_some(update_keys),
-            changes: ChangeHooks {
-                previous_secret: self.previous_secret(backend.keys(), config),
-                auth: backend.health().auth_status.clone(),
-            },
-            epochs: Some(Arc::new(backend.collection.clone())),
-        };
+        let hooks = self.lease_hooks(backend, config);
+
         loop {
             let mut may_be_left_over = false;
             let joining = async {
@@ -193,10 +188,13 @@ impl JoiningNode {
                     // The first node of a cluster creates the secret.
                     SigningKeys::adopt(&*self.claiming.remote).await?;
                 }
+
                 let description = self.description(backend, config, address).await;
-                let (lease, metadata) = (&backend.lease, self.claiming.metadata());
-                LeaseRenewer::join_for(lease, metadata, id, description, hooks.clone()).await
+                let metadata = self.claiming.metadata();
+                LeaseRenewer::join_for(&backend.lease, metadata, id, description, hooks.clone())
+                    .await
             };
+
             match joining.await {
                 Err(JoinError::Unavailable(error)) => {
                     tracing::warn!(%error, "waiting for the metadata service");
@@ -218,6 +216,24 @@ impl JoiningNode {
         }
     }
 
+    fn lease_hooks(&self, backend: &Backend, config: &Config) -> LeaseHooks {
+        let keys = backend.keys().clone();
+        let copy = self.claiming.secrets.clone();
+        let update_keys: SecretsHook = Arc::new(move |secrets| copy.update(secrets, &keys));
+        let uses_generated_secret = SigningKeys::fixed_secret(&config.http).is_none();
+
+        let platform = Arc::clone(&self.claiming.platform);
+        LeaseHooks {
+            has_ended: Some(Arc::new(move |node| platform.has_ended(node))),
+            secrets: uses_generated_secret.then_some(update_keys),
+            changes: ChangeHooks {
+                previous_secret: self.previous_secret(backend.keys(), config),
+                auth: backend.health().auth_status.clone(),
+            },
+            epochs: Some(Arc::new(backend.collection.clone())),
+        }
+    }
+
     /// Whether other nodes hold leases, and the leader has heard none of them, as after a power cut.
     async fn has_only_unrenewed_leases(&self, own_address: &str) -> Result<bool, JoinError> {
         let view = self.claiming.remote.cluster_view().await?;
@@ -235,17 +251,23 @@ impl JoiningNode {
     pub async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
         let was_postponed = self.postponed.is_some();
         if was_postponed {
-            let (claiming, joined_as) = (&self.claiming, Some(self.store.as_str()));
-            let claim = claiming.claim(self.cluster, joined_as, &mut self.postponed);
-            (_, self.proof) = Box::pin(claim).await?;
+            let joined_as = Some(self.store.as_str());
+            let claiming = self
+                .claiming
+                .claim(self.cluster, joined_as, &mut self.postponed);
+            let (_store, proof) = Box::pin(claiming).await?;
+            self.proof = proof;
         }
+
         let has_others = self.proof.after_joining().await?;
-        let (proof, own) = (self.proof, backend.clone());
+        let proof = self.proof;
+        let worker_backend = backend.clone();
         spawn_worker("storage proofs", async move {
             // First, or this node would answer its own question.
-            name_cache::report(&own, has_others).await;
-            proof.answer(own.wakeup().clone()).await;
+            name_cache::report(&worker_backend, has_others).await;
+            proof.answer(worker_backend.wakeup().clone()).await;
         });
+
         backend.lease.confirm();
         // The directory has refused to begin this epoch, so the first push would fail. A bucket keeps no epochs.
         if was_postponed
@@ -258,6 +280,7 @@ impl JoiningNode {
         if let Some(start) = &self.claiming.start {
             start.complete(&self.cluster.to_string(), &self.store);
         }
+
         let secrets = &self.claiming.secrets;
         let writer = RecordWriter::new(backend.clone(), self.cluster.to_string(), secrets);
         writer.start().await;
@@ -272,8 +295,11 @@ impl JoiningNode {
     fn previous_secret(&self, keys: &SigningKeys, config: &Config) -> Option<PreviousSecret> {
         let id = match config.http.previous_secret.as_ref()? {
             PreviousHttpSecret::Generated => SecretId::Generated,
-            PreviousHttpSecret::Configured(it) => SecretId::Configured(self.secret_fingerprint(it)),
+            PreviousHttpSecret::Configured(secret) => {
+                SecretId::Configured(self.secret_fingerprint(secret))
+            }
         };
+
         let keys = keys.clone();
         let signs = Arc::new(move |is_previous| keys.sign_with_previous(is_previous));
         Some(PreviousSecret { id, signs })
@@ -287,16 +313,14 @@ impl JoiningNode {
     ) -> NodeDescription {
         let proposed = Uuid::new_v4().simple().to_string();
         let redis = backend.caches().lookups.redis_mark(&proposed).await;
+        let secret = config.http.secret.as_ref();
+
         NodeDescription {
             address: address.to_owned(),
             version: roadstead_telemetry::program_version().to_owned(),
             fingerprint: ConfigFingerprint {
                 store: self.store.clone(),
-                secret: config
-                    .http
-                    .secret
-                    .as_ref()
-                    .map(|it| self.secret_fingerprint(it)),
+                secret: secret.map(|secret| self.secret_fingerprint(secret)),
                 authentication: config.auth.kind().to_owned(),
                 redis,
             },

@@ -1,5 +1,6 @@
 //! A machine of `cluster.machines`: its entry in the list, and its directory.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use anyhow::{Result, bail, ensure};
@@ -11,7 +12,9 @@ use crate::storage::local_directory;
 
 /// Makes this process the machine that it runs on, if the configuration has machines. Blocks.
 pub fn settle(config: &mut Config) -> Result<()> {
-    if let Some(machines) = config.cluster.as_mut().and_then(|it| it.machines.as_mut()) {
+    if let Some(cluster) = &mut config.cluster
+        && let Some(machines) = &mut cluster.machines
+    {
         machines.own = Some(own_entry(machines)?);
     }
     Ok(())
@@ -23,16 +26,25 @@ pub fn own_entry(machines: &ClusterMachines) -> Result<String> {
     if let Some(named) = &machines.named {
         return Ok(named.clone());
     }
+
     let name = host_name();
-    let all = machines.all.iter().map(String::as_str);
-    let mut found: Vec<_> = all.clone().filter(|it| has_name(it, &name)).collect();
+    let entries = machines.all.iter().map(String::as_str);
+    let mut found: Vec<_> = entries
+        .clone()
+        .filter(|entry| has_name(entry, &name))
+        .collect();
+
     if found.len() != 1 {
-        let resolved = |entry: &str| entry.to_socket_addrs().into_iter().flatten();
-        let by_address: Vec<_> = all.filter(|it| resolved(it).any(is_local)).collect();
+        let addresses = |entry: &str| entry.to_socket_addrs().into_iter().flatten();
+        let by_address: Vec<_> = entries
+            .filter(|entry| addresses(entry).any(is_local))
+            .collect();
+        // If no address matches, the error names the entries that match by name.
         if !by_address.is_empty() {
             found = by_address;
         }
     }
+
     match found[..] {
         [own] => Ok(own.to_owned()),
         [] => bail!(
@@ -63,23 +75,33 @@ fn has_name(entry: &str, name: &str) -> bool {
 
 /// Asks the routing table, and sends nothing. A bind would also succeed for a floating address of another machine.
 fn is_local(address: SocketAddr) -> bool {
-    let any = if address.is_ipv4() {
+    let source = source_address(address);
+    address.ip().is_loopback() || source.is_ok_and(|source| source.ip() == address.ip())
+}
+
+/// The address from which this machine would send to `destination`.
+fn source_address(destination: SocketAddr) -> io::Result<SocketAddr> {
+    let any = if destination.is_ipv4() {
         "0.0.0.0:0"
     } else {
         "[::]:0"
     };
-    let source =
-        UdpSocket::bind(any).and_then(|it| it.connect(address).and_then(|()| it.local_addr()));
-    address.ip().is_loopback() || source.is_ok_and(|source| source.ip() == address.ip())
+
+    let socket = UdpSocket::bind(any)?;
+    socket.connect(destination)?;
+    socket.local_addr()
 }
 
-/// `metadata.addr`, else the port of the entry: at its IP address if it is one of this machine, or at all.
+/// The address at which the member listens: `metadata.addr`, else the port of the entry. That port is bound at the entry's
+/// IP address if this machine has it, and otherwise at all addresses.
 pub fn member_addr(machines: &ClusterMachines, entry: &str) -> HostPort {
     let mut listed: HostPort = entry.parse().unwrap_or_default();
     let ip = listed.connect_host().parse::<IpAddr>();
-    if !ip.is_ok_and(|ip| is_local((ip, listed.port).into())) {
+    let is_local_ip = ip.is_ok_and(|ip| is_local(SocketAddr::new(ip, listed.port)));
+    if !is_local_ip {
         listed.host = None;
     }
+
     machines.addr.clone().unwrap_or(listed)
 }
 
@@ -91,10 +113,8 @@ pub(crate) fn own_member(machines: &ClusterMachines) -> Option<OwnMember> {
         .iter()
         .filter(|entry| has_name(entry, &name))
         .collect();
-    let listed = match (
-        machines.own.as_ref().or(machines.named.as_ref()),
-        &by_name[..],
-    ) {
+    let known = machines.own.as_ref().or(machines.named.as_ref());
+    let listed = match (known, &by_name[..]) {
         (Some(entry), _) | (None, &[entry]) => entry.clone(),
         (None, _) => return None,
     };

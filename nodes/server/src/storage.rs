@@ -105,20 +105,25 @@ pub async fn open_for_dry_run(config: &Config, instance: &str) -> Result<OpenSto
     if config.storage.read_only {
         return open(config, instance).await;
     }
+
     let driver = open_unclaimed(config).await?;
-    let (mut lock, mut directory) = (None, None);
+    let mut lock = None;
+    let mut directory = None;
     match &config.storage.driver {
         DriverKind::Filesystem { root, .. } => lock = Some(RootLock::alone(root)?),
         _ => directory = session_directory(config, true)?,
     }
+
     let claimant = claimant(directory.as_ref(), instance, Liveness::Answers, true);
     match Claim::wait_until_free(&*driver, &claimant).await {
         // A server cannot be asked then, and reading beside one does no harm.
         Err(ClaimError::Store(error)) if error.is_write_refused() => {}
         free => free.context("the storage")?,
     }
-    let storage =
-        with_sessions_in_memory(Arc::new(ClaimedDriver::new(driver, ClaimLease::pending())))?;
+
+    // The lease stays pending, so this driver refuses writes.
+    let read_only = ClaimedDriver::new(driver, ClaimLease::pending());
+    let storage = with_sessions_in_memory(Arc::new(read_only))?;
     Ok(OpenStorage { lock, ..storage })
 }
 
@@ -139,10 +144,11 @@ async fn open_for(
 ) -> Result<OpenStorage> {
     let storage = &config.storage;
     match &storage.driver {
-        DriverKind::InMemory => Ok(with_sessions_in_memory(Arc::new(MemoryDriver::new()))?),
-        DriverKind::Filesystem { root, .. } if storage.read_only => Ok(with_sessions_in_memory(
-            Arc::new(FilesystemDriver::open_read_only(root)?),
-        )?),
+        DriverKind::InMemory => with_sessions_in_memory(Arc::new(MemoryDriver::new())),
+        DriverKind::Filesystem { root, .. } if storage.read_only => {
+            let driver = FilesystemDriver::open_read_only(root)?;
+            with_sessions_in_memory(Arc::new(driver))
+        }
         DriverKind::Filesystem { root, .. } => in_directory(writers, config, root, instance).await,
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             in_bucket(writers, config, platform, instance).await
@@ -223,7 +229,9 @@ pub async fn open_to_read(config: &Config) -> Result<Option<Arc<dyn Driver>>> {
 /// The content, for a command that reads it beside a registry that may be running.
 pub async fn content_to_read(config: &Config) -> Result<Arc<Content>> {
     let driver = open_to_read(config).await?.context(NO_DRIVER)?;
-    let (storage, mut config) = (with_sessions_in_memory(driver)?, config.clone());
+    let storage = with_sessions_in_memory(driver)?;
+
+    let mut config = config.clone();
     config.storage.read_only = true;
     Ok(Content::open(storage.driver, storage.metadata, config).await?)
 }
@@ -242,6 +250,7 @@ pub(crate) async fn shared(
             if !config.storage.read_only {
                 driver.check_atomic_renames()?;
             }
+
             let lock = RootLock::shared(root, config.machine().is_some()).await?;
             Ok((Arc::new(driver), Some(lock), None))
         }
@@ -275,18 +284,8 @@ async fn in_directory(
     let driver: Arc<dyn Driver> = Arc::new(driver);
     let lock = RootLock::alone(root)?;
     let home = roadstead_storage_driver::home(root);
-    let log = home.join(SESSIONS);
-    let is_new = !log.metadata().is_ok_and(|it| it.len() > 0);
-    let metadata = match LocalMetadata::open(LogLocation::File(log.clone()), system_clock()) {
-        Ok(metadata) => metadata,
-        Err(error) if error.is_full() && is_new => {
-            // The next start has to find it new, too.
-            let _never_created = std::fs::remove_file(&log);
-            LocalMetadata::open(LogLocation::NewFile(log), system_clock())?
-        }
-        Err(error) if error.is_in_use() => bail!(InUse::root(root)),
-        Err(error) => return Err(error.into()),
-    };
+    let metadata = open_session_log(root, home.join(SESSIONS))?;
+
     let claim = claim_after_cluster(writers, &driver, instance).await;
     let claim =
         claim.with_context(|| format!("storage.filesystem.rootdirectory: {}", root.display()))?;
@@ -294,6 +293,7 @@ async fn in_directory(
         Some(claim) => Arc::new(ClaimedDriver::new(driver, claim.lease())),
         None => driver,
     };
+
     let events = Some(home.join(EVENTS));
     Ok(OpenStorage {
         claim_lease: claim.as_ref().map(Claim::lease),
@@ -301,6 +301,23 @@ async fn in_directory(
         lock: Some(lock),
         ..OpenStorage::with_local_log(driver, metadata, events)
     })
+}
+
+/// Opens the log of upload sessions in a storage root. On a full disk, a new log stays in memory until there is room.
+fn open_session_log(root: &Path, log: PathBuf) -> Result<LocalMetadata> {
+    let is_new = !log.metadata().is_ok_and(|file| file.len() > 0);
+
+    match LocalMetadata::open(LogLocation::File(log.clone()), system_clock()) {
+        Ok(metadata) => Ok(metadata),
+        Err(error) if error.is_full() && is_new => {
+            // The next start has to find it new, too.
+            let _never_created = std::fs::remove_file(&log);
+            let in_memory = LocalMetadata::open(LogLocation::NewFile(log), system_clock())?;
+            Ok(in_memory)
+        }
+        Err(error) if error.is_in_use() => bail!(InUse::root(root)),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// A cluster may serve the root from machines that do not see the lock, but it renews a claim. This waits until the
@@ -313,12 +330,9 @@ async fn claim_after_cluster(
     if !Claim::is_made(&**driver).await? {
         return Ok(None);
     }
-    let claimant = claimant(
-        None,
-        instance,
-        Liveness::Renews,
-        writers == Writers::Command,
-    );
+
+    let is_command = writers == Writers::Command;
+    let claimant = claimant(None, instance, Liveness::Renews, is_command);
     Claim::take(Arc::clone(driver), claimant).await.map(Some)
 }
 
@@ -329,7 +343,7 @@ fn claimant(
     is_command: bool,
 ) -> Claimant {
     Claimant {
-        owner: directory.map(|it| it.owner.clone()),
+        owner: directory.map(|directory| directory.owner.clone()),
         instance: instance.to_owned(),
         host: super::host_name(),
         liveness,
@@ -337,14 +351,18 @@ fn claimant(
     }
 }
 
-/// A command leaves no directory behind in the place where it is run.
+/// The local directory of a registry on a bucket. `None` keeps the log of upload sessions in memory.
 fn session_directory(config: &Config, is_command: bool) -> Result<Option<SessionDirectory>> {
-    let named = config.metadata_dir.as_deref();
-    if config.storage.read_only
-        || (is_command && named.is_none() && !local_directory::of(config).is_dir())
-    {
+    if config.storage.read_only {
         return Ok(None);
     }
+
+    // A command leaves no directory behind in the place where it is run.
+    let is_default = config.metadata_dir.is_none();
+    if is_command && is_default && !local_directory::of(config).is_dir() {
+        return Ok(None);
+    }
+
     SessionDirectory::open(config)
 }
 
@@ -356,30 +374,60 @@ async fn in_bucket(
 ) -> Result<OpenStorage> {
     let (driver, start) = BucketStart::connect(config, platform, writers).await?;
     let bucket = Some(start.driver.clone());
+
     let may_write = !config.storage.read_only;
     let is_command = writers == Writers::Command;
     let directory = session_directory(config, is_command)?;
     let claimant =
         may_write.then(|| claimant(directory.as_ref(), instance, Liveness::Answers, is_command));
+
     let lease = ClaimLease::pending();
     let claiming = claim_or_postpone(start, Arc::clone(&driver), claimant, lease.clone());
-    let (claim, postponed) = Box::pin(claiming).await?;
+    let BucketClaim { claim, postponed } = Box::pin(claiming).await?;
+
     let claim_lease = may_write.then_some(lease);
     let driver: Arc<dyn Driver> = match &claim_lease {
         Some(lease) => Arc::new(ClaimedDriver::new(driver, lease.clone())),
         None => driver,
     };
-    let store = match directory {
+
+    let storage = match directory {
         None => with_sessions_in_memory(driver)?,
-        Some(it) => OpenStorage::with_local_log(driver, it.metadata, Some(it.path.join(EVENTS))),
+        Some(directory) => {
+            let events = directory.path.join(EVENTS);
+            OpenStorage::with_local_log(driver, directory.metadata, Some(events))
+        }
     };
     Ok(OpenStorage {
         bucket,
         claim,
         claim_lease,
         postponed,
-        ..store
+        ..storage
     })
+}
+
+/// The outcome of a claim on a bucket. A read-only registry has neither part, nor has a command on a full bucket.
+#[derive(Debug)]
+struct BucketClaim {
+    claim: Option<Claim>,
+    postponed: Option<PostponedClaim>,
+}
+
+impl BucketClaim {
+    fn now(claim: Option<Claim>) -> Self {
+        Self {
+            claim,
+            postponed: None,
+        }
+    }
+
+    fn later(postponed: Option<PostponedClaim>) -> Self {
+        Self {
+            claim: None,
+            postponed,
+        }
+    }
 }
 
 /// A bucket that fails is claimed while the server serves pulls.
@@ -388,53 +436,63 @@ async fn claim_or_postpone(
     driver: Arc<dyn Driver>,
     claimant: Option<Claimant>,
     lease: ClaimLease,
-) -> Result<(Option<Claim>, Option<PostponedClaim>)> {
+) -> Result<BucketClaim> {
     if start.postponed().is_none() {
         let claimed = claim_unless_refused(&start, &driver, claimant.clone(), &lease).await;
+        // An attempt that meets an outage postpones the start.
         if start.postponed().is_none() {
             return claimed;
         }
     }
-    let later = tokio::spawn(async move {
-        match claim_unless_refused(&start, &driver, claimant, &lease).await? {
-            (_, Some(when_it_has_room)) => {
-                start.complete("", "");
-                when_it_has_room.await?
-            }
-            (claim, None) => Ok(claim),
-        }
+
+    let after_outage = tokio::spawn(async move {
+        let claimed = claim_unless_refused(&start, &driver, claimant, &lease).await?;
+        let Some(when_it_has_room) = claimed.postponed else {
+            return Ok(claimed.claim);
+        };
+
+        // The outage is over, but the bucket is full or refuses writes.
+        start.complete("", "");
+        when_it_has_room.await?
     });
-    Ok((None, Some(AbortOnDropHandle::new(later))))
+    let postponed: PostponedClaim = AbortOnDropHandle::new(after_outage);
+    Ok(BucketClaim::later(Some(postponed)))
 }
 
-/// So is a bucket that refuses writes, or did a moment ago.
+/// A bucket that refuses writes, or did a moment ago, is also claimed while the server serves pulls.
 async fn claim_unless_refused(
     start: &BucketStart,
     driver: &Arc<dyn Driver>,
     claimant: Option<Claimant>,
     lease: &ClaimLease,
-) -> Result<(Option<Claim>, Option<PostponedClaim>)> {
+) -> Result<BucketClaim> {
     let claiming = Box::pin(claim_bucket(start, driver, claimant.clone(), lease.clone()));
     let Some(claimant) = claimant else {
-        return Ok((claiming.await?, None));
+        return Ok(BucketClaim::now(claiming.await?));
     };
-    if claimant.is_command || !full::is_being_freed(&**driver).await {
+
+    if !claimant.is_command && full::is_being_freed(&**driver).await {
+        // A claim would wait for the removals of another process now, and delay the pulls.
+        tracing::warn!("{}", full::WAS_FULL);
+    } else {
         let refusal = match claiming.await {
             Err(error) if full::is_refusal(&error) => error,
-            claimed => return Ok((claimed?, None)),
+            claimed => return Ok(BucketClaim::now(claimed?)),
         };
+
         if let Some(cause) = store_error(&refusal) {
             lease.set_refusal(cause);
         }
+
         if !claimant.is_command {
             full::log_refusal(&refusal);
         } else if let Some(holder) = Claim::holder(&**driver).await? {
             return Err(refusal.context(full::where_to_run(&holder)));
         }
-    } else {
-        tracing::warn!("{}", full::WAS_FULL);
     }
-    Ok((None, full::claim_later(driver, claimant, lease).await?))
+
+    let postponed = full::claim_later(driver, claimant, lease).await?;
+    Ok(BucketClaim::later(postponed))
 }
 
 /// Completes the start of a single registry. A read-only one has no claimant.
@@ -454,10 +512,14 @@ async fn claim_bucket(
         let Some(bucket) = BucketLocation::of(&start.kind) else {
             return error;
         };
-        let of_claim = error.downcast::<ClaimError>();
-        of_claim.map_or_else(|other| other, |error| bucket.refused(error))
+        match error.downcast::<ClaimError>() {
+            Ok(claim_error) => bucket.refused(claim_error),
+            Err(other) => other,
+        }
     })?;
+
     let claim = claim.map(|claim| claim.with_lease(lease));
+    // A single registry has no ids of a cluster and of its storage.
     start.complete("", "");
     Ok(claim)
 }

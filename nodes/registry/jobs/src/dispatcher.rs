@@ -58,19 +58,27 @@ impl Handler for Dispatcher {
 
     fn start(&self, envelope: Envelope, posted: Option<PostedCommand>) -> Replies {
         let requester = envelope.requester.as_ref();
-        let context = requester.map_or_else(LogContext::current, |it| {
-            roadstead_telemetry::request::of_command(&it.request, &it.address, it.user.as_deref())
+        let context = requester.map_or_else(LogContext::current, |requester| {
+            let user = requester.user.as_deref();
+            roadstead_telemetry::request::of_command(&requester.request, &requester.address, user)
         });
-        let (this, (output, replies)) = (self.clone(), mpsc::unbounded_channel());
+
+        let this = self.clone();
+        let (output, replies) = mpsc::unbounded_channel();
         let running = async move {
             let user = envelope.requester.clone().unwrap_or_default();
             match user.acting(this.execute(envelope, posted, &output)).await {
+                // The missing last reply tells the client that the server stops.
                 Err(StopReason::Stopping) => {}
                 // The next leader answers.
                 Err(StopReason::NotLeading) if posted.is_some() => {}
-                result => drop(output.send(AdminReply::End(result.map_err(|it| it.to_string())))),
+                result => {
+                    let end = AdminReply::End(result.map_err(|reason| reason.to_string()));
+                    drop(output.send(end));
+                }
             }
         };
+
         let running = self.drain.clone().run_until_cancelled_owned(running);
         self.backend().background().spawn(context.around(running));
         replies
@@ -84,13 +92,15 @@ impl Handler for Dispatcher {
 impl Dispatcher {
     async fn execute(
         &self,
-        sent: Envelope,
+        envelope: Envelope,
         posted: Option<PostedCommand>,
         output: &Output,
     ) -> Result<(), StopReason> {
-        let (metadata, collector) = (&self.backend().metadata, &self.collector);
+        let metadata = &self.backend().metadata;
+        let collector = &self.collector;
         let reply = |reply| drop(output.send(reply));
-        match sent.command {
+
+        match envelope.command {
             AdminCommand::Unknown => {
                 return Err(StopReason::Other(AdminError::Unsupported.to_string()));
             }
@@ -101,46 +111,56 @@ impl Dispatcher {
             AdminCommand::CollectWith(options, timing) => {
                 carry_out(collector, options, timing, posted, output).await?;
             }
-            AdminCommand::CancelCollection => collector.cancel(posted.map(|it| it.id)).await?,
+            AdminCommand::CancelCollection => {
+                collector.cancel(posted.map(|posted| posted.id)).await?;
+            }
             AdminCommand::Status => {
                 let starting = || StopReason::Other("the registry is starting".to_owned());
-                let status = self.status.get().ok_or_else(starting)?.status().await;
-                reply(AdminReply::Status(status.ok_or(StopReason::Stopping)?));
+                let source = self.status.get().ok_or_else(starting)?;
+
+                let status = source.status().await.ok_or(StopReason::Stopping)?;
+                reply(AdminReply::Status(status));
             }
+
+            // The order of the arms matters: a read-only registry refuses all commands below.
             _ if self.backend().config.storage.read_only => {
                 return Err(StopReason::Other(READ_ONLY.to_owned()));
             }
+
             AdminCommand::Retention(command) => {
                 reply(AdminReply::RetentionSettings(self.retention.fingerprint()));
-                let print = |it| reply(AdminReply::Retention(it));
+
+                let print = |progress| reply(AdminReply::Retention(progress));
                 let mut retention = self.retention.clone();
-                retention.interrupted = sent.interrupted;
+                retention.interrupted = envelope.interrupted;
                 Box::pin(retention.carry_out(&command, &print)).await?;
             }
             AdminCommand::Repair(repairs) => {
-                let warn = |it| reply(AdminReply::Warning(it));
+                let warn = |warning| reply(AdminReply::Warning(warning));
                 self.repairer.carry_out(&repairs, &warn).await;
             }
             AdminCommand::Mirror(command) => {
                 let admin = MirrorAdmin::new(&self.repairer.mirrors);
-                let print = |it| reply(AdminReply::Mirror(it));
+                let print = |progress| reply(AdminReply::Mirror(progress));
+
+                // This command ends when its replies are no longer read.
                 tokio::select! {
                     ended = Box::pin(admin.execute(command, &print)) => ended.map_err(StopReason::failed)?,
                     () = output.closed() => {}
                 }
             }
             AdminCommand::Import(batch) => {
-                let print = |it| reply(AdminReply::Import(it));
+                let print = |image| reply(AdminReply::Import(image));
                 let stored = self.importer.store(&batch, &print).await;
                 stored.map_err(StopReason::failed)?;
             }
             AdminCommand::Replication(request) => {
                 let absent = || StopReason::Other(NO_REPLICATION.to_owned());
                 let replication = self.replication.as_ref().ok_or_else(absent)?;
-                let outcome = replication.commands.carry_out(request).await;
-                reply(AdminReply::Replication(
-                    outcome.map_err(StopReason::failed)?,
-                ));
+
+                let answer = replication.commands.carry_out(request).await;
+                let outcome = answer.map_err(StopReason::failed)?;
+                reply(AdminReply::Replication(outcome));
             }
             AdminCommand::ReadTokens => {
                 let tokens = metadata.access_tokens(None, Duration::ZERO).await?;

@@ -42,13 +42,16 @@ impl Replication {
     /// Replicates while the node with this epoch may lead. Safe to drop at any `await`, and to run at two nodes at a time.
     pub async fn lead(self: &Arc<Self>, epoch: u64) -> Result<(), RegistryError> {
         let backend = &self.content.backend;
+
         // As soon as this node leads, it answers clients by the status in its memory.
         self.status.resume().await?;
         let _leading = Box::pin(self.records.lead(backend, &self.settings)).await?;
+
         let writer = Arc::new(ReplicationWriter::new(self));
         // Deletions that the former leader has not recorded must not look like lost links.
         Box::pin(writer.record_pending()).await?;
         tracing::info!(site = %self.settings.site, "replication: this node keeps the records and pulls from the peers");
+
         let mut tasks = JoinSet::new();
         tasks.spawn(follow_pending(Arc::clone(&writer)));
         tasks.spawn(Arc::clone(&writer).answer_commands());
@@ -56,8 +59,11 @@ impl Replication {
         tasks.spawn(keep_reviewing(Arc::clone(&writer)));
         tasks.spawn(maintain(Arc::clone(&writer)));
         tasks.spawn(save_status(Arc::clone(self)));
+
         for inbox in &writer.inboxes {
-            let (site, peer) = (Arc::clone(self), Arc::clone(&inbox.peer));
+            let site = Arc::clone(self);
+            let peer = Arc::clone(&inbox.peer);
+
             if !peer.settings.pull.is_empty() {
                 tasks.spawn(pull(Arc::clone(&writer), Arc::clone(inbox)));
             }
@@ -68,19 +74,25 @@ impl Replication {
                 });
             }
         }
+
         let failure = tokio::select! {
             () = watch_cluster(&writer, epoch) => None,
             () = writer.ended.cancelled() => writer.failure.get().cloned(),
             ended = tasks.join_next() => Some(format!("a task has ended: {ended:?}")),
         };
         tasks.shutdown().await;
-        failure.map_or(Ok(()), |it| Err(Unavailable::because(it).into()))
+
+        match failure {
+            Some(reason) => Err(Unavailable::because(reason).into()),
+            None => Ok(()),
+        }
     }
 }
 
 impl ReplicationWriter {
     pub(crate) async fn is_due(&self, watch: &mut ActivityWatch, routine: Duration) -> bool {
-        let (file, store) = (&self.backend().journal.activity, &*self.backend().store);
+        let file = &self.backend().journal.activity;
+        let store = &*self.backend().store;
         watch.is_due(file, store, routine).await
     }
 }
@@ -96,14 +108,21 @@ async fn follow_pending(writer: Arc<ReplicationWriter>) {
     let is_single = writer.backend().lease.is_single_registry();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
     let worker = worker(&writer.site, "record pushes and deletions");
+
     let mut saved = writer.site.journal.watch();
-    let (mut watch, mut has_work) = (ActivityWatch::default(), true);
+    let mut watch = ActivityWatch::default();
+    let mut has_work = true;
     loop {
         if has_work || writer.is_due(&mut watch, UNANNOUNCED_POLL).await {
             let result = worker.attempt(Box::pin(writer.record_pending())).await;
-            has_work = !matches!(result, Ok(true));
+            let has_recorded_all = matches!(result, Ok(true));
+            has_work = !has_recorded_all;
         }
-        has_work |= timeout(interval, saved.changed()).await.is_ok();
+
+        // This node's own changes end the pause. Only the poll finds those of other nodes.
+        if timeout(interval, saved.changed()).await.is_ok() {
+            has_work = true;
+        }
     }
 }
 
@@ -111,12 +130,15 @@ async fn keep_comparing(writer: Arc<ReplicationWriter>) {
     let peers = writer.site.settings.peers.iter();
     let interval = peers
         .map(roadstead_config::PeerSettings::comparison_interval)
-        .min();
+        .min()
+        .unwrap_or(COMPARISON_INTERVAL);
     let worker = worker(&writer.site, "compare this site's tags with its records");
+
     let mut retries = COMPARISON_RETRIES;
     loop {
         let result = worker.attempt(Box::pin(writer.compare())).await;
-        let pause = retries.after(&result, interval.unwrap_or(COMPARISON_INTERVAL));
+
+        let pause = retries.after(&result, interval);
         let _due = timeout(pause, writer.compare_again.notified()).await;
     }
 }
@@ -129,6 +151,7 @@ async fn keep_reviewing(writer: Arc<ReplicationWriter>) {
         CLUSTER_REVIEW_PAUSE
     };
     let worker = worker(&writer.site, "record which images are in use");
+
     let mut reviewed = Reviewed::default();
     loop {
         let began = Instant::now();
@@ -140,6 +163,7 @@ async fn keep_reviewing(writer: Arc<ReplicationWriter>) {
 async fn maintain(writer: Arc<ReplicationWriter>) {
     let mut watch = ActivityWatch::default();
     let worker = worker(&writer.site, "check or shorten its records");
+
     loop {
         sleep(LOG_CHECK).await;
         if writer.is_due(&mut watch, ActivityWatch::ROUTINE).await {
@@ -150,32 +174,40 @@ async fn maintain(writer: Arc<ReplicationWriter>) {
 
 async fn save_status(site: Arc<Replication>) {
     let worker = worker(&site, "save its status");
+
     let mut signalled = BTreeMap::new();
     loop {
         worker.retry(|| site.status.save(now())).await;
+
+        // Other nodes answer clients by the saved backlogs, so they must read each change.
         let saved = site.status.saved_backlogs();
         if saved != signalled {
             signal(&site.content.backend).await;
             signalled = saved;
         }
+
         sleep(LEAD_CHECK).await;
     }
 }
 
-/// Returns when this node no longer leads. A node that loses its lease may have written a tag without reporting it.
+/// Returns when this node no longer leads. Until then, it starts a comparison whenever a node loses its lease.
 async fn watch_cluster(writer: &ReplicationWriter, epoch: u64) {
-    let (backend, mut known) = (writer.backend(), BTreeSet::new());
+    let backend = writer.backend();
     if backend.lease.is_single_registry() {
         return std::future::pending().await;
     }
+
+    let mut known_epochs = BTreeSet::new();
     while backend.lease.epoch() == Some(epoch) {
         if let Ok(view) = backend.metadata.cluster_view().await {
-            let epochs: BTreeSet<u64> = view.nodes.values().map(|it| it.epoch).collect();
-            if !known.is_subset(&epochs) {
+            let epochs: BTreeSet<u64> = view.nodes.values().map(|node| node.epoch).collect();
+            // A node that has lost its lease may have written a tag without reporting it.
+            if !known_epochs.is_subset(&epochs) {
                 writer.compare_again.notify_one();
             }
-            known = epochs;
+            known_epochs = epochs;
         }
+
         if matches!(backend.collection.may_lead(epoch).await, Ok(false)) {
             return;
         }

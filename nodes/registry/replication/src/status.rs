@@ -200,7 +200,9 @@ impl SiteStatus {
         store: &dyn Driver,
     ) -> Result<Self, StoreError> {
         let saved = Self::read(store).await?;
-        let mut status = saved.of(&settings.site, settings.peers.iter().map(|it| &it.name));
+        let names = settings.peers.iter().map(|peer| &peer.name);
+        let mut status = saved.for_peers(&settings.site, names);
+
         for peer in &mut status.peers {
             let loss = loss_record(&peer.name)?.load_lenient(store).await?;
             peer.loss = loss.flatten();
@@ -222,7 +224,8 @@ impl SiteStatus {
         Ok(status)
     }
 
-    fn of(self, site: &str, names: impl Iterator<Item = impl AsRef<str>>) -> Self {
+    /// Has exactly these peers, in this order. A new peer gets an empty status.
+    fn for_peers(self, site: &str, names: impl Iterator<Item = impl AsRef<str>>) -> Self {
         let peers = names.map(|name| {
             let saved = self.peers.iter().find(|peer| peer.name == name.as_ref());
             saved.cloned().unwrap_or_else(|| PeerStatus {
@@ -231,8 +234,10 @@ impl SiteStatus {
             })
         });
         let peers: Vec<PeerStatus> = peers.collect();
+
         let mut backlogs = self.backlogs;
         backlogs.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
+
         Self {
             site: site.to_owned(),
             saved: self.saved,
@@ -241,13 +246,13 @@ impl SiteStatus {
         }
     }
 
-    /// Without the times that advance at an idle site.
-    fn essence(&self) -> Vec<PeerStatus> {
-        let has = |time: Option<Timestamp>| time.map(|_| Timestamp::default());
+    /// For comparisons: of the times that advance at an idle site, it keeps only whether they are set.
+    fn peers_without_idle_times(&self) -> Vec<PeerStatus> {
+        let zeroed = |time: Option<Timestamp>| time.map(|_| Timestamp::default());
         let peers = self.peers.iter().map(|peer| PeerStatus {
-            contact: has(peer.contact),
-            complete: has(peer.complete),
-            tokens_compared: has(peer.tokens_compared),
+            contact: zeroed(peer.contact),
+            complete: zeroed(peer.complete),
+            tokens_compared: zeroed(peer.tokens_compared),
             ..peer.clone()
         });
         peers.collect()
@@ -259,8 +264,9 @@ impl PeerStatus {
     pub(crate) async fn saved(store: &dyn Driver, peer: &str) -> Result<Self, String> {
         let failed = |error| format!("could not read the status of replication: {error}");
         let saved = RECORD.load_lenient(store).await.map_err(failed)?;
+
         let mut peers = saved.unwrap_or_default().peers.into_iter();
-        Ok(peers.find(|it| it.name == peer).unwrap_or_default())
+        Ok(peers.find(|status| status.name == peer).unwrap_or_default())
     }
 
     /// The age of the peer's newest state that has arrived completely; before there is one, that of the first copy.
@@ -278,13 +284,20 @@ impl PeerStatus {
     }
 
     pub fn answered(&mut self, now: Timestamp) {
-        (self.contact, self.error) = (Some(now), None);
+        self.contact = Some(now);
+        self.error = None;
     }
 
     pub fn image_failed(&mut self, image: &str, error: &str, now: Timestamp) {
         let error = error.chars().take(ERROR_CHARS).collect();
-        if let Some(known) = self.failures.iter_mut().find(|it| it.image == image) {
-            (known.error, known.attempts) = (error, known.attempts.saturating_add(1));
+
+        let known = self
+            .failures
+            .iter_mut()
+            .find(|failure| failure.image == image);
+        if let Some(known) = known {
+            known.error = error;
+            known.attempts = known.attempts.saturating_add(1);
         } else if self.failures.len() < LISTED_FAILURES {
             self.failures.push(FailedImage {
                 image: image.to_owned(),
@@ -296,7 +309,12 @@ impl PeerStatus {
     }
 
     pub(crate) fn list_held(&mut self, mut images: Vec<&ImageKey>) {
-        images.sort_unstable_by_key(|it| (it.1.tag().is_none(), *it));
+        images.sort_unstable_by_key(|&image| {
+            let (_name, key) = image;
+            let is_manifest = key.tag().is_none();
+            (is_manifest, image)
+        });
+
         let first = images.into_iter().take(LISTED_FAILURES);
         self.held_images = first.map(|(name, key)| key.in_repository(name)).collect();
     }
@@ -310,15 +328,17 @@ impl PeerStatus {
     pub fn add_conflict(&mut self, conflict: Conflict) {
         self.remove_conflict(&conflict.repository, &conflict.tag);
         self.conflicts.push(conflict);
+
         if self.conflicts.len() > LISTED_CONFLICTS {
-            let settled = self.conflicts.iter().position(|it| !it.waits);
-            self.conflicts.remove(settled.unwrap_or_default());
+            let oldest_settled = self.conflicts.iter().position(|listed| !listed.waits);
+            // If all wait for an operator, the oldest of them goes.
+            self.conflicts.remove(oldest_settled.unwrap_or(0));
         }
     }
 
     pub fn remove_conflict(&mut self, repository: &Name, tag: &Tag) {
         self.conflicts
-            .retain(|it| (&it.repository, &it.tag) != (repository, tag));
+            .retain(|conflict| conflict.repository != *repository || conflict.tag != *tag);
     }
 }
 
@@ -327,6 +347,7 @@ impl PeerStatus {
 pub struct StatusBoard {
     store: Arc<dyn Driver>,
     current: Mutex<SiteStatus>,
+    /// The status as this node last saved it.
     written: Mutex<SiteStatus>,
 }
 
@@ -335,7 +356,7 @@ impl StatusBoard {
         let names = settings.peers.iter().map(|peer| &peer.name);
         Self {
             store,
-            current: Mutex::new(SiteStatus::default().of(&settings.site, names)),
+            current: Mutex::new(SiteStatus::default().for_peers(&settings.site, names)),
             written: Mutex::default(),
         }
     }
@@ -343,8 +364,12 @@ impl StatusBoard {
     /// Continues the former leader's status.
     pub async fn resume(&self) -> Result<(), StoreError> {
         let saved = SiteStatus::read(&*self.store).await?;
+
         let mut current = self.current.lock();
-        *current = saved.of(&current.site, current.peers.iter().map(|peer| &peer.name));
+        let names = current.peers.iter().map(|peer| &peer.name);
+        *current = saved.for_peers(&current.site, names);
+
+        // Until this leader's first comparison has ended, any repository may lack tags.
         for backlog in current.backlogs.values_mut() {
             backlog.is_open = true;
         }
@@ -366,37 +391,44 @@ impl StatusBoard {
 
     pub fn update<T>(&self, peer: &str, change: impl FnOnce(&mut PeerStatus) -> T) -> Option<T> {
         let mut current = self.current.lock();
-        let status = current.peers.iter_mut().find(|it| it.name == peer);
+        let status = current.peers.iter_mut().find(|status| status.name == peer);
         status.map(change)
     }
 
     /// Writes the status if more than its times has changed, or if the last write is some seconds old.
     pub async fn save(&self, now: Timestamp) -> Result<(), StoreError> {
-        let status = {
-            let mut current = self.current.lock();
-            for peer in &mut current.peers {
-                peer.since.get_or_insert(now);
-            }
-            current.saved = Some(now);
-            current.clone()
-        };
-        let is_current = {
-            let written = self.written.lock();
-            let interval = match self.store.name() {
-                "filesystem" => SAVE_INTERVAL,
-                _ => BUCKET_SAVE_INTERVAL,
-            };
-            let is_recent = |at: Timestamp| (at..at.plus(interval)).contains(&now);
-            written.saved.is_some_and(is_recent)
-                && written.essence() == status.essence()
-                && written.backlogs == status.backlogs
-        };
-        if is_current || status.peers.is_empty() {
+        let status = self.stamp(now);
+        if self.is_written_recently(&status, now) || status.peers.is_empty() {
             return Ok(());
         }
+
         RECORD.save(&*self.store, &status).await?;
         *self.written.lock() = status;
         Ok(())
+    }
+
+    /// Enters the time of a save, and returns a copy of the status.
+    fn stamp(&self, now: Timestamp) -> SiteStatus {
+        let mut current = self.current.lock();
+        for peer in &mut current.peers {
+            peer.since.get_or_insert(now);
+        }
+        current.saved = Some(now);
+        current.clone()
+    }
+
+    /// Whether the last write is recent, and differs from `status` only in the times that advance at an idle site.
+    fn is_written_recently(&self, status: &SiteStatus, now: Timestamp) -> bool {
+        let written = self.written.lock();
+        let interval = match self.store.name() {
+            "filesystem" => SAVE_INTERVAL,
+            _ => BUCKET_SAVE_INTERVAL,
+        };
+        let is_recent = |at: Timestamp| (at..at.plus(interval)).contains(&now);
+
+        written.saved.is_some_and(is_recent)
+            && written.peers_without_idle_times() == status.peers_without_idle_times()
+            && written.backlogs == status.backlogs
     }
 }
 

@@ -41,15 +41,27 @@ pub(super) async fn start(
     let Some(node) = &parts.membership.node else {
         return Ok(None);
     };
+
     let backend = &parts.registry.content.backend;
-    let (config, address) = (&*backend.config, node.identity.address().to_owned());
-    let (settings, is_machine) = (settings(config), config.machine().is_some());
+    let config = &*backend.config;
+    let address = node.identity.address().to_owned();
+    let settings = settings(config);
+    let is_machine = config.machine().is_some();
+
     let mut connector = UpstreamConnector::load(config, &settings)?;
     connector.as_node = Some((node.credentials.clone(), Arc::clone(&node.identity)));
     connector.own_socket = parts.listeners.iter().find_map(Listener::local_addr);
+
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     let members = metadata::members(config)?;
-    let debug = settings.debug.clone().filter(|_| is_machine);
+
+    // Only a machine keeps its gateway running. A separate node starts it on demand.
+    let debug_address = if is_machine {
+        settings.debug.clone()
+    } else {
+        None
+    };
+
     let options = GatewayOptions {
         name: config.machine().unwrap_or_default().to_owned(),
         config: config.clone(),
@@ -63,17 +75,7 @@ pub(super) async fn start(
         access_log: telemetry.access_log.clone(),
     };
 
-    let of_node = backend.clone();
-    let health = parts.health.clone();
-    let of_requests = backend.clone();
-    let local = LocalNode {
-        may_be_abandoned: Box::new(move |request, until| {
-            may_be_abandoned(&of_requests, request, until)
-        }),
-        prefix: config.http.prefix.clone(),
-        is_machine,
-        ability: Box::new(move || ability(&of_node, &health)),
-    };
+    let local = local_node(backend, &parts.health, is_machine);
 
     let drain = workers.stop.clone();
     let store = Arc::clone(&backend.store);
@@ -86,6 +88,7 @@ pub(super) async fn start(
         );
         let store = Arc::clone(&store);
         nodes.stored = Some(Box::new(move || Box::pin(stored_nodes(Arc::clone(&store)))));
+
         Gateway::build(
             options.clone(),
             connector.clone(),
@@ -98,22 +101,41 @@ pub(super) async fn start(
     let relay = Relay::new(local, build);
     workers.spawn("relay", Arc::clone(&relay).watch());
     workers.spawn("node address", keep_address(backend.clone(), address));
-    if let Some(address) = &debug {
+
+    if let Some(address) = &debug_address {
         let router = debug_router(relay.gateway());
         side_server::serve("gateway.debug.addr", address, router, &workers.stop).await?;
     }
     Ok(Some(relay))
 }
 
+/// The node in this process, as the relay sees it.
+fn local_node(backend: &Backend, health: &Health, is_machine: bool) -> LocalNode {
+    let for_ability = backend.clone();
+    let health = health.clone();
+    let for_requests = backend.clone();
+
+    LocalNode {
+        may_be_abandoned: Box::new(move |request, until| {
+            may_be_abandoned(&for_requests, request, until)
+        }),
+        prefix: backend.config.http.prefix.clone(),
+        is_machine,
+        ability: Box::new(move || ability(&for_ability, &health)),
+    }
+}
+
 /// Of the section `gateway`, only the settings that do not depend on its addresses count.
 fn settings(config: &Config) -> GatewaySettings {
     let given = config.gateway.clone().unwrap_or_default();
+
     let mut health = given.health;
     // No request reaches a node that admits more clients than this one.
     health.expect = Some(match config.auth {
         AuthSettings::None => ExpectedStatus::Ok,
         _ => ExpectedStatus::Unauthorized,
     });
+
     GatewaySettings {
         health,
         debug: given.debug,
@@ -139,19 +161,22 @@ fn ability(backend: &Backend, health: &Health) -> PushAbility {
 
 /// Writes the node's address once for each lease.
 async fn keep_address(backend: Backend, address: String) {
-    let mut written = None;
+    let mut written_epoch = None;
     loop {
         let may_write = !backend.is_read_only() && !backend.store.health().is_degraded();
-        let epoch = backend.lease.epoch().filter(|_| may_write);
-        if let Some(epoch) = epoch.filter(|epoch| written != Some(*epoch)) {
+        if let Some(epoch) = backend.lease.epoch()
+            && may_write
+            && written_epoch != Some(epoch)
+        {
             match write_address(&backend, epoch, &address).await {
-                Ok(()) => written = Some(epoch),
+                Ok(()) => written_epoch = Some(epoch),
                 Err(error) => {
                     tracing::debug!(%error, "could not write this node's address to the storage");
                     tokio::time::sleep(FAILURE_PAUSE).await;
                 }
             }
         }
+
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
@@ -160,12 +185,16 @@ async fn keep_address(backend: Backend, address: String) {
 async fn write_address(backend: &Backend, epoch: u64, address: &str) -> Result<()> {
     let store = &*backend.store;
     let earlier = store.list_paths(&NODE_ADDRESSES).await?;
+
     let own = NODE_ADDRESSES.join(&file_name(epoch, address))?;
     store.put(vec![Put::flag(own)]).await?;
+
     let nodes = backend.metadata.cluster_view().await?.nodes;
     for path in earlier {
-        let mut names = nodes.values().map(|it| file_name(it.epoch, &it.address));
-        if !names.any(|name| name == path.name()) {
+        let has_lease = nodes
+            .values()
+            .any(|node| file_name(node.epoch, &node.address) == path.name());
+        if !has_lease {
             store.remove_if_exists(&path).await?;
         }
     }
@@ -174,7 +203,10 @@ async fn write_address(backend: &Backend, epoch: u64, address: &str) -> Result<(
 
 async fn stored_nodes(store: Arc<dyn Driver>) -> Vec<NodeInfo> {
     let files = store.list_paths(&NODE_ADDRESSES).await.unwrap_or_default();
-    files.iter().filter_map(|it| node_of(it.name())).collect()
+    files
+        .iter()
+        .filter_map(|file| node_of(file.name()))
+        .collect()
 }
 
 fn file_name(epoch: u64, address: &str) -> String {
@@ -182,13 +214,17 @@ fn file_name(epoch: u64, address: &str) -> String {
     format!("{epoch}-{address}")
 }
 
+/// The reverse of [`file_name`].
 fn node_of(file: &str) -> Option<NodeInfo> {
-    let (host, port) = file.split_once('-')?.1.rsplit_once('_')?;
-    let ipv6 = Some(host.replace('_', ":")).filter(|it| it.parse::<Ipv6Addr>().is_ok());
-    Some(NodeInfo::at(
-        ipv6.as_deref().unwrap_or(host),
-        port.parse().ok()?,
-    ))
+    let (_epoch, address) = file.split_once('-')?;
+    let (host, port) = address.rsplit_once('_')?;
+
+    // Underscores stand for colons only in an IPv6 address. A host name may have underscores of its own.
+    let with_colons = host.replace('_', ":");
+    let is_ipv6 = with_colons.parse::<Ipv6Addr>().is_ok();
+    let host = if is_ipv6 { with_colons.as_str() } else { host };
+
+    Some(NodeInfo::at(host, port.parse().ok()?))
 }
 
 #[cfg(test)]

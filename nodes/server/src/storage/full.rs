@@ -43,11 +43,12 @@ pub(crate) async fn until_room<T, F>(claim: impl Fn() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let passes =
+    let is_temporary =
         |error: &StoreError| error.is_write_refused() || matches!(error, StoreError::Io { .. });
+
     loop {
         match claim().await {
-            Err(error) if store_error(&error).is_some_and(passes) => sleep(RETRY_PAUSE).await,
+            Err(error) if store_error(&error).is_some_and(is_temporary) => sleep(RETRY_PAUSE).await,
             decided => return decided,
         }
     }
@@ -55,8 +56,8 @@ where
 
 /// Whether the claim of a bucket would delay a server's pulls, since it waits for the removals of another process.
 pub(super) async fn is_being_freed(driver: &dyn Driver) -> bool {
-    let is_awaited = Claim::awaits_removals(driver).await;
-    is_awaited.unwrap_or(false) && Claim::is_made(driver).await.is_ok_and(|it| !it)
+    let awaits_removals = Claim::awaits_removals(driver).await.unwrap_or(false);
+    awaits_removals && Claim::is_made(driver).await.is_ok_and(|is_made| !is_made)
 }
 
 /// For a command that can neither claim a full bucket, nor leave a message for the registry that has.
@@ -78,21 +79,32 @@ pub(super) async fn claim_later(
     if claimant.is_command {
         return Ok(None);
     }
-    let (driver, lease) = (Arc::clone(driver), lease.clone());
-    Ok(Some(PostponedClaim::new(tokio::spawn(async move {
-        let take = || async {
-            let waits = Claim::awaits_removals(&*driver).await?;
-            let claim = Claim::take(Arc::clone(&driver), claimant.clone()).await?;
-            Ok((claim, waits))
-        };
-        let (claim, has_waited) = until_room(take).await?;
-        // A bucket that was full before the first claim cannot tell of removals.
-        if !has_waited && let Ok(lost) = timeout(scaled(EXPIRY), claim.keep()).await {
-            return Err(lost.into());
-        }
-        tracing::info!("the storage has room again: accepting pushes");
-        Ok(Some(claim.with_lease(lease)))
-    }))))
+
+    let claiming = claim_when_room(Arc::clone(driver), claimant, lease.clone());
+    Ok(Some(PostponedClaim::new(tokio::spawn(claiming))))
+}
+
+/// The task behind the [`PostponedClaim`] of a full bucket.
+async fn claim_when_room(
+    driver: Arc<dyn Driver>,
+    claimant: Claimant,
+    lease: ClaimLease,
+) -> Result<Option<Claim>> {
+    let take = || async {
+        let awaits_removals = Claim::awaits_removals(&*driver).await?;
+        let claim = Claim::take(Arc::clone(&driver), claimant.clone()).await?;
+        Ok((claim, awaits_removals))
+    };
+    let (claim, has_waited) = until_room(take).await?;
+
+    // A bucket that was full before the first claim cannot tell of removals. They could hit a later push, so wait until
+    // they have expired, and keep the claim meanwhile.
+    if !has_waited && let Ok(lost) = timeout(scaled(EXPIRY), claim.keep()).await {
+        return Err(lost.into());
+    }
+
+    tracing::info!("the storage has room again: accepting pushes");
+    Ok(Some(claim.with_lease(lease)))
 }
 
 /// The local directory for pulls that the storage has refused.
@@ -111,6 +123,7 @@ pub(crate) fn keep_unsaved_pulls(content: &Content) -> Result<()> {
     let Some(directory) = pulls_directory(&content.backend.config) else {
         return Ok(());
     };
+
     let adopted = content.pulls.keep_unsaved_in(&directory);
     adopted.with_context(|| unreadable(&directory))
 }
@@ -120,8 +133,12 @@ pub fn unsaved_uses(config: &Config) -> Result<Vec<ManifestKey>> {
     let Some(directory) = pulls_directory(config) else {
         return Ok(Vec::new());
     };
+
     let (_, pulls) = UnsavedPulls::read(&directory).with_context(|| unreadable(&directory))?;
-    Ok(pulls.into_iter().filter(|it| it.1).map(|it| it.0).collect())
+    let by_digest = pulls
+        .into_iter()
+        .filter_map(|(manifest, is_by_digest)| is_by_digest.then_some(manifest));
+    Ok(by_digest.collect())
 }
 
 fn unreadable(directory: &Path) -> String {

@@ -54,10 +54,18 @@ struct Hops {
 }
 
 impl Hops {
-    fn and(self, hop: &str, is_trusted: impl Fn(&IpAddr) -> bool) -> Self {
-        let nearest = address(hop).map(|it| self.nearest.filter(|_| is_trusted(&it)).unwrap_or(it));
-        let has_any = true;
-        Self { has_any, nearest }
+    /// Appends the hop that is one step closer to this server.
+    fn followed_by(self, hop: &str, is_trusted: impl Fn(&IpAddr) -> bool) -> Self {
+        let nearest = match address(hop) {
+            // A trusted proxy vouches for the hop before it. Any other hop may have invented all earlier ones.
+            Some(proxy) if self.nearest.is_some() && is_trusted(&proxy) => self.nearest,
+            this_hop => this_hop,
+        };
+
+        Self {
+            has_any: true,
+            nearest,
+        }
     }
 }
 
@@ -75,78 +83,110 @@ impl ForwardedHeaders {
         headers.keys().any(|name| ALL.contains(name))
     }
 
-    /// The client is the nearest untrusted hop, if all headers agree on it. A proxy sets one of the headers, and most
-    /// forward the others as the client sent them: if the headers differ, the proxy's own address counts.
+    /// Reads all forwarding headers of a request that has come from `peer`.
     pub(super) fn of(
         headers: &HeaderMap,
         peer: Option<IpAddr>,
         is_trusted: impl Fn(&IpAddr) -> bool + Copy,
     ) -> Self {
-        let mut elements = all(headers, &header::FORWARDED);
+        let mut elements = joined_values(headers, &header::FORWARDED);
         // Other proxies do not know the gateway's header, and pass on a client's.
         if elements.is_empty() && !has_header_of_proxy(headers) {
-            elements = all(headers, &DIRECT_VISITOR);
+            elements = joined_values(headers, &DIRECT_VISITOR);
         }
+        let (mut parsed, forwarded) = Self::parse_forwarded(&elements, is_trusted);
 
-        let (mut parsed, forwarded) = Self::forwarded(&elements, is_trusted);
         // Of two proxies, the outer one may end TLS, and the inner one write only `Forwarded`.
         if parsed.scheme != Some("https") {
-            parsed.scheme = items(&all(headers, &FORWARDED_PROTO))
-                .next()
-                .and_then(scheme)
-                .or(parsed.scheme);
+            let schemes = joined_values(headers, &FORWARDED_PROTO);
+            parsed.scheme = items(&schemes).next().and_then(scheme).or(parsed.scheme);
         }
         if parsed.host.is_none() {
-            parsed.host = items(&all(headers, &FORWARDED_HOST)).next().and_then(host);
+            let hosts = joined_values(headers, &FORWARDED_HOST);
+            parsed.host = items(&hosts).next().and_then(host);
         }
-        let hops = |name, at_most| {
-            let list = all(headers, name);
-            let named = items(&list).filter(|it| !it.is_empty()).take(at_most);
-            named.fold(Hops::default(), |hops, it| hops.and(it, is_trusted))
-        };
-        let (listed, mut real_ip) = (hops(&FORWARDED_FOR, usize::MAX), hops(&REAL_IP, 1));
-        // The outer of two proxies writes the inner one's address there.
-        if (forwarded.has_any || listed.has_any) && real_ip.nearest.as_ref().is_some_and(is_trusted)
-        {
-            real_ip = Hops::default();
-        }
-        let named = [forwarded, listed, real_ip]
-            .into_iter()
-            .filter(|it| it.has_any);
-        let mut clients = named.map(|it| it.nearest.or(peer));
-        let client = clients.next().flatten();
-        parsed.client = client.filter(|_| clients.all(|other| other == client));
+
+        parsed.client = agreed_client(headers, forwarded, peer, is_trusted);
         parsed
     }
 
     /// `for=192.0.2.60;proto=https;host=example.com, for="[2001:db8::1]:4711"`: the first element is the client's.
-    fn forwarded(mut rest: &str, is_trusted: impl Fn(&IpAddr) -> bool + Copy) -> (Self, Hops) {
-        let (mut parsed, mut hops, mut is_first) = (Self::default(), Hops::default(), true);
+    fn parse_forwarded(
+        mut rest: &str,
+        is_trusted: impl Fn(&IpAddr) -> bool + Copy,
+    ) -> (Self, Hops) {
+        let mut parsed = Self::default();
+        let mut hops = Hops::default();
+        let mut is_first_element = true;
+
         while !rest.is_empty() {
             let (pair, after) = rest.split_at(pair_length(rest));
             if let Some((name, value)) = pair.split_once(['=']) {
-                let (name, value) = (name.trim_ascii(), unquoted(value.trim_ascii()));
+                let name = name.trim_ascii();
+                let value = unquoted(value.trim_ascii());
+
                 if name.eq_ignore_ascii_case("for") {
-                    hops = hops.and(&value, is_trusted);
-                } else if is_first && name.eq_ignore_ascii_case("proto") {
+                    hops = hops.followed_by(&value, is_trusted);
+                } else if is_first_element && name.eq_ignore_ascii_case("proto") {
                     parsed.scheme = scheme(&value);
-                } else if is_first && name.eq_ignore_ascii_case("host") {
+                } else if is_first_element && name.eq_ignore_ascii_case("host") {
                     parsed.host = host(&value);
                 }
             }
-            is_first &= !after.starts_with(',');
+
+            // A comma ends the element, and a semicolon only the pair.
+            if after.starts_with(',') {
+                is_first_element = false;
+            }
             rest = after.get(1..).unwrap_or_default();
         }
+
         (parsed, hops)
     }
 }
 
+/// The client is the nearest untrusted hop, if all headers agree on it. A proxy sets one of the headers, and most
+/// forward the others as the client sent them: if the headers differ, the proxy's own address counts.
+fn agreed_client(
+    headers: &HeaderMap,
+    forwarded: Hops,
+    peer: Option<IpAddr>,
+    is_trusted: impl Fn(&IpAddr) -> bool + Copy,
+) -> Option<IpAddr> {
+    let read_hops = |name: &HeaderName, at_most: usize| {
+        let list = joined_values(headers, name);
+        let named = items(&list).filter(|hop| !hop.is_empty()).take(at_most);
+        named.fold(Hops::default(), |hops, hop| {
+            hops.followed_by(hop, is_trusted)
+        })
+    };
+    let forwarded_for = read_hops(&FORWARDED_FOR, usize::MAX);
+    let mut real_ip = read_hops(&REAL_IP, 1);
+
+    // Behind two proxies, `X-Real-IP` names a proxy, and would contradict the lists.
+    let has_list = forwarded.has_any || forwarded_for.has_any;
+    if has_list && real_ip.nearest.as_ref().is_some_and(is_trusted) {
+        real_ip = Hops::default();
+    }
+
+    let mut clients = [forwarded, forwarded_for, real_ip]
+        .into_iter()
+        .filter(|hops| hops.has_any)
+        .map(|hops| hops.nearest.or(peer));
+    let client = clients.next().flatten()?;
+    let all_agree = clients.all(|other| other == Some(client));
+    all_agree.then_some(client)
+}
+
 /// All values of a header as one list.
-fn all<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Cow<'a, str> {
+fn joined_values<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Cow<'a, str> {
     let values = headers.get_all(name).iter();
     let mut texts = values.filter_map(|value| value.to_str().ok());
+
     let mut list = Cow::Borrowed(texts.next().unwrap_or_default());
-    texts.for_each(|text| list.to_mut().extend([",", text]));
+    for text in texts {
+        list.to_mut().extend([",", text]);
+    }
     list
 }
 
@@ -176,10 +216,13 @@ fn scheme(text: &str) -> Option<&'static str> {
 
 /// The bytes before the first comma or semicolon outside quotes.
 fn pair_length(text: &str) -> usize {
-    let (mut bytes, mut is_quoted) = (text.bytes().enumerate(), false);
+    let mut bytes = text.bytes().enumerate();
+    let mut is_quoted = false;
+
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'"' => is_quoted = !is_quoted,
+            // An escaped quote does not end the value.
             b'\\' if is_quoted => _ = bytes.next(),
             b',' | b';' if !is_quoted => return at,
             _ => {}
@@ -189,8 +232,12 @@ fn pair_length(text: &str) -> usize {
 }
 
 fn unquoted(text: &str) -> Cow<'_, str> {
-    match text.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
-        Some(inner) if inner.contains('\\') => inner.replace('\\', "").into(),
-        inner => inner.unwrap_or(text).into(),
+    let inside_quotes = text
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    match inside_quotes {
+        Some(inner) if inner.contains('\\') => Cow::Owned(inner.replace('\\', "")),
+        Some(inner) => Cow::Borrowed(inner),
+        None => Cow::Borrowed(text),
     }
 }

@@ -20,8 +20,11 @@ impl MirrorAdmin {
         &self,
         repository: &Name,
     ) -> Result<TaggedImages, RegistryError> {
-        let tags = read_tags(&*self.backend().store, repository).await?;
-        let tags = tags.into_iter().filter_map(|it| it.tag().zip(it.target));
+        let links = read_tags(&*self.backend().store, repository).await?;
+
+        let tags = links
+            .into_iter()
+            .filter_map(|link| link.tag().zip(link.target));
         let mut tagged: TaggedImages = tags.collect();
         tagged.sort_unstable();
         Ok(tagged)
@@ -29,62 +32,79 @@ impl MirrorAdmin {
 
     /// The present space of each mirror.
     pub(super) async fn count_cached(&self) -> Result<Vec<MirrorSpaceStatus>, OperatorError> {
-        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
+        let caches = &self.evictor.caches;
+        let store = &*self.backend().store;
+
         let mut inventory = Inventory::default();
-        let content = caches.read_content(store, &mut inventory, &caches.repositories);
-        let (content, _) = content.await?;
+        let reading = caches.read_content(store, &mut inventory, &caches.repositories);
+        let (content, _has_unmanaged) = reading.await?;
+
+        // The plan is not carried out. Its kept and freed parts add up to the present content, whatever is pinned.
         let now = caches.now();
         let no_pins = PinnedImages::default();
         let plans = self.evictor.plan(content, &no_pins, &inventory, now).await;
+
         let mut mirrors = caches.space();
         for (mirror, plan) in mirrors.iter_mut().zip(plans) {
-            let CachedAmount { images, bytes } = plan.kept.with(plan.freed);
-            (mirror.images, mirror.bytes) = (images, bytes);
+            let present = plan.kept.with(plan.freed);
+            mirror.images = present.images;
+            mirror.bytes = present.bytes;
         }
         Ok(mirrors)
     }
 
+    /// Replies with each cached image, and then with each pin that has no cached image.
     pub(super) async fn list_cached(
         &self,
         only: Option<ImageName>,
         replies: Replies<'_>,
     ) -> Result<(), OperatorError> {
-        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
+        let caches = &self.evictor.caches;
+        let store = &*self.backend().store;
+
         let only = only.map(|image| self.mirrored(&image)).transpose()?;
-        let only = only.map(|(_, image)| image);
+        let only = only.map(|(_repository, image)| image);
         let scope = match &only {
             None => caches.repositories.clone(),
             Some(image) => MirrorScope::One(image.repository.clone()),
         };
         let reference = only.and_then(|image| image.reference);
         let is_wanted = |image: &ImageName| reference.is_none() || image.reference == reference;
+
         self.evictor.merge_pulls(store).await?;
         let mut inventory = Inventory::default();
-        let (content, _) = caches.read_content(store, &mut inventory, &scope).await?;
+        let (content, _has_unmanaged) = caches.read_content(store, &mut inventory, &scope).await?;
         let pins = PinnedImages::with_fallbacks(&self.evictor.content).await?;
-        let read = CacheSnapshot {
+        let snapshot = CacheSnapshot {
             inventory: &inventory,
             sizes: &content.sizes,
             pins: &pins,
             now: caches.now(),
         };
         let (waiting, _ended) = WaitRecord::read_all(store).await?;
-        let mut uncached = pins.names.clone();
-        uncached.retain(|pin| scope.contains(&pin.repository) && is_wanted(pin));
+
+        let mut uncached_pins = pins.names.clone();
+        uncached_pins.retain(|pin| scope.contains(&pin.repository) && is_wanted(pin));
+
         let repositories = content.repositories.into_iter();
-        let reads = repositories.map(|it| async move { (self.tagged_images(&it.name).await, it) });
+        let reads = repositories.map(|repository| async move {
+            let tags = self.tagged_images(&repository.name).await;
+            (tags, repository)
+        });
         let mut reads = side_by_side(reads);
         while let Some((tags, repository)) = reads.next().await {
-            for mut image in self.evictor.images(repository, tags?, &read) {
-                let wait = waiting.iter().find(|it| it.image == image.image);
-                image.waiting = wait.map(|it| it.at(read.now));
-                uncached.retain(|pin| !pin.includes(&image.image));
-                if is_wanted(&image.image) {
-                    replies(MirrorReply::Cached(image));
+            for mut cached in self.evictor.images(repository, tags?, &snapshot) {
+                let wait = waiting.iter().find(|record| record.image == cached.image);
+                cached.waiting = wait.map(|record| record.at(snapshot.now));
+
+                uncached_pins.retain(|pin| !pin.includes(&cached.image));
+                if is_wanted(&cached.image) {
+                    replies(MirrorReply::Cached(cached));
                 }
             }
         }
-        for pin in uncached {
+
+        for pin in uncached_pins {
             let pinned = CachedImage::uncached(pin);
             replies(MirrorReply::Cached(pinned));
         }
@@ -93,6 +113,8 @@ impl MirrorAdmin {
 
     pub(super) async fn pin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (repository, image) = self.mirrored(image)?;
+
+        // A running eviction has read the pins already. The pin waits for its end, so that it holds from the answer on.
         let removal = self.evictor.caches.removals.lock().await;
         pins::add(&*self.backend().store, &image).await?;
         drop(removal);
@@ -119,8 +141,8 @@ impl MirrorAdmin {
             platforms: Platforms::Cached,
         };
         let completing = async {
-            walk.store_blobs(&walk.store_manifests().await?, |_size| {})
-                .await?;
+            let stored = walk.store_manifests().await?;
+            walk.store_blobs(&stored, |_size| {}).await?;
             walk.store_attachments()
                 .await
                 .map_err(|error| OperatorError::Attachments(Box::new(error)))
@@ -136,22 +158,26 @@ impl MirrorAdmin {
 
     pub(super) async fn unpin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
-        Ok(if pins::remove(&*self.backend().store, &image).await? {
-            done(image, ImageOutcome::Unpinned, "unpinned")
+
+        let was_pinned = pins::remove(&*self.backend().store, &image).await?;
+        if was_pinned {
+            Ok(done(image, ImageOutcome::Unpinned, "unpinned"))
         } else {
-            done(image, ImageOutcome::Unchanged, "was not pinned")
-        })
+            Ok(done(image, ImageOutcome::Unchanged, "was not pinned"))
+        }
     }
 
     pub(super) async fn evict(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
         let tags = self.tagged_images(&image.repository).await?;
+
         let RequestedEviction {
             evicted: CachedAmount { images, bytes },
             has_pinned,
             has_unmanaged,
         } = self.evictor.evict_requested(&image, &tags).await?;
         tracing::info!(%image, images, bytes, "evicted cached images on request");
+
         let text = if has_pinned {
             "evicted, except for pinned images"
         } else if has_unmanaged {

@@ -71,15 +71,18 @@ impl TagLists {
     fn kept(&self, repository: &Name, is_first_page: bool) -> Option<TagList> {
         let mut kept = self.kept.lock();
         kept.retain(|list| list.at.elapsed() < KEPT_FOR);
+
         let list = kept.iter().rfind(|list| list.repository == *repository)?;
         (list.is_late || !is_first_page).then(|| Arc::clone(&list.tags))
     }
 
     fn keep(&self, repository: &Name, tags: &TagList, is_late: bool) {
         let mut kept = self.kept.lock();
+        // A further page of a kept list must not extend its life.
         if kept.iter().any(|list| Arc::ptr_eq(&list.tags, tags)) {
             return;
         }
+
         kept.retain(|list| list.repository != *repository);
         if kept.len() >= LISTS_AT_ONCE {
             kept.pop_front();
@@ -110,6 +113,8 @@ impl MirroredRepository {
             Ok(tags) => tags,
             Err(error) => return self.stored_tags(last, limit, error).await,
         };
+
+        // One tag beyond the limit shows whether another page follows.
         let first = tags.partition_point(|tag| Some(tag.as_str()) <= last);
         let mut items: BTreeSet<_> = tags[first..]
             .iter()
@@ -118,14 +123,14 @@ impl MirroredRepository {
             .collect();
 
         // A tag that the upstream has withdrawn is still served. Without the storage it is not, so that failure counts for nothing.
-        let mut more = false;
+        let mut has_more_stored = false;
         if let Ok(stored) = self.content().tags.list(&self.name, last, limit).await {
             items.extend(stored.items);
-            more = stored.more;
+            has_more_stored = stored.more;
         }
 
         let page = Page::cut(items.into_iter().collect(), limit);
-        let more = limit > 0 && (more || page.more);
+        let more = limit > 0 && (has_more_stored || page.more);
         if more {
             lists.keep(&self.name, &tags, false);
         }
@@ -142,6 +147,7 @@ impl MirroredRepository {
 
         sleep(ASK_ROOT_AFTER).await;
         let root = timeout(WAIT_WITH_CACHED, Box::pin(mirror.upstream.is_down())).await;
+        // Only a timeout shows silence. After a quick failure, the request for the list decides.
         if root.is_ok() {
             return None;
         }
@@ -205,8 +211,10 @@ impl MirroredRepository {
 
     /// Concurrent callers share the requests.
     async fn upstream_tags(&self) -> Result<TagList, PullError> {
-        let (this, calls) = (self.clone(), &self.mirror.tag_lists.calls);
+        let this = self.clone();
+        let calls = &self.mirror.tag_lists.calls;
         let tasks = &self.mirror.shared.downloads.tasks;
+
         let spawn = |task| tasks.spawn("mirrored list", task);
         let call = || async move { this.request_tags().await };
         let listed = calls.join(self.name.clone(), spawn, call);
@@ -214,7 +222,9 @@ impl MirroredRepository {
     }
 
     async fn request_tags(&self) -> Result<TagList, PullError> {
-        let (lists, began) = (&self.mirror.tag_lists, Instant::now());
+        let lists = &self.mirror.tag_lists;
+        let began = Instant::now();
+
         let listing = async {
             let _slot = lists.slots.acquire().await;
             let listed = Box::pin(self.mirror.upstream.tags(&self.upstream)).await;
@@ -222,10 +232,12 @@ impl MirroredRepository {
             listed
         };
         let listed = self.within(LISTING_TIMEOUT, listing).await;
+
         let is_slow = listed.is_ok() && began.elapsed() >= WAIT_WITH_CACHED;
         lists.is_slow.store(is_slow, Ordering::Relaxed);
 
         let tags = TagList::from(listed?);
+        // The client that asked for this list has stopped waiting. Its next attempt gets the kept one.
         if began.elapsed() >= WAIT_WITHOUT_CACHED {
             lists.keep(&self.name, &tags, true);
         }
@@ -240,6 +252,7 @@ impl MirroredRepository {
         if !self.mirror.health.is_silent() {
             return self.within(WAIT_WITHOUT_CACHED, listing).await;
         }
+
         let silent = |_elapsed| Err(PullError::Unavailable("it failed a moment ago".to_owned()));
         timeout(WAIT_IN_OUTAGE, listing)
             .await
@@ -253,24 +266,37 @@ pub fn merged_referrers(
     listed: Vec<Descriptor>,
     query: ReferrersQuery<'_>,
 ) -> Page<Descriptor> {
-    let is_wanted = |listed: &Descriptor| {
+    let has_wanted_type = |referrer: &Descriptor| {
         let kind = query.artifact_type;
-        kind.is_none_or(|kind| listed.artifact_type.as_deref() == Some(kind))
-            && query
-                .last
-                .is_none_or(|last| *listed.digest.to_string() > *last)
+        kind.is_none_or(|kind| referrer.artifact_type.as_deref() == Some(kind))
     };
-    // Entries after the last stored one come with the next page.
-    let end = stored.items.last().filter(|_| stored.more);
-    let end = end.map(|last| last.digest.to_string());
-    let all = listed.into_iter().filter(is_wanted).chain(stored.items);
-    let mut all: BTreeMap<String, Descriptor> = all.map(|it| (it.digest.to_string(), it)).collect();
-    let found = all.len();
+    let is_after_last = |referrer: &Descriptor| {
+        query
+            .last
+            .is_none_or(|last| *referrer.digest.to_string() > *last)
+    };
+
+    // Entries after the last stored one come with the next page, or the client would skip the store's further entries.
+    let end = if stored.more {
+        stored.items.last().map(|last| last.digest.to_string())
+    } else {
+        None
+    };
+
+    let mut by_digest: BTreeMap<String, Descriptor> = listed
+        .into_iter()
+        .filter(|referrer| has_wanted_type(referrer) && is_after_last(referrer))
+        .chain(stored.items)
+        .map(|referrer| (referrer.digest.to_string(), referrer))
+        .collect();
+
+    let found = by_digest.len();
     if let Some(end) = end {
-        all.retain(|digest, _| *digest <= end);
+        by_digest.retain(|digest, _| *digest <= end);
     }
-    let more = stored.more || all.len() < found;
-    let mut page = Page::cut(all.into_values().collect(), query.limit);
+    let more = stored.more || by_digest.len() < found;
+
+    let mut page = Page::cut(by_digest.into_values().collect(), query.limit);
     page.more |= more;
     page
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use roadstead_content::{Cause, ImageRestorer, Origin, RegistryError, hold_periods};
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::{HoldRecords, NoteKind};
 
@@ -14,6 +15,16 @@ use crate::inbox::{Inbox, Offer};
 use crate::pending::answer_to;
 use crate::record::{ImageKey, Key, Record, now};
 
+/// The arguments of [`Request::Restore`].
+#[derive(Debug)]
+struct Restoration<'a> {
+    name: &'a Name,
+    tag: &'a Tag,
+    /// `None` means the last image that has lost the tag.
+    digest: Option<&'a Digest>,
+    user: Option<String>,
+}
+
 impl ReplicationWriter {
     /// Carries out the commands of the dispatcher, one at a time.
     pub(crate) async fn answer_commands(self: Arc<Self>) {
@@ -21,6 +32,8 @@ impl ReplicationWriter {
             // A command must see the pushes and deletions that were acknowledged before it.
             let recorded = Box::pin(self.record_pending()).await;
             let _recording = self.recording.lock().await;
+
+            // The client has stopped waiting, and may repeat the command.
             if queued.answer.is_closed() {
                 continue;
             }
@@ -29,9 +42,8 @@ impl ReplicationWriter {
                 Ok(_) => Box::pin(self.carry_out(&queued.request)).await,
                 Err(error) => Err(error),
             };
-            let _client_gone = queued
-                .answer
-                .send(answer.unwrap_or_else(|error| Err(error.to_string())));
+            let answer = answer.unwrap_or_else(|error| Err(error.to_string()));
+            let _client_gone = queued.answer.send(answer);
         }
     }
 
@@ -45,13 +57,12 @@ impl ReplicationWriter {
         }
 
         let answer = Box::pin(self.carry_out(request)).await?;
-        Ok(saved
-            .save(store, &answer.map(|outcome| outcome.to_string()))
-            .await?)
+        let text = answer.map(|outcome| outcome.to_string());
+        Ok(saved.save(store, &text).await?)
     }
 
     async fn carry_out(&self, request: &Request) -> Result<Answer, RegistryError> {
-        let mut previous = None;
+        let mut previous_digest = None;
         let answer = match request {
             Request::Compare { peer } => self.compare_now(peer.as_deref()),
             Request::Confirm { peer } => self.confirm(peer),
@@ -66,15 +77,21 @@ impl ReplicationWriter {
                 digest,
                 user,
             } => {
-                let (image, user) = ((repository, tag, digest.as_ref()), user.clone());
-                let restored = self.restore(image, user, &mut previous).await;
+                let restoration = Restoration {
+                    name: repository,
+                    tag,
+                    digest: digest.as_ref(),
+                    user: user.clone(),
+                };
+                let restored = self.restore(restoration, &mut previous_digest).await;
                 restored.unwrap_or_else(|error| Err(error.to_string()))
             }
         };
+
         if let Ok(done) = &answer {
             tracing::info!(
                 audit = "replication",
-                previous_digest = previous,
+                previous_digest = previous_digest,
                 "replication: an operator's command: {done}"
             );
         }
@@ -82,7 +99,7 @@ impl ReplicationWriter {
     }
 
     fn inbox(&self, peer: &str) -> Result<&Arc<Inbox>, String> {
-        let found = self.inboxes.iter().find(|it| it.peer.name == peer);
+        let found = self.inboxes.iter().find(|inbox| inbox.peer.name == peer);
         found.ok_or_else(|| format!("the running registry has no peer {peer} in replication.peers"))
     }
 
@@ -91,6 +108,7 @@ impl ReplicationWriter {
             Some(peer) => std::slice::from_ref(self.inbox(peer)?),
             None => &self.inboxes,
         };
+
         self.compare_again.notify_one();
         for inbox in inboxes {
             inbox.compare_now();
@@ -103,10 +121,11 @@ impl ReplicationWriter {
         name: &Name,
         references: &[String],
     ) -> Result<RequestOutcome, RegistryError> {
-        let keys = references.iter().filter_map(|it| it.parse().ok());
+        let keys = references.iter().filter_map(|text| text.parse().ok());
         let images: Vec<ImageKey> = keys.map(|key| (name.clone(), key)).collect();
-        self.want_again(&images, |it| *it != Record::blank())
+        self.want_again(&images, |record| *record != Record::blank())
             .await?;
+
         self.site.read_through.wanted.added.send_replace(());
         for inbox in &self.inboxes {
             inbox.compare_now();
@@ -122,6 +141,7 @@ impl ReplicationWriter {
         if waiting == 0 {
             return Err(format!("no deletions of {peer} wait for a confirmation"));
         }
+
         inbox.confirmed.store(waiting, Ordering::Relaxed);
         Ok(RequestOutcome::Confirmed {
             peer: peer.to_owned(),
@@ -132,12 +152,15 @@ impl ReplicationWriter {
     fn accept(&self, name: &Name, tag: &Tag) -> Answer {
         let image = (name.clone(), Key::Tag(tag.clone()));
         let is_immutable = self.site.content.tags.is_protected(name, tag);
+
         for inbox in &self.inboxes {
             let is_reverted = inbox
                 .queue
                 .lock()
                 .offer(&image)
                 .is_some_and(Offer::is_suspect);
+
+            // Lock first: `reconsider` wakes the inbox, whose next decision must find the image accepted.
             let mut accepted = inbox.accepted.lock();
             if (is_immutable || is_reverted) && inbox.reconsider(&image) {
                 accepted.insert(image);
@@ -148,62 +171,72 @@ impl ReplicationWriter {
                 });
             }
         }
+
         Err(format!(
             "{name}:{tag} has no conflict that waits for an operator; `roadstead replication status` lists those"
         ))
     }
 
     /// An ordinary push of the loser, which peers follow. The present image becomes restorable in turn.
+    /// `previous_digest` receives that image, for the audit line.
     async fn restore(
         &self,
-        (name, tag, digest): (&Name, &Tag, Option<&Digest>),
-        user: Option<String>,
-        previous: &mut Option<String>,
+        restoration: Restoration<'_>,
+        previous_digest: &mut Option<String>,
     ) -> Result<Answer, RegistryError> {
-        let (image, mut step) = ((name.clone(), Key::Tag(tag.clone())), self.step().await);
-        let mut record = step.reconcile(&image, self.read_link(&image).await?.as_ref(), now());
-        let (present, time) = (record.state.clone(), self.store_time().await?);
-        let backend = self.backend();
-        let records = Box::pin(HoldRecords::without_pulls(
-            &*backend.store,
-            hold_periods(&backend.config),
-        ))
-        .await?;
-        let notes = records
-            .complete(name, backend.journal.notes(name).await?)
-            .into_iter();
-        let kept = notes.filter(|note| {
-            note.kind == NoteKind::Removal && note.tag.as_ref() == Some(tag) && time < note.until
+        let Restoration {
+            name,
+            tag,
+            digest,
+            user,
+        } = restoration;
+        let image = (name.clone(), Key::Tag(tag.clone()));
+
+        let mut step = self.step().await;
+        let link = self.read_link(&image).await?;
+        let mut record = step.reconcile(&image, link.as_ref(), now());
+        let present = record.state.clone();
+
+        let time = self.store_time().await?;
+        let restorable = self.restorable_images(name, tag, time).await?;
+        let loser = record.losers.iter().rfind(|loser| {
+            let is_meant = digest.is_none_or(|wanted| *wanted == loser.digest);
+            is_meant
+                && restorable.contains_key(&loser.digest)
+                && present.digest() != Some(&loser.digest)
         });
-        let kept: HashMap<_, _> = kept.map(|it| (it.digest, it.pushed)).collect();
-        let loser = record.losers.iter().rfind(|it| {
-            let is_meant = digest.is_none_or(|wanted| *wanted == it.digest);
-            is_meant && kept.contains_key(&it.digest) && present.digest() != Some(&it.digest)
-        });
-        let Some(loser) = loser.map(|it| it.digest.clone()) else {
+        let Some(loser) = loser.map(|loser| loser.digest.clone()) else {
             return Ok(Err(format!(
                 "this site keeps no such image that lost {name}:{tag} in a conflict; run the command at the site to which the image was pushed"
             )));
         };
+
         if present.digest().is_some() && self.site.content.tags.is_immutable(name, tag) {
             return Ok(Err(format!(
                 "{name}:{tag} is immutable; delete the tag at this site, and then repeat this command"
             )));
         }
+
+        // If the manifest is gone, the command must fail before it changes the record.
         let manifests = &self.site.content.manifests;
         manifests
             .find(name, &Reference::Digest(loser.clone()))
             .await?;
+
         step.add_loser(&image, &mut record, &present, time);
         step.set(&image, record);
         step.save().await?;
-        // The command has an audit line of its own.
-        let mut restorer =
-            ImageRestorer::new(manifests, name, Origin::of(Cause::Restore).quiet_if(true));
-        (restorer.overwrites, restorer.origin.pushed) = (true, kept.get(&loser).copied());
+
+        // Quiet, since the command has an audit line of its own.
+        let origin = Origin::of(Cause::Restore).quiet_if(true);
+        let mut restorer = ImageRestorer::new(manifests, name, origin);
+        restorer.overwrites = true;
+        restorer.origin.pushed = restorable.get(&loser).copied();
         restorer.origin.actor.user.name = user.unwrap_or_default();
-        *previous = present.digest().map(Digest::to_string);
+
+        *previous_digest = present.digest().map(Digest::to_string);
         Box::pin(restorer.restore(&loser, Some(tag))).await?;
+
         for inbox in &self.inboxes {
             inbox.report(|status| status.remove_conflict(name, tag));
         }
@@ -212,5 +245,23 @@ impl ReplicationWriter {
             tag: tag.clone(),
             digest: loser,
         }))
+    }
+
+    /// The images that have lost this tag and whose undo has not ended at `time`, with the times of their pushes.
+    async fn restorable_images(
+        &self,
+        name: &Name,
+        tag: &Tag,
+        time: Timestamp,
+    ) -> Result<HashMap<Digest, Timestamp>, RegistryError> {
+        let backend = self.backend();
+        let periods = hold_periods(&backend.config);
+        let holds = Box::pin(HoldRecords::without_pulls(&*backend.store, periods)).await?;
+        let notes = holds.complete(name, backend.journal.notes(name).await?);
+
+        let restorable = notes.into_iter().filter(|note| {
+            note.kind == NoteKind::Removal && note.tag.as_ref() == Some(tag) && time < note.until
+        });
+        Ok(restorable.map(|note| (note.digest, note.pushed)).collect())
     }
 }
