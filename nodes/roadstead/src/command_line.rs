@@ -22,7 +22,7 @@ use clap::{
     ArgMatches, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueHint,
 };
 use roadstead_config::remote_variables;
-use roadstead_server::{Caller, ServerRole};
+use roadstead_server::{Caller, Right, ServerRole};
 use roadstead_util::mask_tokens;
 
 use crate::output::Output;
@@ -270,8 +270,10 @@ fn all_commands() -> Vec<Command> {
             add(nested, all);
         }
     }
+
     let mut program = parser().bin_name(PROGRAM).disable_help_subcommand(true);
     program.build();
+
     let mut all = Vec::new();
     add(&program, &mut all);
     all
@@ -298,15 +300,19 @@ pub(crate) fn files_of_server(words: &[&OsStr]) -> Option<Vec<PathBuf>> {
         matches.subcommand_name(),
         None | Some("serve" | "registry" | "metadata" | "gateway")
     );
-    is_server.then(|| CommonOptions::of(&matches).files)
+    if !is_server {
+        return None;
+    }
+
+    Some(CommonOptions::of(&matches).files)
 }
 
 pub(crate) fn run() -> ExitCode {
     let mut parser = parser();
-    let matches = parser.try_get_matches_from_mut(std::env::args_os());
-    let matches =
-        matches.unwrap_or_else(|error| crate::output::masked_usage(hints::add(error)).exit());
-    run_parsed(&parser, &matches)
+    match parser.try_get_matches_from_mut(std::env::args_os()) {
+        Ok(matches) => run_parsed(&parser, &matches),
+        Err(error) => crate::output::masked_usage(hints::add(error)).exit(),
+    }
 }
 
 /// Runs the command of a remote client, on a thread of the server.
@@ -322,14 +328,18 @@ pub(crate) fn run_for(caller: Arc<Caller>, words: &[String]) -> u8 {
         command = line,
         "remote command"
     );
+
     let code = caller::with(caller, || {
-        let (mut parser, words) = (parser(), words.iter().map(String::as_str));
+        let mut parser = parser();
+        let words = words.iter().map(String::as_str);
         match parser.try_get_matches_from_mut([PROGRAM].into_iter().chain(words)) {
             Ok(matches) => run_parsed(&parser, &matches),
             Err(error) => wrong_words(&error),
         }
     });
-    let number = (0..=u8::MAX).find(|it| ExitCode::from(*it) == code);
+
+    // An `ExitCode` does not reveal its number, but can be compared.
+    let number = (0..=u8::MAX).find(|number| ExitCode::from(*number) == code);
     number.unwrap_or(NO_RESULT)
 }
 
@@ -343,15 +353,18 @@ fn run_parsed(parser: &Command, matches: &ArgMatches) -> ExitCode {
         Ok(arguments) => arguments.command.unwrap_or(RoadsteadCommand::Serve),
         Err(error) => return wrong_words(&error),
     };
-    // For these, 1 is a finding.
+
+    // For these, the exit status 1 is a finding, so an error needs another one.
     let is_check = matches!(
         command,
         RoadsteadCommand::Verify(_) | RoadsteadCommand::Replication(_) | RoadsteadCommand::Status
     );
+
     let options = CommonOptions::of(matches);
     let output = Output::new(options.is_json);
     let ended = configuration_file(parser, matches, &options.files)
         .and_then(|path| route(command, path, &options, &output));
+
     ended.unwrap_or_else(|error| {
         output.fail(&error);
         log::fatal(&error);
@@ -370,32 +383,61 @@ fn route(
     options: &CommonOptions,
     output: &Output,
 ) -> Result<ExitCode> {
-    const LOCAL: &str = "this command does not work with --server or ROADSTEAD_SERVER; run it where the configuration is, with --config";
-    const BOTH: &str =
-        "a remote command uses the server's configuration; remove --config or --server";
-    let right = || match (rights::needed(&command), &path) {
-        (None, _) => Err(UsageError(LOCAL.to_owned())),
-        (Some(_), Some(_)) => Err(UsageError(BOTH.to_owned())),
-        (Some(right), None) => Ok(right),
-    };
-    let server = || match options.server()? {
-        None if path.is_none() && rights::is_for_a_registry(&command) => exported_server(),
-        named => Ok(named),
-    };
+    let has_config = path.is_some();
+
     if let Some(caller) = caller::get() {
-        caller::permit(rights::check(&caller, &command, right()?))?;
-    } else if let Some(server) = server()? {
-        right()?;
+        let right = right_for_remote_use(&command, has_config)?;
+        caller::permit(rights::check(&caller, &command, right))?;
+    } else if let Some(server) = chosen_server(&command, has_config, options)? {
+        // The server checks the right. This only refuses a command that cannot be sent.
+        right_for_remote_use(&command, has_config)?;
+
         let ca = options.ca.clone().or_else(|| remote_variables().ca);
         let status = remote::run(&server, ca.as_deref(), output)?;
-        if matches!(&command, RoadsteadCommand::Token { command } if command.prints_secret())
-            && crate::output::is_closed()
-        {
+
+        let prints_secret =
+            matches!(&command, RoadsteadCommand::Token { command } if command.prints_secret());
+        if prints_secret && crate::output::is_closed() {
             bail!("could not print the new token; revoke it");
         }
         return Ok(status);
     }
+
     execute(command, path, output)
+}
+
+/// The right that a remote client needs. Fails if the command works only locally, or names a configuration file.
+fn right_for_remote_use(
+    command: &RoadsteadCommand,
+    has_config: bool,
+) -> Result<Right<'_>, UsageError> {
+    const LOCAL: &str = "this command does not work with --server or ROADSTEAD_SERVER; run it where the configuration is, with --config";
+    const BOTH: &str =
+        "a remote command uses the server's configuration; remove --config or --server";
+
+    let Some(right) = rights::needed(command) else {
+        return Err(UsageError(LOCAL.to_owned()));
+    };
+    if has_config {
+        return Err(UsageError(BOTH.to_owned()));
+    }
+    Ok(right)
+}
+
+/// The server that is to run the command. Both --server and --config take precedence over `ROADSTEAD_SERVER`.
+fn chosen_server(
+    command: &RoadsteadCommand,
+    has_config: bool,
+    options: &CommonOptions,
+) -> Result<Option<String>> {
+    if let Some(named) = options.server()? {
+        return Ok(Some(named));
+    }
+    if has_config || !rights::is_for_a_registry(command) {
+        return Ok(None);
+    }
+
+    exported_server()
 }
 
 /// `ROADSTEAD_SERVER`. Fails beside an exported configuration: one of the two is left over from work on another registry.
@@ -422,6 +464,7 @@ fn configuration_file(
         let text = format!("{name} reads no configuration; remove --config");
         bail!(UsageError(text));
     }
+
     options::one_file(files)
 }
 

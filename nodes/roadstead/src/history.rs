@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use roadstead_config::Config;
 use roadstead_content::{
-    Fate, HistoryQuery, HistoryRow, ImageReader, Journal, ManifestReader, short_digest,
+    Fate, HistoryPage, HistoryQuery, HistoryRow, ImageReader, Journal, ManifestReader, short_digest,
 };
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::Hold;
@@ -60,21 +61,28 @@ enum Action {
 impl HistoryArguments {
     /// The repository, if the command only shows its history.
     pub(crate) fn shown(&self) -> Option<&Name> {
-        let image = self.image.as_ref().filter(|_| self.action.is_none());
-        image.map(|it| &it.0.repository)
+        if self.action.is_some() {
+            return None;
+        }
+
+        let (selection, _digest) = self.image.as_ref()?;
+        Some(&selection.repository)
     }
 }
 
 /// A remote client sees as much as in the web UI.
 fn hide_details(name: &Name, rows: &mut [HistoryRow]) {
-    let (actors, reasons) = (
-        caller::has(Right::SeeActors(name)),
-        caller::has(Right::Administer),
-    );
-    for HistoryRow { change: it, .. } in rows {
-        it.reason.take_if(|_| !reasons);
-        if !actors {
-            (it.user, it.token, it.peer) = (None, None, None);
+    let shows_actors = caller::has(Right::SeeActors(name));
+    let shows_reasons = caller::has(Right::Administer);
+
+    for HistoryRow { change, .. } in rows {
+        if !shows_reasons {
+            change.reason = None;
+        }
+        if !shows_actors {
+            change.user = None;
+            change.token = None;
+            change.peer = None;
         }
     }
 }
@@ -87,59 +95,55 @@ pub(crate) fn run(
     if let Some(Action::Forget { targets, dry_run }) = &arguments.action {
         return restore::forget(targets, *dry_run, path, output);
     }
+
     let (image, digest) = arguments.image.clone().context("name a repository")?;
-    let (name, config) = (&image.repository, configuration::load_for_command(path)?);
+    let name = &image.repository;
+    let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
-    let digest = digest.map(|it| it.resolve(&config, name)).transpose()?;
-    let tag = image.tag.map(Reference::Tag);
+
+    let only = match digest {
+        Some(digest) => Some(Reference::Digest(digest.resolve(&config, name)?)),
+        None => image.tag.map(Reference::Tag),
+    };
+    let rows = match arguments.limit {
+        0 => usize::MAX,
+        limit => limit,
+    };
     let query = HistoryQuery {
         name,
-        only: digest.map(Reference::Digest).or(tag),
+        only,
         from: 0,
-        rows: Some(arguments.limit)
-            .filter(|it| *it > 0)
-            .unwrap_or(usize::MAX),
+        rows,
         is_grouped: !output.is_json,
     };
-    let mut page = process::block_on(async {
-        let store = storage::open_to_read(&config)
-            .await?
-            .context(storage::NO_DRIVER)?;
-        let reader = ImageReader::new(
-            &store,
-            &ManifestReader::uncached(Arc::clone(&store)),
-            &config,
-        );
-        let page = Box::pin(reader.history(&query)).await?;
-        let journal = Journal::new(store);
-        match &query.only {
-            _ if !page.rows.is_empty() || page.fate.is_some() => Ok(page),
-            None if journal.has_tags(name).await? => Ok(page),
-            None => bail!("{name} has no history; `roadstead usage` lists the repositories"),
-            Some(it) => {
-                bail!("{name} has no history of {it}; `roadstead history {name}` lists its changes")
-            }
-        }
-    })?;
-    let more = page.next.is_some() || page.rows.len() > query.rows;
+    let mut page = process::block_on(read_page(&config, &query))?;
+
+    // A page ends with a whole action, so it may have more rows than the limit.
+    let has_more = page.next.is_some() || page.rows.len() > query.rows;
     page.rows.truncate(query.rows);
     hide_details(name, &mut page.rows);
-    let changes: Value = page.rows.iter().map(object).collect();
-    let mut document = json!({"repository": name, "changes": changes, "more": more});
-    let mut text = table(&page.rows, more);
-    if let (Some(Reference::Digest(digest)), Some(fate)) = (&query.only, page.fate) {
+
+    let changes: Value = page.rows.iter().map(change_object).collect();
+    let mut document = json!({"repository": name, "changes": changes, "more": has_more});
+    let mut text = table(&page.rows, has_more);
+
+    if let Some(Reference::Digest(digest)) = &query.only
+        && let Some(fate) = page.fate
+    {
         document["image"] = fate_object(fate);
-        if page
+
+        let is_in_table = page
             .rows
             .iter()
-            .all(|row| row.fate.is_none() || row.change.former() != Some(digest))
-        {
+            .any(|row| row.fate.is_some() && row.change.former() == Some(digest));
+        if !is_in_table {
             text = format!("{text}\n\n{}: {fate}", short_digest(digest));
         }
     }
     output.report(text, &document)?;
 
-    if page.lacks_states && !output.is_json && !matches!(query.only, Some(Reference::Digest(_))) {
+    let is_for_digest = matches!(query.only, Some(Reference::Digest(_)));
+    if page.lacks_states && !output.is_json && !is_for_digest {
         output::note(format!(
             "`roadstead history {name}@DIGEST` shows how long a previous image is kept."
         ));
@@ -147,46 +151,86 @@ pub(crate) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Fails if the history knows nothing of the repository, tag or image that the query names.
+async fn read_page(config: &Config, query: &HistoryQuery<'_>) -> Result<HistoryPage> {
+    let store = storage::open_to_read(config)
+        .await?
+        .context(storage::NO_DRIVER)?;
+    let reader = ImageReader::new(
+        &store,
+        &ManifestReader::uncached(Arc::clone(&store)),
+        config,
+    );
+
+    let page = Box::pin(reader.history(query)).await?;
+    let journal = Journal::new(store);
+    if !page.rows.is_empty() || page.fate.is_some() {
+        return Ok(page);
+    }
+
+    let name = query.name;
+    if let Some(reference) = &query.only {
+        bail!("{name} has no history of {reference}; `roadstead history {name}` lists its changes");
+    }
+    if !journal.has_tags(name).await? {
+        bail!("{name} has no history; `roadstead usage` lists the repositories");
+    }
+    Ok(page)
+}
+
 /// Details have a line of their own, so that the table fits a terminal.
-fn table(rows: &[HistoryRow], more: bool) -> String {
+fn table(rows: &[HistoryRow], has_more: bool) -> String {
     if rows.is_empty() {
         return "No changes are recorded.".to_owned();
     }
+
     let former = |row: &HistoryRow| {
         let mark = if row.is_collected { "*" } else { "" };
-        or(row.change.former().map(|it| short_digest(it) + mark), "-")
+        let digest = row.change.former();
+        or(digest.map(|digest| short_digest(digest) + mark), "-")
     };
-    let time = |row: &HistoryRow| row.change.time().map(|it| or(rfc3339(it), "-"));
+    let time = |row: &HistoryRow| row.change.time().map(|time| or(rfc3339(time), "-"));
     let table = Table::of(rows)
-        .left("TIME", |it| or(time(it), "unknown"))
-        .left("TAG", |it| or(it.tag_label(), "-"))
-        .left("CHANGE", |it| it.change.cause.label())
+        .left("TIME", |row| or(time(row), "unknown"))
+        .left("TAG", |row| or(row.tag_label(), "-"))
+        .left("CHANGE", |row| row.change.cause.label())
         .left("FROM", former)
-        .left("TO", |it| or(it.change.new.as_ref().map(short_digest), "-"))
-        .left("BY", |it| or(it.change.actor(), "-"))
+        .left("TO", |row| {
+            or(row.change.new.as_ref().map(short_digest), "-")
+        })
+        .left("BY", |row| or(row.change.actor(), "-"))
         .text();
+
     let indent = " ".repeat(table.find("TAG").unwrap_or(0));
     let mut lines: Vec<_> = table.lines().take(1).map(str::to_owned).collect();
     let mut explained = HashSet::new();
     for (line, row) in table.lines().skip(1).zip(rows) {
         lines.push(line.to_owned());
-        let parts = counted(row.parts, "more manifest", "more manifests");
-        lines.extend((row.parts > 0).then(|| format!("{indent}with {parts}")));
-        lines.extend(row.change.reason.iter().map(|it| format!("{indent}{it}")));
 
-        if let Some((digest, fate)) = row.change.former().zip(row.fate)
+        if row.parts > 0 {
+            let parts = counted(row.parts, "more manifest", "more manifests");
+            lines.push(format!("{indent}with {parts}"));
+        }
+        if let Some(reason) = &row.change.reason {
+            lines.push(format!("{indent}{reason}"));
+        }
+
+        // Several rows may have the same former image. Only the newest one states its fate.
+        if let Some(digest) = row.change.former()
+            && let Some(fate) = row.fate
             && explained.insert(digest)
         {
             lines.push(fate_lines(digest, fate));
         }
     }
-    if rows.iter().any(|it| it.is_collected) {
+
+    if rows.iter().any(|row| row.is_collected) {
         lines.push("\n* collected: the image can no longer be restored".to_owned());
     }
     if rows.iter().any(is_garbage) {
         lines.push(NEEDS_NOW.to_owned());
     }
-    if more {
+    if has_more {
         lines.push("\nThere are older changes; --limit 0 shows all.".to_owned());
     }
     lines.join("\n")
@@ -220,21 +264,28 @@ fn fate_object(fate: Fate) -> Value {
     }
 }
 
-fn object(row: &HistoryRow) -> Value {
-    let it = &row.change;
-    let pushed = it.pushed.map(Into::into).or_else(|| it.time());
+fn change_object(row: &HistoryRow) -> Value {
+    let change = &row.change;
+
+    // A deletion has no new image, and so no push time.
+    let pushed = if change.new.is_some() {
+        change.pushed.map(Into::into).or_else(|| change.time())
+    } else {
+        None
+    };
+
     json!({
-        "time": it.time().and_then(rfc3339),
-        "tag": it.tag().map(Tag::as_str),
-        "old": it.former(),
+        "time": change.time().and_then(rfc3339),
+        "tag": change.tag().map(Tag::as_str),
+        "old": change.former(),
         "collected": row.is_collected,
         "old_image": row.fate.map(fate_object),
-        "new": it.new,
-        "cause": it.cause,
-        "reason": it.reason,
-        "user": it.user,
-        "token": it.token,
-        "peer": it.peer,
-        "pushed": pushed.filter(|_| it.new.is_some()).and_then(rfc3339),
+        "new": change.new,
+        "cause": change.cause,
+        "reason": change.reason,
+        "user": change.user,
+        "token": change.token,
+        "peer": change.peer,
+        "pushed": pushed.and_then(rfc3339),
     })
 }

@@ -115,9 +115,12 @@ fn tagged(text: &str) -> Result<TaggedImage> {
         Some((text, digest)) => (text, Some(digest.parse()?)),
         None => (text, None),
     };
+
+    // In `host:5000/app`, the colon begins a port, not a tag.
     let parts = text.split_once(':').filter(|(_, tag)| !tag.contains('/'));
     let (repository, tag) =
         parts.context("name a tag, without the address of the registry, as in team/app:1.2")?;
+
     Ok(TaggedImage {
         repository: repository.parse()?,
         tag: tag.parse()?,
@@ -157,7 +160,9 @@ impl Action {
     /// The named peer.
     fn peer(&self) -> Option<&str> {
         match self {
-            Self::Preview(it) | Self::Verify(it) | Self::Compare(it) => it.peer.as_deref(),
+            Self::Preview(choice) | Self::Verify(choice) | Self::Compare(choice) => {
+                choice.peer.as_deref()
+            }
             Self::Confirm { peer } => Some(peer),
             Self::Status
             | Self::Wait { .. }
@@ -186,37 +191,56 @@ pub(crate) fn run(
     } else {
         text
     };
+
     // Errors repeat texts of a peer, which must not control the terminal.
-    let text = text.replace(|it: char| it.is_control() && it != '\n', " ");
+    let text = text.replace(
+        |character: char| character.is_control() && character != '\n',
+        " ",
+    );
     output::line(text.trim_end())?;
     Ok(ExitCode::from(code))
 }
 
 fn execute(arguments: ReplicationArguments, path: Option<PathBuf>) -> Result<Outcome> {
-    let peer = arguments.action.peer();
     let config = configuration::load_expecting(path, None)?;
     crate::owner::act_as_owner(&config)?;
+
     let settings = config.replication.as_ref().context(
         "the configuration has no section `replication`; name this site's file with --config, or its address with --server",
     )?;
-    if let Some(peer) = peer.filter(|peer| settings.peer(peer).is_none()) {
-        let names: Vec<&str> = settings.peers.iter().map(|it| it.name.as_str()).collect();
-        let (site, names) = (&settings.site, names.join(", "));
-        let names = if names.is_empty() { "none" } else { &names };
-        bail!("the site {site} has no peer {peer}; its peers are: {names}");
+    if let Some(peer) = arguments.action.peer() {
+        check_peer(settings, peer)?;
     }
+
     let _progress = progress::start("opening the storage");
     process::block_on(act(arguments.action, &config, settings))
+}
+
+/// Fails unless the site has a peer of this name.
+fn check_peer(settings: &ReplicationSettings, peer: &str) -> Result<()> {
+    if settings.peer(peer).is_some() {
+        return Ok(());
+    }
+
+    let site = &settings.site;
+    let names: Vec<&str> = settings
+        .peers
+        .iter()
+        .map(|known| known.name.as_str())
+        .collect();
+    let names = names.join(", ");
+    let names = if names.is_empty() { "none" } else { &names };
+    bail!("the site {site} has no peer {peer}; its peers are: {names}")
 }
 
 async fn act(action: Action, config: &Config, settings: &ReplicationSettings) -> Result<Outcome> {
     let request = match action {
         Action::Status => return show_status(config, settings).await,
-        Action::Preview(it) => return proofs::preview(config, it.peer.as_deref()).await,
-        Action::Verify(it) => return proofs::verify(config, it.peer.as_deref()).await,
+        Action::Preview(choice) => return proofs::preview(config, choice.peer.as_deref()).await,
+        Action::Verify(choice) => return proofs::verify(config, choice.peer.as_deref()).await,
         Action::Wait { image, timeout } => return proofs::wait(config, &image, timeout).await,
         Action::Fetch { image, timeout } => return proofs::fetch(config, &image, timeout).await,
-        Action::Compare(it) => Request::Compare { peer: it.peer },
+        Action::Compare(choice) => Request::Compare { peer: choice.peer },
         Action::Confirm { peer } => Request::Confirm { peer },
         Action::Accept { image } if image.digest.is_some() => {
             bail!("accept takes the image that the peer has; name the tag without a digest")
@@ -232,9 +256,11 @@ async fn act(action: Action, config: &Config, settings: &ReplicationSettings) ->
             digest: image.digest,
         },
     };
+
     let site = RunningSite::connect(config).await?;
     progress::step("waiting for the registry");
     let text = site.send(request).await?;
+
     Ok(Outcome {
         json: json!({"result": text}),
         text,
@@ -296,23 +322,28 @@ async fn show_status(config: &Config, settings: &ReplicationSettings) -> Result<
         saved.context("could not read the status of replication")
     };
     let clock = || Timestamp::from(system_clock()());
+
     let mut status = load().await?;
     progress::step("reading the status");
+
     // A read-only registry does not replicate, but a node beside it may: only a further save shows that.
     let mut is_stopped = config.storage.read_only;
-    let (first, began) = (status.saved, clock());
-    let end = first.map_or(began, |at| at.min(began).plus(SAVED_WITHIN));
-    while is_stopped && clock() < end {
+    let first_saved = status.saved;
+    let began = clock();
+    let deadline = first_saved.map_or(began, |saved| saved.min(began).plus(SAVED_WITHIN));
+    while is_stopped && clock() < deadline {
         tokio::time::sleep(Duration::from_secs(1)).await;
         status = load().await?;
-        is_stopped = status.saved == first;
+        is_stopped = status.saved == first_saved;
     }
+
     let now = clock();
     let report = if is_stopped {
         SiteReport::stopped(settings, &status, now)
     } else {
         SiteReport::new(settings, &status, now)
     };
+
     Ok(Outcome {
         text: status::text(&report, now),
         json: serde_json::to_value(&report)?,

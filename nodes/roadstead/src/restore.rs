@@ -51,33 +51,51 @@ impl GivenDigest {
             Self::Whole(digest) => return Ok(digest),
             Self::Short(digits) => digits,
         };
+
         admin::check_storage(config)?;
-        let (history, notes) = process::block_on(async {
-            let store = storage::open_to_read(config).await?;
-            let journal = Journal::new(store.context(storage::NO_DRIVER)?);
-            let notes = journal.notes(name).await.unwrap_or_default();
-            Ok((journal.read(name, None).await?, notes))
-        })?;
-        let entries = history.entries.iter();
-        let all = entries.flat_map(|it| it.former().into_iter().chain(&it.new));
-        let all = all.chain(notes.iter().map(|note| &note.digest));
-        let mut found: BTreeSet<_> = all.filter(|it| it.hex().starts_with(&digits)).collect();
+        let mut found = process::block_on(digests_beginning_with(&digits, config, name))?;
         ensure!(
             found.len() < 2,
             "several images of {name} begin with {digits}; write the whole digest"
         );
-        let unknown = || anyhow!("the history of {name} has no image {digits}");
-        found.pop_first().cloned().ok_or_else(unknown)
+
+        found
+            .pop_first()
+            .ok_or_else(|| anyhow!("the history of {name} has no image {digits}"))
     }
+}
+
+/// Searches the entries and the notes in the history of a repository.
+async fn digests_beginning_with(
+    digits: &str,
+    config: &Config,
+    name: &Name,
+) -> Result<BTreeSet<Digest>> {
+    let store = storage::open_to_read(config).await?;
+    let journal = Journal::new(store.context(storage::NO_DRIVER)?);
+    let notes = journal.notes(name).await.unwrap_or_default();
+    let history = journal.read(name, None).await?;
+
+    let of_entries = history
+        .entries
+        .iter()
+        .flat_map(|entry| entry.former().into_iter().chain(&entry.new));
+    let of_notes = notes.iter().map(|note| &note.digest);
+
+    let matching = of_entries
+        .chain(of_notes)
+        .filter(|digest| digest.hex().starts_with(digits));
+    Ok(matching.cloned().collect())
 }
 
 fn digest(text: &str) -> Result<GivenDigest> {
     if let Ok(whole) = text.parse() {
         return Ok(GivenDigest::Whole(whole));
     }
+
     let digits = text.strip_prefix("sha256:").unwrap_or(text);
     ensure!(
-        digits.len() >= 12 && digits.bytes().all(|it| it.is_ascii_hexdigit()),
+        digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
         "write a digest (sha256:…), or at least its first 12 digits"
     );
     Ok(GivenDigest::Short(digits.to_owned()))
@@ -87,18 +105,24 @@ fn since(text: &str) -> Result<RestoreSelection, String> {
     if let Some(time) = roadstead_util::parse_time(text) {
         return Ok(RestoreSelection::SinceTime(time.into()));
     }
+
+    // This looks like a mistyped time, so an error about periods alone would mislead.
     if text.contains([':', '-']) {
         return Err("write a period such as 1h, or a time such as 2026-01-31T12:00:05Z".to_owned());
     }
+
     roadstead_config::parse_period(text).map(RestoreSelection::Since)
 }
 
+/// A repository or a tag, and the digest after its `@`.
 pub(crate) type Image = (TagSelection, Option<GivenDigest>);
 
 pub(crate) fn image(text: &str) -> Result<Image> {
-    let (tagged, named) = text.split_once('@').unzip();
-    let named = named.map(digest).transpose()?;
-    Ok((tagged.unwrap_or(text).parse()?, named))
+    let (selection, digest) = match text.split_once('@') {
+        Some((selection, after_at)) => (selection, Some(digest(after_at)?)),
+        None => (text, None),
+    };
+    Ok((selection.parse()?, digest))
 }
 
 /// An argument that names an image, a repository, or several repositories.
@@ -112,6 +136,7 @@ pub(crate) fn target(text: &str) -> Result<Target> {
     if !text.contains('*') {
         return image(text).map(Target::Image);
     }
+
     ensure!(
         is_name_pattern(text),
         "a pattern selects whole repositories: write for example 'team/**', without a host, tag or digest"
@@ -135,6 +160,7 @@ pub(crate) fn run(
 ) -> Result<ExitCode> {
     const FORMS: &str =
         "write REPO:TAG [--digest DIGEST], REPO@DIGEST, or REPO --since PERIOD|TIME";
+
     let config = &configuration::load_for_command(path)?;
     let RestoreArguments {
         image,
@@ -147,7 +173,7 @@ pub(crate) fn run(
         since = since.map(only_deletions);
     }
 
-    let (TagSelection { repository, tag }, named) = match image {
+    let (TagSelection { repository, tag }, digest_in_name) = match image {
         Target::Image(image) => image,
         Target::Pattern(pattern) => {
             let (Some(since), None) = (since, digest) else {
@@ -155,28 +181,26 @@ pub(crate) fn run(
                     "a pattern needs --since, and takes no --digest".to_owned()
                 ));
             };
-            return send(
-                &RetentionCommand::UndoInRepositories(vec![pattern], since, dry_run),
-                config,
-                output,
-            );
+            let command = RetentionCommand::UndoInRepositories(vec![pattern], since, dry_run);
+            return send(&command, config, output);
         }
     };
 
-    let whole = |digest: GivenDigest| digest.resolve(config, &repository);
-    let selection = match (tag, (named, digest), since) {
+    let resolve = |digest: GivenDigest| digest.resolve(config, &repository);
+    let selection = match (tag, (digest_in_name, digest), since) {
+        // REPO:TAG, with at most one digest: after `@`, or in --digest.
         (Some(tag), (digest, None) | (None, digest), None) => {
-            RestoreSelection::Tag(tag, digest.map(whole).transpose()?)
+            RestoreSelection::Tag(tag, digest.map(resolve).transpose()?)
         }
-        (None, (Some(digest), None), None) => RestoreSelection::Digest(whole(digest)?),
+        // REPO@DIGEST
+        (None, (Some(digest), None), None) => RestoreSelection::Digest(resolve(digest)?),
+        // REPO --since
         (None, (None, None), Some(since)) => since,
         _ => bail!(UsageError(FORMS.to_owned())),
     };
-    send(
-        &RetentionCommand::Undo(repository, selection, dry_run),
-        config,
-        output,
-    )
+
+    let command = RetentionCommand::Undo(repository, selection, dry_run);
+    send(&command, config, output)
 }
 
 pub(crate) fn forget(
@@ -188,43 +212,41 @@ pub(crate) fn forget(
     if let [Target::Image((TagSelection { repository, .. }, Some(digest)))] = targets {
         let config = &configuration::load_for_command(path)?;
         let digest = digest.clone().resolve(config, repository)?;
+
         let command = if dry_run {
-            RetentionCommand::PreviewForget
+            RetentionCommand::PreviewForget(repository.clone(), digest)
         } else {
-            RetentionCommand::Forget
+            RetentionCommand::Forget(repository.clone(), digest)
         };
-        return send(&command(repository.clone(), digest), config, output);
+        return send(&command, config, output);
     }
 
     let mut patterns = Vec::new();
     for target in targets {
-        patterns.push(match target {
+        let pattern = match target {
             Target::Pattern(pattern) => pattern.clone(),
-            Target::Image((
-                TagSelection {
-                    repository,
-                    tag: None,
-                },
-                None,
-            )) => repository.to_string(),
+            Target::Image((selection, None)) if selection.tag.is_none() => {
+                selection.repository.to_string()
+            }
             Target::Image(_) => bail!(UsageError(
                 "write REPO@DIGEST for one image, or name whole repositories".to_owned()
             )),
-        });
+        };
+        patterns.push(pattern);
     }
+
     let config = &configuration::load_for_command(path)?;
-    send(
-        &RetentionCommand::ForgetRepositories(patterns, dry_run),
-        config,
-        output,
-    )
+    let command = RetentionCommand::ForgetRepositories(patterns, dry_run);
+    send(&command, config, output)
 }
 
 fn send(command: &RetentionCommand, config: &Config, output: &Output) -> Result<ExitCode> {
     let _progress = progress::start("opening the storage");
-    crate::interruption::pass_on(process::run_command(config, async |instance| {
+    let ended = process::run_command(config, async |instance| {
         admin::check_storage(config)?;
         retention::answer::run(config, instance, command, output).await
-    }))?;
+    });
+
+    crate::interruption::pass_on(ended)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -52,30 +52,32 @@ pub(crate) struct VerifyArguments {
     pub(crate) backup: Option<PathBuf>,
 }
 
+/// The result of the command.
+struct Verification {
+    /// The state after any repairs.
+    report: VerifyReport,
+    repaired: Vec<Finding>,
+}
+
+struct OpenedStorage {
+    store: Arc<dyn Driver>,
+    /// Whether this process may write to it.
+    may_write: bool,
+}
+
 pub(crate) fn run(
     options: &VerifyArguments,
     path: Option<PathBuf>,
     form: &Output,
 ) -> Result<ExitCode> {
-    let checked = configuration::load_for_command(path).and_then(|mut config| {
-        if let Some(directory) = &options.backup {
-            config.storage.driver = DriverKind::Filesystem {
-                root: std::path::absolute(directory)?,
-                max_threads: BACKUP_THREADS,
-            };
-            config.storage.read_only = true;
-        }
-        let _progress = progress::start("opening the storage");
-        process::run_command(&config, async |instance| {
-            verify_and_repair(options, &config, instance).await
-        })
-    });
-    let (report, repaired) = checked.context("could not check the storage")?;
+    let Verification { report, repaired } =
+        load_and_verify(options, path).context("could not check the storage")?;
+
     let is_empty = report.manifests == 0 && report.findings.is_empty();
-    ensure!(
-        options.backup.is_none() || !is_empty,
-        "the backup has no image; check the path from which it was copied"
-    );
+    if options.backup.is_some() && is_empty {
+        bail!("the backup has no image; check the path from which it was copied");
+    }
+
     output::print(&report, &repaired, form.is_json)?;
     if options.backup.is_some() && !report.findings.is_empty() {
         note(
@@ -93,18 +95,34 @@ pub(crate) fn run(
     })
 }
 
-/// Also returns the findings that have been repaired.
+fn load_and_verify(options: &VerifyArguments, path: Option<PathBuf>) -> Result<Verification> {
+    let mut config = configuration::load_for_command(path)?;
+    if let Some(directory) = &options.backup {
+        config.storage.driver = DriverKind::Filesystem {
+            root: std::path::absolute(directory)?,
+            max_threads: BACKUP_THREADS,
+        };
+        config.storage.read_only = true;
+    }
+
+    let _progress = progress::start("opening the storage");
+    process::run_command(&config, async |instance| {
+        verify_and_repair(options, &config, instance).await
+    })
+}
+
 async fn verify_and_repair(
     options: &VerifyArguments,
     config: &Config,
     instance: &str,
-) -> Result<(VerifyReport, Vec<Finding>)> {
-    let (store, may_write) = open(config).await?;
+) -> Result<Verification> {
+    let OpenedStorage { store, may_write } = open(config).await?;
     if options.repair && !may_write {
         bail!("the storage is read-only, so --repair cannot change it");
     }
+
     let interrupted = crate::interruption::listen()?;
-    let check = async |content| {
+    let check = async |content: Option<ContentCheck>| -> Result<VerifyReport> {
         progress::step("checking");
         let verifier = StoreVerifier::new(
             progress::metered(Arc::clone(&store)),
@@ -115,35 +133,38 @@ async fn verify_and_repair(
         )
         .trusting(options.trust.clone());
         let printer = HashProgressPrinter::new(config.verify.bytes);
-        match verifier.run(content, &|it| printer.print(it)).await {
-            Err(VerifyError::Interrupted) if content.is_some() && may_write => {
-                bail!("interrupted; run the command again to continue")
-            }
-            report => {
-                let mut report = report?;
-                offer_repairs(config, &mut report.findings);
-                Ok(report)
-            }
+        let checked = verifier.run(content, &|hashed| printer.print(hashed)).await;
+
+        let can_continue = content.is_some() && may_write;
+        if can_continue && matches!(checked, Err(VerifyError::Interrupted)) {
+            bail!("interrupted; run the command again to continue");
         }
+
+        let mut report = checked?;
+        offer_repairs(config, &mut report.findings);
+        Ok(report)
     };
-    let content = if options.restart {
-        ContentCheck::Restarted
-    } else {
-        ContentCheck::Continued
-    };
-    let mut report: VerifyReport = check(options.content.then_some(content)).await?;
+
+    let mut report = check(content_check(options)).await?;
+
+    let repairs: Vec<_> = report
+        .findings
+        .iter()
+        .filter_map(|finding| finding.repair.clone())
+        .collect();
     let mut repaired = Vec::new();
-    let repairs = report.findings.iter().filter_map(|it| it.repair.clone());
-    let repairs: Vec<_> = repairs.collect();
     if options.repair && !repairs.is_empty() {
         let ended = Box::pin(repair(config, instance, repairs, &interrupted)).await;
         ensure!(!interrupted.is_cancelled(), "interrupted");
+
+        // Some repairs may have succeeded before an error, so the second check runs in any case.
         if let Err(error) = ended {
             log::fatal(&error.context("could not repair"));
         }
-        let after: VerifyReport = check(None).await?;
+        let after = check(None).await?;
         repaired = update(&mut report, after);
     }
+
     // An operator may push the image again at once, which replaces it only if the registry knows of the damage by then.
     if report.is_announced
         && !report.findings.is_empty()
@@ -154,43 +175,73 @@ async fn verify_and_repair(
     }
 
     // No registry has to learn of a missing tag, or of damage in a backup.
-    report.is_announced |= report.findings.is_empty() || options.backup.is_some();
+    if report.findings.is_empty() || options.backup.is_some() {
+        report.is_announced = true;
+    }
+
     let mirrors = mirror_scope(config);
     interrupted
         .run_until_cancelled(Journal::verify(&store, &mirrors, &mut report))
         .await
         .context("interrupted")?;
-    Ok((report, repaired))
+    Ok(Verification { report, repaired })
+}
+
+/// `None` if the blobs are not hashed.
+fn content_check(options: &VerifyArguments) -> Option<ContentCheck> {
+    if !options.content {
+        return None;
+    }
+
+    if options.restart {
+        Some(ContentCheck::Restarted)
+    } else {
+        Some(ContentCheck::Continued)
+    }
 }
 
 /// Takes the findings of the check after the repairs. Returns those that are gone.
 fn update(report: &mut VerifyReport, after: VerifyReport) -> Vec<Finding> {
-    let left: HashSet<_> = after
+    let still_needed: HashSet<_> = after
         .findings
         .iter()
-        .filter_map(|it| it.repair.clone())
+        .filter_map(|finding| finding.repair.clone())
         .collect();
+
     let mut repaired = std::mem::replace(&mut report.findings, after.findings);
-    repaired.retain(|before| before.repair.as_ref().is_some_and(|it| !left.contains(it)));
+    repaired.retain(|finding| {
+        let repair = finding.repair.as_ref();
+        repair.is_some_and(|repair| !still_needed.contains(repair))
+    });
+
     report.unchecked.extend(after.unchecked);
     report.unchecked.sort_unstable();
     report.unchecked.dedup();
     repaired
 }
 
-/// The storage, and whether this process may write to it.
-async fn open(config: &Config) -> Result<(Arc<dyn Driver>, bool)> {
+async fn open(config: &Config) -> Result<OpenedStorage> {
     admin::check_storage(config)?;
+
     let is_directory = matches!(config.storage.driver, DriverKind::Filesystem { .. });
     if !config.storage.read_only {
         match storage::open_unclaimed(config).await {
             // A snapshot, or a user who may only read.
             Err(_unwritable) if is_directory => {}
-            opened => return Ok((opened?, true)),
+            opened => {
+                return Ok(OpenedStorage {
+                    store: opened?,
+                    may_write: true,
+                });
+            }
         }
     }
+
     let store = storage::open_to_read(config).await?;
-    Ok((store.context(storage::NO_DRIVER)?, false))
+    Ok(OpenedStorage {
+        store: store.context(storage::NO_DRIVER)?,
+        may_write: false,
+    })
 }
 
 /// `roadstead verify --repair`: the registry or cluster that serves the storage carries out the repairs; without one, this

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster_state::{Announcement, CUT_OFF, ClusterState, FailedStart, StoredReports};
 use crate::service::ApiService;
-use crate::state::Observed;
+use crate::state::{Api, Observed};
 
 /// Gateways ask the members as often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -41,10 +41,17 @@ pub struct Announcer {
     pub address: String,
 }
 
+/// The result of one check of the storage.
+struct StorageCheck {
+    is_there: bool,
+    space: Option<DiskSpace>,
+}
+
 impl Announcer {
     /// Neither the storage nor the members can keep it from using the other.
     pub async fn run(self, stop: CancellationToken) {
         self.observed().address.clone_from(&self.address);
+
         tokio::join!(
             self.tell_members(&stop),
             stop.run_until_cancelled(self.watch_storage()),
@@ -54,20 +61,26 @@ impl Announcer {
     }
 
     async fn tell_members(&self, stop: &CancellationToken) {
-        let (api, lease) = (&self.service.0, &self.service.0.backend().lease);
+        let api = self.api();
+        let lease = &api.backend().lease;
         let mut is_listed_unleased = false;
+
         let repeating = async {
             loop {
+                // A stop can cancel the announcement after a member has received it.
                 is_listed_unleased |= !lease.is_held();
                 is_listed_unleased = self.announce().await;
+
                 if !lease.is_held() {
                     let revoked = self.remote.revoked_tokens().await;
                     api.registry.logins.access_tokens.refuse(revoked);
                 }
+
                 sleep(INTERVAL).await;
             }
         };
         stop.run_until_cancelled(repeating).await;
+
         // Once its new lease is released, the node would be listed by the announcement from before it.
         if is_listed_unleased && lease.is_held() {
             self.announce().await;
@@ -76,7 +89,7 @@ impl Announcer {
 
     /// Returns whether it has announced that it lacks a lease.
     async fn announce(&self) -> bool {
-        let api = &self.service.0;
+        let api = self.api();
         let announcement = Announcement::of(api);
         let request = AnnounceRequest {
             address: self.address.clone(),
@@ -102,11 +115,16 @@ impl Announcer {
             report: serde_json::to_vec(&announcement).unwrap_or_default(),
             ..AnnounceRequest::default()
         };
+
         let _or_unheard = timeout(INTERVAL, remote.announce(request)).await;
     }
 
+    fn api(&self) -> &Api {
+        &self.service.0
+    }
+
     fn observed(&self) -> MutexGuard<'_, Observed> {
-        self.service.0.observed.lock()
+        self.api().observed.lock()
     }
 
     /// As the leader, a read-only node would refuse restorations and stop replication for the whole cluster.
@@ -114,9 +132,10 @@ impl Announcer {
     ///
     /// The oldest lease leads, so the node takes a new one. Among read-only nodes alone it stays, for requested collections.
     async fn yield_lead(&self) {
-        let backend = self.service.0.backend();
+        let backend = self.api().backend();
         loop {
             sleep(YIELD_EVERY).await;
+
             if backend.is_read_only()
                 && let Some(epoch) = backend.lease.epoch()
                 && backend.collection.is_leader(&backend.lease).await
@@ -133,13 +152,13 @@ impl Announcer {
     }
 
     async fn has_node_for_jobs(&self) -> bool {
-        let metadata = &self.service.0.backend().metadata;
+        let metadata = &self.api().backend().metadata;
         let (view, members) = tokio::join!(metadata.cluster_view(), metadata.members());
         let Ok(view) = view else {
             return false;
         };
 
-        let cluster = ClusterState::new(&members, (&view.nodes, true), StoredReports::default());
+        let cluster = ClusterState::new(&members, &view.nodes, true, StoredReports::default());
         cluster
             .nodes
             .iter()
@@ -148,68 +167,102 @@ impl Announcer {
 
     /// Looks as `/readyz` does, but with one call at a time: each call that hangs takes a thread.
     async fn watch_storage(&self) {
-        let (backend, mut cluster) = (self.service.0.backend(), None);
+        let backend = self.api().backend();
+        let mut cluster_id = None;
+
         loop {
-            let is_held = backend.lease.is_held();
-            if !is_held && cluster.is_none() {
-                let read =
-                    timeout(STORAGE_WITHIN, self.store.get(&own::CLUSTER_ID, ID_BYTES)).await;
-                cluster = read.ok().and_then(Result::ok);
+            // Without a lease, the node announces the id in its storage. It shows whether the members have lost their state.
+            let has_lease = backend.lease.is_held();
+            if !has_lease && cluster_id.is_none() {
+                let path = own::CLUSTER_ID;
+                let read = timeout(STORAGE_WITHIN, self.store.get(&path, ID_BYTES)).await;
+                cluster_id = read.ok().and_then(Result::ok);
             }
-            let id = cluster.as_deref().filter(|_| !is_held).unwrap_or_default();
-            self.observed().cluster = String::from_utf8_lossy(id).into_owned();
-            let mut looking = Box::pin(async {
-                let is_there = self.store.are_still_there(&[StorePath::root()]).await;
-                (matches!(is_there, Ok(true)), self.store.disk_space().await)
-            });
-            let (is_there, space) = loop {
-                match timeout(STORAGE_WITHIN, &mut looking).await {
-                    Ok(found) => break found,
+            self.observed().cluster = match &cluster_id {
+                Some(id) if !has_lease => String::from_utf8_lossy(id).into_owned(),
+                _ => String::new(),
+            };
+
+            // After a timeout, wait for the same call again instead of starting another.
+            let mut checking = Box::pin(self.check_storage());
+            let check = loop {
+                match timeout(STORAGE_WITHIN, &mut checking).await {
+                    Ok(check) => break check,
                     Err(_elapsed) => self.observed().lacks_storage = true,
                 }
             };
-            self.observed().lacks_storage = !is_there;
-            self.observed().low_space = space.filter(DiskSpace::is_low).map(|it| it.to_string());
+
+            let low_space = check.space.filter(DiskSpace::is_low);
+            self.observed().lacks_storage = !check.is_there;
+            self.observed().low_space = low_space.map(|space| space.to_string());
+
             sleep(INTERVAL).await;
         }
     }
 
-    /// In a directory, the node writes with each renewal of the claim: so it writes nothing unless a node has joined.
+    async fn check_storage(&self) -> StorageCheck {
+        let found = self.store.are_still_there(&[StorePath::root()]).await;
+        let is_there = matches!(found, Ok(true));
+
+        let space = self.store.disk_space().await;
+        StorageCheck { is_there, space }
+    }
+
+    /// Keeps an announcement in the storage while the node is cut off and has no lease.
     async fn tell_storage(&self) {
-        let backend = self.service.0.backend();
-        let (mut last_beat, mut file) = (None, None);
+        let backend = self.api().backend();
         if backend.config.storage.read_only {
             return;
         }
+
+        let mut last_beat: Option<u64> = None;
+        let mut current_file = None;
         loop {
             sleep(INTERVAL).await;
+
             let is_needed = self.observed().is_cut_off && !backend.lease.is_held();
-            let beat = if !is_needed {
-                None
-            } else if backend.is_on_bucket() {
-                Some(Timestamp::from(backend.metadata.clock()()).0 / WRITE_EVERY_MS)
+            let beat = if is_needed { self.beat().await } else { None };
+            let is_due = last_beat.is_some() && last_beat != beat;
+            last_beat = beat;
+            if is_needed && !is_due {
+                continue;
+            }
+
+            let new_file = if is_needed {
+                self.write(&Announcement::of(self.api())).await.ok()
             } else {
-                let renewed = self.store.modified(&own::SERVER).await.ok().flatten();
-                renewed.map(|it| Timestamp::from(it).0)
+                None
             };
-            let is_due = std::mem::replace(&mut last_beat, beat).is_some_and(|it| Some(it) != beat);
-            let next = match (is_needed, is_due) {
-                (true, true) => self.write(&Announcement::of(&self.service.0)).await.ok(),
-                (true, false) => continue,
-                (false, _) => None,
-            };
-            if let Some(earlier) = std::mem::replace(&mut file, next) {
+            if let Some(earlier) = std::mem::replace(&mut current_file, new_file) {
                 let _or_it_expires = self.store.remove_if_exists(&earlier).await;
             }
         }
     }
 
+    /// A number that changes whenever the next write is due.
+    ///
+    /// In a directory, the node writes with each renewal of the claim: so it writes nothing unless a node has joined.
+    async fn beat(&self) -> Option<u64> {
+        let backend = self.api().backend();
+        if backend.is_on_bucket() {
+            let Timestamp(now_ms) = Timestamp::from(backend.metadata.clock()());
+            return Some(now_ms / WRITE_EVERY_MS);
+        }
+
+        let renewed = self.store.modified(&own::SERVER).await.ok().flatten()?;
+        let Timestamp(renewed_ms) = Timestamp::from(renewed);
+        Some(renewed_ms)
+    }
+
     /// Also removes the files of nodes that were killed.
     async fn write(&self, announcement: &Announcement) -> Result<StorePath, StoreError> {
-        let (store, name) = (&*self.store, NodeFiles::timed_name(announcement.at));
+        let store = &*self.store;
+        let name = NodeFiles::timed_name(announcement.at);
         let earlier = store.list_paths(&CUT_OFF.directory).await?;
+
         let content = serde_json::to_vec(announcement).unwrap_or_default();
         let file = CUT_OFF.publish(store, &name, content).await?;
+
         let departed = Departed::MergedInto(&file, announcement.at);
         let _or_next_time = departed.remove(store, &earlier).await;
         Ok(file)

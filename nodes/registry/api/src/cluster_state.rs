@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_metadata_client::{Member, MemberAnswer, Node, NodeId, Nodes, Timestamp};
+use roadstead_metadata_client::{
+    Member, MemberAnswer, Node, NodeId, Nodes, StatusResponse, Timestamp,
+};
 use roadstead_repository::NodeFiles;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
@@ -73,6 +75,7 @@ impl Announcement {
         let backend = api.backend();
         let problems = node_reports::own_problems(api);
         let observed = api.observed.lock().clone();
+
         Self {
             at: backend.metadata.clock()().into(),
             version: roadstead_telemetry::program_version().to_owned(),
@@ -101,17 +104,15 @@ pub struct StoredReports {
 
 impl StoredReports {
     pub async fn read(store: &dyn Driver) -> Result<Self, StoreError> {
-        let (files, now) = (
-            store.list_paths(&CUT_OFF.directory).await?,
-            system_clock()(),
-        );
+        let files = store.list_paths(&CUT_OFF.directory).await?;
+        let now = system_clock()();
+
         let decode = |content: &[u8]| serde_json::from_slice(content).ok();
         let read = CUT_OFF.read::<Announcement>(store, &files, decode).await?;
-        let (from, until) = (
-            Timestamp::from(now - STORED_FOR),
-            Timestamp::from(now + STORED_FOR),
-        );
-        let is_recent = |it: &Announcement| (from..until).contains(&it.at);
+
+        // A node that was killed leaves its file behind.
+        let recent = Timestamp::from(now - STORED_FOR)..Timestamp::from(now + STORED_FOR);
+        let is_recent = |announcement: &Announcement| recent.contains(&announcement.at);
         Ok(Self {
             cut_off: read.into_values().flatten().filter(is_recent).collect(),
         })
@@ -184,7 +185,7 @@ impl NodeStatus {
     }
 
     pub fn is_draining(&self) -> bool {
-        self.lease.as_ref().is_some_and(|(_, it)| it.draining)
+        self.lease.as_ref().is_some_and(|(_, lease)| lease.draining)
     }
 
     /// The time since it joined, at this time of the log.
@@ -194,8 +195,11 @@ impl NodeStatus {
     }
 
     pub fn state(&self) -> &'static str {
+        if self.is_draining() {
+            return "draining";
+        }
+
         match self.fault() {
-            _ if self.is_draining() => "draining",
             Some(NodeFault::NoAnswer) => "no answer",
             Some(NodeFault::NoStorage) => "no storage",
             Some(NodeFault::NoLease) => "no lease",
@@ -209,21 +213,23 @@ impl NodeStatus {
 
     pub fn fault(&self) -> Option<NodeFault> {
         let own = &self.announced;
-        let faults = [
-            (self.is_silent, NodeFault::NoAnswer),
-            (own.lacks_storage, NodeFault::NoStorage),
-            (own.lacks_lease, NodeFault::NoLease),
-            (self.is_degraded, NodeFault::Degraded),
-            (
-                !own.report.failing_checks.is_empty(),
-                NodeFault::OutOfService,
-            ),
-            (!self.down_at.is_empty(), NodeFault::Unreachable),
-            (own.report.refuses_pushes, NodeFault::RefusesPushes),
-        ];
-        faults
-            .into_iter()
-            .find_map(|(has_it, fault)| has_it.then_some(fault))
+        if self.is_silent {
+            Some(NodeFault::NoAnswer)
+        } else if own.lacks_storage {
+            Some(NodeFault::NoStorage)
+        } else if own.lacks_lease {
+            Some(NodeFault::NoLease)
+        } else if self.is_degraded {
+            Some(NodeFault::Degraded)
+        } else if !own.report.failing_checks.is_empty() {
+            Some(NodeFault::OutOfService)
+        } else if !self.down_at.is_empty() {
+            Some(NodeFault::Unreachable)
+        } else if own.report.refuses_pushes {
+            Some(NodeFault::RefusesPushes)
+        } else {
+            None
+        }
     }
 
     /// A sentence about its fault.
@@ -277,66 +283,91 @@ impl ClusterState {
     /// If a quorum has confirmed the `leases`, they are newer than what their nodes have announced.
     pub fn new(
         members: &[MemberAnswer],
-        (leases, is_confirmed): (&Nodes, bool),
+        leases: &Nodes,
+        is_confirmed: bool,
         stored: StoredReports,
     ) -> Self {
-        let statuses = || members.iter().flat_map(|(_, answer)| answer);
-        let reports = statuses().flat_map(|status| &status.reports);
-        let mut all = stored.cut_off;
-        all.extend(reports.filter_map(|it| serde_json::from_slice::<Announcement>(it).ok()));
-        all.sort_by_key(|it| it.at);
+        let mut announcements = announcements_oldest_first(members, stored);
 
-        let is_silent = |machine: &String| {
-            members
-                .iter()
-                .any(|(asked, answer)| asked == machine && answer.is_err())
-        };
-        let mut gateways = gateways(&all);
-        // Its machine's problem names it, and its last words prove nothing.
-        gateways.retain(|gateway| !is_silent(&gateway.name));
-        let failed_starts = all
+        // The problem of a silent machine names its gateway, whose last words prove nothing.
+        let mut gateways = gateways(&announcements);
+        gateways.retain(|gateway| !is_member_silent(members, &gateway.name));
+
+        let failed_starts = announcements
             .iter()
-            .filter_map(|announcement| announcement.failed_start.clone());
-        let failed_starts = failed_starts
+            .filter_map(|announcement| announcement.failed_start.clone())
             .map(|start| (start.name, start.reason))
             .collect();
 
-        all.retain(|it| !it.address.is_empty());
-        let mut latest: BTreeMap<_, _> =
-            all.into_iter().map(|it| (it.address.clone(), it)).collect();
-        let node = |address: &String, version: &String, announced: Announcement| {
-            let failing = gateways.iter().filter(|it| it.down.contains(address));
+        // Gateways and failed starts announce no address. Of each node, the latest announcement counts.
+        announcements.retain(|announcement| !announcement.address.is_empty());
+        let mut latest: BTreeMap<_, _> = announcements
+            .into_iter()
+            .map(|announcement| (announcement.address.clone(), announcement))
+            .collect();
+        let are_nodes_heard = !latest.is_empty();
+
+        let node_status = |address: &String, version: &String, announced: Announcement| {
+            let machine = announced.machine.as_deref();
+            let is_silent = machine.is_some_and(|machine| is_member_silent(members, machine));
+            let is_degraded =
+                statuses(members).any(|status| status.degraded_nodes.contains(address));
+            let down_at = gateways
+                .iter()
+                .filter(|gateway| gateway.down.contains(address))
+                .map(|gateway| gateway.name.clone())
+                .collect();
+
             NodeStatus {
-                is_silent: announced.machine.as_ref().is_some_and(is_silent),
-                is_observer: false,
                 address: address.clone(),
                 version: version.clone(),
                 lease: None,
-                is_degraded: statuses().any(|it| it.degraded_nodes.contains(address)),
+                is_degraded,
                 announced,
-                down_at: failing.map(|it| it.name.clone()).collect(),
+                down_at,
+                is_silent,
+                is_observer: false,
             }
         };
-        let are_nodes_heard = !latest.is_empty();
+
         let mut nodes = Vec::new();
         for (id, lease) in leases {
             let mut announced = latest.remove(&lease.address).unwrap_or_default();
-            // If only the answers get lost, the leader renews a lease that the node cannot use.
-            announced.lacks_lease &= announced.is_cut_off || !is_confirmed;
-            let mut status = node(&lease.address, &lease.version, announced);
+
+            // A confirmed lease overrides the announcement, unless the node is cut off: if only the answers get lost, the
+            // leader renews a lease that the node cannot use.
+            if is_confirmed && !announced.is_cut_off {
+                announced.lacks_lease = false;
+            }
+
+            let has_announced = !announced.address.is_empty();
+            let mut node = node_status(&lease.address, &lease.version, announced);
+            node.lease = Some((*id, lease.clone()));
+
             // Without a quorum, the lease of a dead node does not end.
-            status.is_silent |=
-                !is_confirmed && are_nodes_heard && status.announced.address.is_empty();
-            status.lease = Some((*id, lease.clone()));
-            nodes.push(status);
+            if !is_confirmed && are_nodes_heard && !has_announced {
+                node.is_silent = true;
+            }
+            nodes.push(node);
         }
-        let unleased = || latest.values().filter(|it| it.lacks_lease);
-        nodes.extend(unleased().map(|it| node(&it.address, &it.version, it.clone())));
+
+        // The remaining announcements are those of nodes that the leases do not list.
+        let unleased = || latest.values().filter(|announced| announced.lacks_lease);
+        for announced in unleased() {
+            nodes.push(node_status(
+                &announced.address,
+                &announced.version,
+                announced.clone(),
+            ));
+        }
         nodes.sort_by(|one, other| one.address.cmp(&other.address));
-        let is_forgotten = |id: &String| !id.is_empty() && statuses().all(|it| it.cluster != *id);
-        let is_blank = statuses().count() == members.len() && statuses().all(|it| it.blank);
-        let is_new_group =
-            (is_confirmed || is_blank) && unleased().any(|it| is_forgotten(&it.cluster));
+
+        // The members have started anew if the storage of a node names a cluster that none of them knows.
+        let are_all_blank = statuses(members).count() == members.len()
+            && statuses(members).all(|status| status.blank);
+        let is_new_group = (is_confirmed || are_all_blank)
+            && unleased().any(|announced| is_cluster_forgotten(members, &announced.cluster));
+
         Self {
             is_group_lost: (is_new_group && leases.is_empty()) || are_most_disks_lost(members),
             nodes,
@@ -400,33 +431,88 @@ impl ClusterState {
     }
 }
 
+/// The statuses of the members that have answered.
+fn statuses(members: &[MemberAnswer]) -> impl Iterator<Item = &StatusResponse> {
+    members.iter().flat_map(|(_, answer)| answer)
+}
+
+/// Whether the member at this address was asked, and has not answered.
+fn is_member_silent(members: &[MemberAnswer], address: &str) -> bool {
+    members
+        .iter()
+        .any(|(asked, answer)| asked == address && answer.is_err())
+}
+
+/// Whether no member that answers belongs to the cluster with this id. An empty id names no cluster.
+fn is_cluster_forgotten(members: &[MemberAnswer], id: &str) -> bool {
+    !id.is_empty() && statuses(members).all(|status| status.cluster != id)
+}
+
+/// The announcements from the storage and from all members, so that one process may have several.
+fn announcements_oldest_first(
+    members: &[MemberAnswer],
+    stored: StoredReports,
+) -> Vec<Announcement> {
+    let from_members = statuses(members)
+        .flat_map(|status| &status.reports)
+        .filter_map(|report| serde_json::from_slice::<Announcement>(report).ok());
+
+    let mut announcements = stored.cut_off;
+    announcements.extend(from_members);
+    announcements.sort_by_key(|announcement| announcement.at);
+    announcements
+}
+
+/// The state of a gateway according to one announcement.
+struct GatewayReport<'a> {
+    gateway: &'a GatewayStatus,
+    /// The announcement is that of the gateway, not of a node.
+    is_own: bool,
+}
+
 /// A gateway's own word counts most, and then that of a node which hears it.
 fn gateways(announcements: &[Announcement]) -> Vec<GatewayStatus> {
-    let mut all = Vec::new();
+    let mut reports = Vec::new();
     for announcement in announcements {
         let is_own = announcement.address.is_empty();
-        all.extend(announcement.gateways.iter().map(|it| (is_own, it)));
+        let gateways = announcement.gateways.iter();
+        reports.extend(gateways.map(|gateway| GatewayReport { gateway, is_own }));
     }
-    all.sort_by_key(|(is_own, it)| (*is_own, it.silent.is_none()));
-    let by_name: BTreeMap<_, _> = all.into_iter().map(|it| (&it.1.name, it)).collect();
-    let status = |(is_announced, known): (bool, &GatewayStatus)| GatewayStatus {
-        is_announced,
-        ..known.clone()
-    };
-    by_name.into_values().map(status).collect()
+
+    // The map keeps the last report of each name, so the most reliable one must come last.
+    reports.sort_by_key(|report| (report.is_own, report.gateway.silent.is_none()));
+    let by_name: BTreeMap<_, _> = reports
+        .into_iter()
+        .map(|report| (&report.gateway.name, report))
+        .collect();
+
+    by_name
+        .into_values()
+        .map(|report| GatewayStatus {
+            is_announced: report.is_own,
+            ..report.gateway.clone()
+        })
+        .collect()
 }
 
 /// Whether so many voters run on an empty disk that the others are no majority.
 fn are_most_disks_lost(members: &[MemberAnswer]) -> bool {
+    let best = statuses(members).max_by_key(|status| (!status.blank, status.term, status.applied));
+    let Some(best) = best else {
+        return false;
+    };
+
+    // A machine with a new disk answers under another id, so the address counts as well.
     let is_blank = |voter: &&Member| {
         members.iter().any(|(address, answer)| {
-            (answer.as_ref())
-                .is_ok_and(|it| it.blank && (it.id == voter.id || *address == voter.addr))
+            let Ok(status) = answer else {
+                return false;
+            };
+            status.blank && (status.id == voter.id || *address == voter.addr)
         })
     };
-    let statuses = members.iter().flat_map(|(_, answer)| answer);
-    let best = statuses.max_by_key(|it| (!it.blank, it.term, it.applied));
-    let voters = best.iter().flat_map(|it| &it.members).filter(|it| it.voter);
+
+    let voters = best.members.iter().filter(|member| member.voter);
     let lost = voters.clone().filter(is_blank).count();
     lost > 0 && 2 * lost >= voters.count()
 }
@@ -434,14 +520,16 @@ fn are_most_disks_lost(members: &[MemberAnswer]) -> bool {
 /// What the members that answer say of themselves, short of a failure.
 pub fn member_remarks(members: &[MemberAnswer]) -> Vec<String> {
     let mut sentences = Vec::new();
-    for (address, status) in members
-        .iter()
-        .filter_map(|(at, it)| Some((at, it.as_ref().ok()?)))
-    {
-        let remarks = [&status.slow_disk, &status.waiting]
-            .into_iter()
-            .filter(|it| !it.is_empty());
-        sentences.extend(remarks.map(|it| format!("Member {} at {address}: {it}", status.id)));
+    for (address, answer) in members {
+        let Ok(status) = answer else {
+            continue;
+        };
+
+        for remark in [&status.slow_disk, &status.waiting] {
+            if !remark.is_empty() {
+                sentences.push(format!("Member {} at {address}: {remark}", status.id));
+            }
+        }
     }
     sentences
 }

@@ -1,10 +1,10 @@
 //! The answer to a push beyond a quota: clients show its message, so that has the remedy.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use roadstead_content::{Content, RegistryError, RepositoryImages, SpaceUsage};
-use roadstead_oci::{ErrorCode, Name};
+use roadstead_oci::{ErrorCode, Name, Tag};
 use roadstead_repository::{Hold, read_tags, tag_names};
 use roadstead_tag_rules::subject_of;
 use roadstead_util::{Freshness, Reading, format_size};
@@ -32,11 +32,30 @@ const ADVICE_VALID_FOR: Duration = Duration::from_mins(10);
 
 const HINT: &str = "`roadstead usage --untagged` lists images without a tag";
 
-/// The largest repositories of a quota that a client may see.
-type LargestRepositories = Vec<(Name, SpaceUsage)>;
-
 /// More tags are not read: they take tens of megabytes.
 const SEARCHED_TAGS: usize = 150_000;
+
+/// The largest repositories of a quota that a client may see, the largest first.
+type LargestRepositories = Vec<RepositoryUsage>;
+
+struct RepositoryUsage {
+    name: Name,
+    usage: SpaceUsage,
+}
+
+/// The advice about the space that no tag holds.
+struct UntaggedAdvice {
+    sentences: Vec<String>,
+    /// That space in the largest repository.
+    bytes_in_largest: u64,
+}
+
+/// Sorts by the time of the push, and then by name. A tag of unknown age comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PushedTag {
+    pushed: Option<SystemTime>,
+    tag: Tag,
+}
 
 /// Adds what the client could delete, as far as it may see it. Other results stay as they are.
 pub(crate) async fn explained<T>(
@@ -49,6 +68,7 @@ pub(crate) async fn explained<T>(
         other => return Ok(other?),
     };
     api.registry.metrics.quota_refused(&refusal.prefix);
+
     let mut sentences = vec![format!(
         "{refusal}. Delete images by digest, or ask for a higher quota"
     )];
@@ -67,28 +87,36 @@ pub(crate) async fn explained<T>(
         .filter(|(name, _)| viewer.may_read(Some(name)));
     let largest: LargestRepositories = visible
         .take(NAMED)
-        .map(|(name, usage)| (name.clone(), *usage))
+        .map(|(name, usage)| RepositoryUsage {
+            name: name.clone(),
+            usage: *usage,
+        })
         .collect();
     if !largest.is_empty() {
-        let sizes = largest
+        let sizes: Vec<_> = largest
             .iter()
-            .map(|(name, usage)| format!("{name} ({})", format_size(usage.bytes)));
-        sentences.push(format!(
-            "Largest repositories: {}",
-            sizes.collect::<Vec<_>>().join(", ")
-        ));
+            .map(|RepositoryUsage { name, usage }| format!("{name} ({})", format_size(usage.bytes)))
+            .collect();
+        sentences.push(format!("Largest repositories: {}", sizes.join(", ")));
     }
+
     sentences.extend(Box::pin(advice(api, largest)).await);
 
-    let detail = json!({"prefix": refusal.prefix, "used": refusal.used, "limit": refusal.limit, "needed": refusal.needed});
+    let detail = json!({
+        "prefix": refusal.prefix,
+        "used": refusal.used,
+        "limit": refusal.limit,
+        "needed": refusal.needed,
+    });
     Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&sentences.join(". ")))
 }
 
 async fn advice(api: &Api, largest: LargestRepositories) -> Vec<String> {
+    // The key has the version of each repository, so that a change ends the reuse of the advice.
     let quotas = &api.registry.content.quotas;
     let key = largest
         .iter()
-        .map(|(name, _)| (name.clone(), quotas.version_of(name)))
+        .map(|RepositoryUsage { name, .. }| (name.clone(), quotas.version_of(name)))
         .collect();
     let read = Box::pin(read_advice(Arc::clone(&api.registry), largest));
 
@@ -107,16 +135,19 @@ async fn read_advice(
     registry: Arc<Registry>,
     largest: LargestRepositories,
 ) -> Result<Vec<String>, RegistryError> {
-    let searched = timeout(SEARCH_TIME, Box::pin(untagged(&registry.content, &largest))).await;
-    let (mut sentences, untagged_bytes) = searched
-        .ok()
-        .flatten()
-        .unwrap_or_else(|| (vec![HINT.to_owned()], 0));
+    let searching = Box::pin(untagged_advice(&registry.content, &largest));
+    let searched = timeout(SEARCH_TIME, searching).await.ok().flatten();
+    let UntaggedAdvice {
+        mut sentences,
+        bytes_in_largest,
+    } = searched.unwrap_or_else(|| UntaggedAdvice {
+        sentences: vec![HINT.to_owned()],
+        bytes_in_largest: 0,
+    });
 
     // Tags are offered only if they hold most of the space.
-    if let Some((name, _)) = largest
-        .first()
-        .filter(|(_, usage)| untagged_bytes <= usage.bytes / 2)
+    if let Some(RepositoryUsage { name, usage }) = largest.first()
+        && bytes_in_largest <= usage.bytes / 2
     {
         let oldest = Box::pin(oldest_tags(&registry, name)).await?;
         if !oldest.is_empty() {
@@ -126,60 +157,94 @@ async fn read_advice(
     Ok(sentences)
 }
 
-/// Those of images that may be deleted.
+/// The oldest tags of images that may be deleted.
 async fn oldest_tags(registry: &Registry, name: &Name) -> Result<Vec<String>, RegistryError> {
-    let (store, records) = (&*registry.content.backend.store, &registry.records);
-    let names = tag_names(store, name, None, SEARCHED_TAGS + 1);
-    if names.await?.len() > SEARCHED_TAGS {
+    let store = &*registry.content.backend.store;
+    let tag_count = tag_names(store, name, None, SEARCHED_TAGS + 1).await?.len();
+    if tag_count > SEARCHED_TAGS {
         return Ok(Vec::new());
     }
+
+    let records = &registry.records;
     let _or_last_reading = records.refresh().await;
     let journal = &registry.content.backend.journal;
     let history = journal.present_tags(name).await;
-    let tags = read_tags(store, name).await?.into_iter().filter_map(|it| {
-        let (tag, digest, modified) = it.valid()?;
-        Some((records.push_time(&history, (&tag, &digest), modified), tag))
-    });
-    let mut tags: Vec<_> = tags.collect();
+    let entries = read_tags(store, name).await?;
+
+    let mut tags: Vec<_> = entries
+        .into_iter()
+        .filter_map(|entry| {
+            let (tag, digest, modified) = entry.valid()?;
+            let pushed = records.push_time(&history, (&tag, &digest), modified);
+            Some(PushedTag { pushed, tag })
+        })
+        .collect();
     tags.sort_unstable();
-    let oldest = tags.iter().filter(|(_, tag)| {
-        subject_of(tag).is_none() && registry.content.tags.check_deletable(name, tag).is_ok()
+
+    let deletable = tags.iter().map(|pushed| &pushed.tag).filter(|tag| {
+        let is_attachment = subject_of(tag).is_some();
+        !is_attachment && registry.content.tags.check_deletable(name, tag).is_ok()
     });
-    Ok(oldest.take(NAMED).map(|(_, tag)| tag.to_string()).collect())
+    Ok(deletable.take(NAMED).map(ToString::to_string).collect())
 }
 
-/// Sentences about the space that no tag holds, and its bytes in the first repository.
-async fn untagged(content: &Content, largest: &[(Name, SpaceUsage)]) -> Option<(Vec<String>, u64)> {
-    let (reader, mut sentences, mut first) = (content.image_reader(), Vec::new(), None);
-    let is_searched = |(_, usage): &&(_, SpaceUsage)| usage.manifests <= SEARCHED_MANIFESTS;
-    for (name, _) in largest.iter().take_while(is_searched) {
-        let read = reader.read(name).await.ok()?;
-        let bytes = content.quotas.held_bytes(&read)?;
-        first.get_or_insert_with(|| bytes.sum() - bytes.tagged);
-        let holds = [
-            (bytes.in_use, "in use (retention.inuse)"),
-            (bytes.restorable, "restorable (undo)"),
-        ];
-        for (bytes, hold) in holds.into_iter().filter(|it| it.0 > 0) {
-            let size = format_size(bytes);
-            sentences.push(format!("{size} of {name} is untagged, but {hold}"));
+/// Searches the repositories until one has unused images. `None` if a reading fails, or the largest is not searched.
+async fn untagged_advice(content: &Content, largest: &[RepositoryUsage]) -> Option<UntaggedAdvice> {
+    let reader = content.image_reader();
+    let mut sentences = Vec::new();
+    let mut bytes_in_largest = None;
+
+    for RepositoryUsage { name, usage } in largest {
+        if usage.manifests > SEARCHED_MANIFESTS {
+            break;
         }
-        if let Some(unused) = unused(&read) {
+
+        let images = reader.read(name).await.ok()?;
+        let held = content.quotas.held_bytes(&images)?;
+        if bytes_in_largest.is_none() {
+            bytes_in_largest = Some(held.sum() - held.tagged);
+        }
+
+        let holds = [
+            (held.in_use, "in use (retention.inuse)"),
+            (held.restorable, "restorable (undo)"),
+        ];
+        for (bytes, hold) in holds {
+            if bytes > 0 {
+                let size = format_size(bytes);
+                sentences.push(format!("{size} of {name} is untagged, but {hold}"));
+            }
+        }
+
+        if let Some(unused) = unused_digests(&images) {
             sentences.push(format!("Untagged images of {name}: {unused}"));
             break;
         }
     }
-    Some((sentences, first?))
+
+    Some(UntaggedAdvice {
+        sentences,
+        bytes_in_largest: bytes_in_largest?,
+    })
 }
 
 /// No list of tags leads to these images, as to the platforms of a deleted index.
-fn unused(read: &RepositoryImages) -> Option<String> {
-    let mut images = read.untagged();
-    images.retain(|it| it.state.hold == Hold::Unused);
-    let named = images.iter().take(NAMED_UNTAGGED);
-    let mut named: Vec<_> = named.map(|it| it.digest.to_string()).collect();
-    if images.len() > NAMED_UNTAGGED {
-        named.push(format!("and {} more", images.len() - NAMED_UNTAGGED));
+fn unused_digests(images: &RepositoryImages) -> Option<String> {
+    let mut unused = images.untagged();
+    unused.retain(|image| image.state.hold == Hold::Unused);
+
+    // A damaged tag or manifest could refer to any of them, so none is offered for deletion.
+    if unused.is_empty() || images.is_damaged {
+        return None;
     }
-    (!named.is_empty() && !read.is_damaged).then(|| named.join(", "))
+
+    let mut named: Vec<_> = unused
+        .iter()
+        .take(NAMED_UNTAGGED)
+        .map(|image| image.digest.to_string())
+        .collect();
+    if unused.len() > NAMED_UNTAGGED {
+        named.push(format!("and {} more", unused.len() - NAMED_UNTAGGED));
+    }
+    Some(named.join(", "))
 }

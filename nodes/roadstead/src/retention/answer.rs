@@ -38,45 +38,41 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Result<()> {
     let dry_run = command.is_dry_run();
-    let document = Mutex::new(match command {
-        RetentionCommand::Restore(_) => json!({"restored": [], "failed": []}),
-        RetentionCommand::Undo(..) | RetentionCommand::UndoInRepositories(..) => {
-            json!({"dry_run": dry_run, "restored": [], "failed": []})
-        }
-        RetentionCommand::Forget(..)
-        | RetentionCommand::PreviewForget(..)
-        | RetentionCommand::ForgetRepositories(..) => {
-            json!({"dry_run": dry_run, "forgotten": [], "warnings": []})
-        }
-        RetentionCommand::Mark(_) => json!({"marked": 0, "unknown": []}),
-        _ => json!({"removed": [], "warnings": []}),
-    });
-    let untagged = Mutex::new(0);
+    let document = Mutex::new(empty_document(command));
+    let removed_untagged = Mutex::new(0);
     let print = |reply: Reply| {
-        if !output.is_json {
-            return output::line(if dry_run {
-                reply.line_of_dry_run()
-            } else {
-                reply.line(&mut untagged.lock())
-            });
+        if output.is_json {
+            add(&mut document.lock(), reply);
+            return Ok(());
         }
-        add(&mut document.lock(), reply);
-        Ok(())
+
+        let line = if dry_run {
+            reply.line_of_dry_run()
+        } else {
+            reply.line(&mut removed_untagged.lock())
+        };
+        output::line(line)
     };
+
     let interrupted = &interruption::listen()?;
     // A remote command is dropped when its client leaves.
     let _on_drop = interrupted.drop_guard_ref();
 
+    // The endpoint outlives the work, so that it is closed even if the work is given up.
     let mut connected = None;
-    let ended = async {
+    let work = async {
         if dry_run {
             return preview(config, command, interrupted, &print).await;
         }
 
         let connecting = Box::pin(Endpoint::connect(config, instance, Access::Write));
-        let endpoint = interrupted.run_until_cancelled(connecting).await;
-        let endpoint = endpoint.context("interrupted: nothing has changed")?;
-        let endpoint = connected.insert(endpoint.context("could not use the storage")?);
+        let endpoint = interrupted
+            .run_until_cancelled(connecting)
+            .await
+            .context("interrupted: nothing has changed")?
+            .context("could not use the storage")?;
+
+        let endpoint = connected.insert(endpoint);
         send(endpoint, config, command, interrupted, &print).await
     };
     let unconfirmed = async {
@@ -85,7 +81,10 @@ pub(crate) async fn run(
         tokio::time::sleep(STOPS_WITHIN).await;
         bail!("interrupted, but the stop is not confirmed; `roadstead history` lists the changes")
     };
-    let mut ended = tokio::select! { ended = Box::pin(ended) => ended, late = unconfirmed => late };
+    let mut ended = tokio::select! {
+        ended = Box::pin(work) => ended,
+        late = unconfirmed => late,
+    };
 
     if let Some(endpoint) = connected {
         ended = endpoint.close().await.and(ended);
@@ -109,40 +108,71 @@ async fn preview(
     Ok(ended?)
 }
 
-/// Adds a reply to the list that the document has for it.
-fn add(document: &mut Value, reply: Reply) {
-    let tag = |it: TagSelection, field: &str, value: &str| {
-        let tag = it.tag.as_ref().map(Tag::as_str);
-        json!({"repository": it.repository, "tag": tag, field: value})
-    };
-    let (list, entry) = match reply {
-        Reply::Warning(text) => ("warnings", text.into()),
-        Reply::Removed(it, reason) => ("removed", tag(it, "reason", &reason)),
-        Reply::UntaggedRemoved(it, digest, reason) => {
-            let mut entry = tag(it, "reason", &reason);
-            entry["digest"] = digest.as_str().into();
-            ("removed", entry)
+/// The JSON document of a command before its first reply.
+fn empty_document(command: &RetentionCommand) -> Value {
+    let dry_run = command.is_dry_run();
+    match command {
+        RetentionCommand::Restore(_) => json!({"restored": [], "failed": []}),
+        RetentionCommand::Undo(..) | RetentionCommand::UndoInRepositories(..) => {
+            json!({"dry_run": dry_run, "restored": [], "failed": []})
         }
-        Reply::Restored(it, digest) => ("restored", tag(it, "digest", digest.as_str())),
-        Reply::NotRestored(it, error) => ("failed", tag(it, "error", &error)),
-        Reply::Image(it) if it.error.is_some() => ("failed", json!(it)),
-        Reply::Image(it) => ("restored", json!(it)),
-        Reply::Forgotten(name, it) => ("forgotten", json!({"repository": name, "digest": it})),
-        Reply::GivenUp(image) => ("forgotten", json!(image)),
-        Reply::ForgetEnded(_, Some(bytes)) => {
-            document["bytes"] = bytes.into();
-            return;
+        RetentionCommand::Forget(..)
+        | RetentionCommand::PreviewForget(..)
+        | RetentionCommand::ForgetRepositories(..) => {
+            json!({"dry_run": dry_run, "forgotten": [], "warnings": []})
         }
-        Reply::UnknownImage(image) => ("unknown", json!(image)),
-        Reply::Marked(images, _) => {
-            document["marked"] = json!(document["marked"].as_u64().map(|it| it + images as u64));
-            return;
-        }
-        _ => return,
-    };
-    if let Some(Value::Array(list)) = document.get_mut(list) {
-        list.push(entry);
+        RetentionCommand::Mark(_) => json!({"marked": 0, "unknown": []}),
+        _ => json!({"removed": [], "warnings": []}),
     }
+}
+
+/// Adds a reply to the list or the number that the document has for it.
+fn add(document: &mut Value, reply: Reply) {
+    match reply {
+        Reply::Warning(text) => append(document, "warnings", text.into()),
+        Reply::Removed(tag, reason) => {
+            append(document, "removed", tag_entry(&tag, "reason", &reason));
+        }
+        Reply::UntaggedRemoved(tag, digest, reason) => {
+            let mut entry = tag_entry(&tag, "reason", &reason);
+            entry["digest"] = digest.as_str().into();
+            append(document, "removed", entry);
+        }
+        Reply::Restored(tag, digest) => {
+            let entry = tag_entry(&tag, "digest", digest.as_str());
+            append(document, "restored", entry);
+        }
+        Reply::NotRestored(tag, error) => {
+            append(document, "failed", tag_entry(&tag, "error", &error));
+        }
+        Reply::Image(image) if image.error.is_some() => append(document, "failed", json!(image)),
+        Reply::Image(image) => append(document, "restored", json!(image)),
+        Reply::Forgotten(name, digest) => {
+            let entry = json!({"repository": name, "digest": digest});
+            append(document, "forgotten", entry);
+        }
+        Reply::GivenUp(image) => append(document, "forgotten", json!(image)),
+        Reply::ForgetEnded(_, Some(bytes)) => document["bytes"] = bytes.into(),
+        Reply::UnknownImage(image) => append(document, "unknown", json!(image)),
+        Reply::Marked(images, _) => {
+            let before = document["marked"].as_u64();
+            document["marked"] = json!(before.map(|marked| marked + images as u64));
+        }
+        _ => {}
+    }
+}
+
+/// Drops the entry if the document of this command has no such list.
+fn append(document: &mut Value, list: &str, entry: Value) {
+    if let Some(Value::Array(entries)) = document.get_mut(list) {
+        entries.push(entry);
+    }
+}
+
+/// An entry with a repository, its tag, and one further field.
+fn tag_entry(selection: &TagSelection, field: &str, value: &str) -> Value {
+    let tag = selection.tag.as_ref().map(Tag::as_str);
+    json!({"repository": selection.repository, "tag": tag, field: value})
 }
 
 async fn send(
@@ -159,27 +189,31 @@ async fn send(
     };
     progress::step(working);
 
-    let mut settings = None;
+    let mut registry_settings = None;
     let mut on_reply = |reply| match reply {
-        AdminReply::RetentionSettings(sent) => {
-            settings = Some(sent);
+        AdminReply::RetentionSettings(settings) => {
+            registry_settings = Some(settings);
             Ok(())
         }
         AdminReply::Retention(reply) => {
-            if let Reply::Removed(it, _) | Reply::UntaggedRemoved(it, ..) | Reply::Restored(it, _) =
-                &reply
+            if let Reply::Removed(tag, _)
+            | Reply::UntaggedRemoved(tag, ..)
+            | Reply::Restored(tag, _) = &reply
             {
-                progress::update(|| format!("{working}, at {}", it.repository));
+                progress::update(|| format!("{working}, at {}", tag.repository));
             }
             print(reply)
         }
         AdminReply::Warning(text) => print(Reply::Warning(text)),
         _ => Ok(()),
     };
-    let mut sent = caller::envelope(AdminCommand::Retention(command.clone()));
-    sent.interrupted = interrupted.clone();
-    let result = endpoint.send(sent, &mut on_reply).await;
-    match (&result, settings) {
+
+    let mut envelope = caller::envelope(AdminCommand::Retention(command.clone()));
+    envelope.interrupted = interrupted.clone();
+    let result = endpoint.send(envelope, &mut on_reply).await;
+
+    match (&result, registry_settings) {
+        // The registry may have refused because its settings differ. The comparison then gives the remedy.
         (Ok(()) | Err(AdminError::Failed(_)), Some(settings)) => {
             compare(config, command, &settings)?;
         }
@@ -201,11 +235,13 @@ fn compare(
     if keys.is_empty() {
         return Ok(());
     }
+
     let differs = format!(
         "the registry that serves the storage runs with other settings than this file ({})",
         keys.join(", ")
     );
     let is_other_period = config.retention.is_some() && keys.contains(&"retention.inuse");
+
     match command {
         RetentionCommand::Run(_) | RetentionCommand::RunWithDigestOnly(_) => {
             bail!("nothing was removed: {differs}; {RESTART}")

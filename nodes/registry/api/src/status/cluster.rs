@@ -54,7 +54,7 @@ impl ClusterReport {
     /// `nodes` is the leader's answer, if there is one.
     pub fn new(answers: MemberAnswers, nodes: Option<Nodes>) -> Self {
         let has_quorum = nodes.is_some();
-        let mut view = Self {
+        let mut report = Self {
             answers,
             nodes: nodes.unwrap_or_default(),
             has_quorum,
@@ -65,17 +65,21 @@ impl ClusterReport {
             machines: Vec::new(),
             last_renewed: BTreeMap::new(),
         };
-        if !has_quorum && let Some(best) = view.best() {
-            view.nodes = decode_nodes(&best.nodes).unwrap_or_default();
+
+        // Without a quorum, the last leases that a member knows are the only ones to show.
+        if !has_quorum && let Some(best) = report.best() {
+            report.nodes = decode_nodes(&best.nodes).unwrap_or_default();
         }
-        view.with_stored(Ok(StoredReports::default()))
+
+        report.with_stored(Ok(StoredReports::default()))
     }
 
     #[must_use]
     pub fn with_stored(mut self, stored: Result<StoredReports, String>) -> Self {
         self.unread = stored.as_ref().err().cloned();
-        let leases = (&self.nodes, self.has_quorum);
-        self.state = ClusterState::new(&self.answers, leases, stored.unwrap_or_default());
+
+        let stored = stored.unwrap_or_default();
+        self.state = ClusterState::new(&self.answers, &self.nodes, self.has_quorum, stored);
         self
     }
 
@@ -109,8 +113,10 @@ impl ClusterReport {
     }
 
     pub fn node_of(&self, machine: &str) -> Option<&NodeStatus> {
-        let mut nodes = self.state.nodes.iter();
-        nodes.find(|node| node.announced.machine.as_deref() == Some(machine))
+        self.state
+            .nodes
+            .iter()
+            .find(|node| node.announced.machine.as_deref() == Some(machine))
     }
 
     /// A machine's address without the port, unless another machine has the same host.
@@ -133,11 +139,15 @@ impl ClusterReport {
 
     /// Whether this is an entry of `cluster.machines`, in the command's configuration or in that of a node.
     pub fn is_machine(&self, address: &str) -> bool {
-        self.machines().any(|it| it == address)
+        self.machines().any(|machine| machine == address)
     }
 
     pub fn machines(&self) -> impl Iterator<Item = &String> {
-        let announced = self.state.nodes.iter().flat_map(|it| &it.announced.machine);
+        let announced = self
+            .state
+            .nodes
+            .iter()
+            .flat_map(|node| &node.announced.machine);
         announced.chain(&self.machines)
     }
 
@@ -155,8 +165,14 @@ impl ClusterReport {
     pub fn best(&self) -> Option<&StatusResponse> {
         let knowledge = |status: &&StatusResponse| {
             let leads = status.leader == Some(status.id);
-            let knows = status.leader.is_some();
-            (!status.blank, leads, knows, status.term, status.applied)
+            let knows_leader = status.leader.is_some();
+            (
+                !status.blank,
+                leads,
+                knows_leader,
+                status.term,
+                status.applied,
+            )
         };
         self.statuses().max_by_key(knowledge)
     }
@@ -175,6 +191,7 @@ impl ClusterReport {
         let Some(best) = self.best() else {
             return GroupState::Silent;
         };
+
         if self.has_quorum
             && let Some(leader) = best.leader
         {
@@ -188,11 +205,11 @@ impl ClusterReport {
         }
 
         let voters = best.members.iter().filter(|member| member.voter);
-        let takes_part = |member: &&Member| {
-            let status = self.status_of(member.id);
-            status.is_some_and(|status| !status.blank && status.failure.is_empty())
-        };
-        let answering = voters.clone().filter(takes_part).count();
+        let answering = voters
+            .clone()
+            .filter(|voter| self.status_of(voter.id).is_some_and(takes_part))
+            .count();
+
         match voters.count() {
             0 => GroupState::Blank,
             all if answering <= all / 2 => GroupState::NoQuorum(answering, all),
@@ -214,10 +231,12 @@ impl ClusterReport {
 
     pub fn role(&self, member: &Member) -> &'static str {
         let leader = self.best().and_then(|best| best.leader);
-        match (member.voter, leader == Some(member.id)) {
-            (_, true) if self.has_quorum => "leader",
-            (true, _) => "voter",
-            (false, _) => "learner",
+        if self.has_quorum && leader == Some(member.id) {
+            "leader"
+        } else if member.voter {
+            "voter"
+        } else {
+            "learner"
         }
     }
 
@@ -230,11 +249,20 @@ impl ClusterReport {
     /// Why the leader cannot call a member that runs: it answers this command, or calls the leader.
     pub fn one_way<'a>(&self, member: &'a Member) -> Option<&'a str> {
         let status = self.status_of(member.id);
-        let answers = status.is_some_and(|status| !status.blank && status.failure.is_empty());
-        let is_explained = self.has_slow_disk() || status.is_some_and(|it| !it.waiting.is_empty());
-        let failure = member.unreachable.as_deref().filter(|_| !is_explained);
+
+        let is_waiting = status.is_some_and(|status| !status.waiting.is_empty());
+        let is_explained = self.has_slow_disk() || is_waiting;
+        if is_explained {
+            return None;
+        }
+
         // A blank member refuses the leader's calls until it is readmitted.
-        failure.filter(|_| answers || (member.calls && status.is_none()))
+        let is_running = status.map_or(member.calls, takes_part);
+        if !is_running {
+            return None;
+        }
+
+        member.unreachable.as_deref()
     }
 
     /// Absent from members of builds before 1.0.0.
@@ -266,21 +294,23 @@ impl ClusterReport {
             let name = format!("member {}", status.id);
             versions.entry(&status.version).or_default().push(name);
         }
-        let is_member = |address: &str| self.members().iter().any(|it| it.addr == address);
-        for node in self
-            .state
-            .nodes
-            .iter()
-            .filter(|it| !it.announced.machine.as_deref().is_some_and(is_member))
-        {
-            let name = format!("node {}", node.address);
-            versions.entry(&node.version).or_default().push(name);
+
+        for node in &self.state.nodes {
+            let machine = node.announced.machine.as_deref();
+            let is_member = machine.is_some_and(|address| self.member_at(address).is_some());
+            if !is_member {
+                let name = format!("node {}", node.address);
+                versions.entry(&node.version).or_default().push(name);
+            }
         }
-        let gateways = self.state.gateways.iter();
-        for gateway in gateways.filter(|it| it.silent.is_none() && !self.is_machine(&it.name)) {
-            let name = format!("gateway {}", gateway.name);
-            versions.entry(&gateway.version).or_default().push(name);
+
+        for gateway in &self.state.gateways {
+            if gateway.silent.is_none() && !self.is_machine(&gateway.name) {
+                let name = format!("gateway {}", gateway.name);
+                versions.entry(&gateway.version).or_default().push(name);
+            }
         }
+
         versions
     }
 
@@ -291,19 +321,30 @@ impl ClusterReport {
             self.statuses()
                 .filter_map(|status| Some((status.clock?, status.id)))
         };
-        let ((last, ahead), (first, behind)) = (clocks().max()?, clocks().min()?);
-        let apart = (last - first) / 1000;
-        (apart >= CLOCKS_APART).then_some((ahead, behind, apart))
+        let (latest_ms, member_ahead) = clocks().max()?;
+        let (earliest_ms, member_behind) = clocks().min()?;
+
+        let seconds_apart = (latest_ms - earliest_ms) / 1000;
+        if seconds_apart < CLOCKS_APART {
+            return None;
+        }
+        Some((member_ahead, member_behind, seconds_apart))
     }
 
     /// Seconds by which the node's clock is ahead of the cluster's time, if it has told a member.
     pub fn clock_offset(&self, node: &NodeStatus) -> Option<i64> {
         let mut clocks = self.statuses().flat_map(|status| &status.node_clocks);
-        Some(clocks.find(|it| it.address == node.address)?.offset)
+        let clock = clocks.find(|clock| clock.address == node.address)?;
+        Some(clock.offset)
     }
 
     pub fn cluster(&self) -> Option<&str> {
         let named = self.best().map(|best| best.cluster.as_str());
         named.filter(|name| !name.is_empty())
     }
+}
+
+/// Whether a member that answers takes part in the group: it has its state, and reports no failure.
+fn takes_part(status: &StatusResponse) -> bool {
+    !status.blank && status.failure.is_empty()
 }

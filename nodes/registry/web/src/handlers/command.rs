@@ -76,30 +76,41 @@ impl Commands {
     ) -> Result<Response<Body>, ErrorResponse> {
         admit(api, &mut request).await?;
         enter_admission(api, &request, RequestKind::Other, false).await?;
+
         let frame = session::frame(api, &request);
-        let slots = if frame.shows_status {
+        let is_administrator = frame.shows_status;
+        let slots = if is_administrator {
             &self.of_administrators
         } else {
             &self.of_others
         };
-        let slot = Arc::clone(slots).try_acquire_owned();
-        let slot = slot.map_err(|_none| RegistryError::Busy("too many commands are running"))?;
-        let words = read_words(body, frame.shows_status).await?;
+        let slot = Arc::clone(slots)
+            .try_acquire_owned()
+            .map_err(|_none| RegistryError::Busy("too many commands are running"))?;
+
+        let words = read_words(body, is_administrator).await?;
         let (events, queued) = mpsc::channel(QUEUED);
         let caller = Arc::new(Caller {
             visit: Visit::new(api, request, frame),
             events,
             runtime: Handle::current(),
         });
-        let (runner, context) = (self.runner, LogContext::current());
-        let held = (slot, caller.backend().background().token());
+
+        let runner = self.runner;
+        let context = LogContext::current();
+        let background_work = caller.backend().background().token();
         let thread = std::thread::Builder::new().stack_size(STACK);
         let started = thread.spawn(move || {
             let status = context.in_scope(|| runner(Arc::clone(&caller), &words));
             caller.print(CommandEvent::Exit(status));
-            drop((caller, held));
+
+            // Until here, the command takes its slot, and counts as background work of the node.
+            drop(caller);
+            drop(slot);
+            drop(background_work);
         });
         started.map_err(|_no_thread| RegistryError::Busy("could not start the command"))?;
+
         Ok(response(queued))
     }
 }
@@ -126,30 +137,37 @@ async fn read_words(body: Incoming, is_administrator: bool) -> Result<Vec<String
 /// to requests of other sites.
 async fn admit(api: &Api, request: &mut ApiRequest) -> Result<(), ErrorResponse> {
     let denied = |reason: &str| Err(ErrorResponse::new(ErrorCode::Denied, reason));
-    let has = |name: &str| request.headers.contains_key(name);
-    let is_browser = has("origin") || has("sec-fetch-site");
-    if request.method != Method::POST || !has(COMMAND_HEADER.as_str()) || is_browser {
+    let has_header = |name: &str| request.headers.contains_key(name);
+
+    let is_browser = has_header("origin") || has_header("sec-fetch-site");
+    if request.method != Method::POST || !has_header(COMMAND_HEADER.as_str()) || is_browser {
         return denied("this address is for `roadstead --server`, not for browsers");
     }
     if api.options.authenticator.sessions().is_none() {
         return denied("this registry takes no remote commands, since it has no auth.htpasswd");
     }
-    let granted = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
-    let granted = granted.map_err(|denied| authorize::denial_response(request, denied))?;
+
+    let authorized = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
+    let granted = authorized.map_err(|denial| authorize::denial_response(request, denial))?;
     if granted.user().is_none() {
         return denied("remote commands need a login");
     }
+
     authorize::record(request, granted);
     Ok(())
 }
 
 fn response(queued: mpsc::Receiver<CommandEvent>) -> Response<Body> {
     let lines = stream::unfold(queued, |mut queued| async move {
-        let event = timeout(HEARTBEAT, queued.recv()).await;
-        let event = event.unwrap_or(Some(CommandEvent::Heartbeat))?;
+        // The channel closes when the command has ended, and that ends the body.
+        let event = match timeout(HEARTBEAT, queued.recv()).await {
+            Ok(received) => received?,
+            Err(_elapsed) => CommandEvent::Heartbeat,
+        };
         let line = serde_json::to_string(&event).ok()? + "\n";
         Some((Ok::<_, Infallible>(line), queued))
     });
+
     let headers = [
         (COMMAND_HEADER, "1"),
         (header::CONTENT_TYPE, "application/x-ndjson"),
@@ -207,57 +225,61 @@ impl Caller {
     /// The reason of a refusal is the same whether a repository exists or not.
     pub fn check(&self, right: Right<'_>) -> Result<(), String> {
         let visit = &self.visit;
-        let (is_allowed, reason) = match right {
-            Right::Pull(name) => (
+        match right {
+            Right::Pull(name) => require_in(
+                name,
                 visit.check_pull(name).is_ok(),
                 "this login may not pull from the repository",
             ),
-            Right::SeeActors(name) => (
+            Right::SeeActors(name) => require_in(
+                name,
                 visit.shows_actors(name),
                 "this login may not push to the repository",
             ),
-            Right::Restore(name) => (
+            Right::Restore(name) => require_in(
+                name,
                 self.check(Right::Pull(name)).is_ok() && visit.may_restore(name),
                 "this login may not push to the repository, or it is read-only",
             ),
-            Right::Push(name) => (
+            Right::Push(name) => require_in(
+                name,
                 visit.check_pull(name).is_ok() && visit.may_push(name),
                 "this login may not push to the repository, or it is read-only",
             ),
-            Right::Delete(name) => (
+            Right::Delete(name) => require_in(
+                name,
                 visit.check_pull(name).is_ok() && visit.may_delete(name),
                 "this login may not delete in the repository, or storage.delete.enabled is off",
             ),
-            Right::Tokens => return self.token_page().map(drop),
-            Right::Administer => (
-                self.visit.frame.shows_status,
+            Right::Tokens => self.token_page().map(drop),
+            Right::Administer => require(
+                visit.frame.shows_status,
                 "this needs a user who may do everything, logged in with the password; a token is not enough, unless it has the action admin, and is a robot's or such a user's",
             ),
-            Right::Remove => (
-                self.check(Right::Administer)
-                    .map(|()| visit.is_removal_on())?,
-                "this registry is read-only, or storage.delete.enabled is off",
-            ),
-        };
-
-        match right {
-            _ if is_allowed => Ok(()),
-            Right::Pull(name)
-            | Right::SeeActors(name)
-            | Right::Restore(name)
-            | Right::Push(name)
-            | Right::Delete(name) => Err(format!("{reason} ({name})")),
-            Right::Tokens | Right::Administer | Right::Remove => Err(reason.to_owned()),
+            Right::Remove => {
+                self.check(Right::Administer)?;
+                require(
+                    visit.is_removal_on(),
+                    "this registry is read-only, or storage.delete.enabled is off",
+                )
+            }
         }
     }
 
     /// Whether the caller may have the secret of a new token of this owner, or of a robot.
     pub async fn check_new_token(&self, owner: Option<&str>) -> Result<(), String> {
-        let tokens = self.tokens().list().await.map_err(|it| it.to_string())?;
-        let (holder, _groups) = self.token_page()?.holder(owner.is_none(), &tokens)?;
-        let is_own = holder.as_deref() == owner;
-        let reason = || "only its owner may create or renew the token of a user".to_owned();
-        is_own.then_some(()).ok_or_else(reason)
+        let tokens = self
+            .tokens()
+            .list()
+            .await
+            .map_err(|error| error.to_string())?;
+        let is_robot = owner.is_none();
+        let (holder, _groups) = self.token_page()?.holder(is_robot, &tokens)?;
+
+        require(
+            holder.as_deref() == owner,
+            "only its owner may create or renew the token of a user",
+        )
     }
 
     fn token_page(&self) -> Result<TokenPage<'_>, String> {
@@ -278,9 +300,11 @@ impl Caller {
     pub fn leader(&self) -> AdminClient {
         let api = Arc::clone(&self.visit.api);
         let requester = retention::requester(&self.visit.request);
+
         AdminClient::Node(Box::new(move |mut envelope: Envelope| {
             let commands = api.options.commands.clone();
             envelope.requester = Some(requester.clone());
+
             let (output, replies) = mpsc::unbounded_channel();
             let sending = async move {
                 let mut on_reply = |reply| {
@@ -288,10 +312,14 @@ impl Caller {
                     Ok(())
                 };
                 let ended = commands.send(envelope, &mut on_reply).await;
+
+                // Replies that close without an `End` tell the command of the disconnection.
                 if !matches!(ended, Err(AdminError::Disconnected)) {
-                    let _or_gone = output.send(AdminReply::End(ended.map_err(|it| it.to_string())));
+                    let end = AdminReply::End(ended.map_err(|error| error.to_string()));
+                    let _or_gone = output.send(end);
                 }
             };
+
             let background = api.registry.content.backend.background();
             background.spawn(LogContext::current().around(sending));
             replies
@@ -316,5 +344,22 @@ impl Caller {
             event = unsent;
             std::thread::park_timeout(PAUSE);
         }
+    }
+}
+
+fn require(is_allowed: bool, refusal: &str) -> Result<(), String> {
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(refusal.to_owned())
+    }
+}
+
+/// As [`require`], with the repository at the end of the refusal.
+fn require_in(repository: &Name, is_allowed: bool, refusal: &str) -> Result<(), String> {
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(format!("{refusal} ({repository})"))
     }
 }
