@@ -98,7 +98,7 @@ fn digest(text: &str) -> Result<GivenDigest> {
         digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
         "write a digest (sha256:…), or at least its first 12 digits"
     );
-    Ok(GivenDigest::Short(digits.to_owned()))
+    Ok(GivenDigest::Short(digits.to_ascii_lowercase()))
 }
 
 fn since(text: &str) -> Result<RestoreSelection, String> {
@@ -249,4 +249,15 @@ fn send(command: &RetentionCommand, config: &Config, output: &Output) -> Result<
 
     crate::interruption::pass_on(ended)?;
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_digest_may_be_typed_in_upper_case() {
+        let given = digest("sha256:ABCDEF012345").unwrap();
+        assert!(matches!(given, GivenDigest::Short(digits) if digits == "abcdef012345"));
+    }
 }
