@@ -89,7 +89,7 @@ spec:
       initContainers:
         # An older member would stop at a command of a newer gateway.
         - name: members-first
-          image: roadstead:1.1.0
+          image: roadstead:1.2.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
@@ -128,7 +128,7 @@ spec:
               memory: 128Mi
       containers:
         - name: gateway
-          image: roadstead:1.1.0
+          image: roadstead:1.2.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -79,7 +79,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: metadata
-          image: roadstead:1.1.0
+          image: roadstead:1.2.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

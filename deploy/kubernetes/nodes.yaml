@@ -56,7 +56,7 @@ spec:
       initContainers:
         # An older member would stop at a command of a newer node.
         - name: members-first
-          image: roadstead:1.1.0
+          image: roadstead:1.2.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
@@ -114,7 +114,7 @@ spec:
               memory: 128Mi
       containers:
         - name: node
-          image: roadstead:1.1.0
+          image: roadstead:1.2.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
