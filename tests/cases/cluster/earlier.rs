@@ -22,6 +22,8 @@ const RETENTION: &str = "{interval: 0, undo: 87600h, rules: [{repositories: ['ci
 
 const HISTORY: &str = "history: {undo: 87600h}\n";
 
+const QUOTAS: &str = "quotas: [{prefix: limited, limit: 1MB}]\n";
+
 /// All unreferenced content is removed regardless of its age; the rest must stay.
 const GC: &str = "gc: {grace: 0s, window: 1s}\n";
 
@@ -264,6 +266,31 @@ fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
             says(&registry, &["restore", "team/app:moved", "--config"]);
             pull(&registry.repository(APP), "moved", &digest_at(overwritten));
         }
+        if let Some(untagged) = note.get("untagged").map(digest_at) {
+            pull(&registry.repository(APP), untagged.as_str(), &untagged);
+        }
+    }
+}
+
+/// Uploads a blob of which only one fits into [`QUOTAS`], and returns the status.
+fn upload_most_of_the_quota(registry: &Registry, byte: u8) -> u16 {
+    let bytes = vec![byte; 600_000];
+    let digest = Digest::of(Algorithm::Sha256, &bytes);
+    let repository = registry.repository("limited/app");
+    repository.push_blob(&bytes, &digest).status
+}
+
+/// Only the quota's own records tell an uploaded layer from that of a deleted image.
+#[test]
+fn uploaded_layers_of_each_earlier_release_still_count_for_its_quotas() {
+    let mut all = Stored::all();
+    all.retain(|stored| stored.note["rich"]["quota"] == true);
+    assert!(!all.is_empty(), "no release has records of quotas");
+    for stored in all {
+        let options = Options::default().root(stored.path("rich")).yaml(QUOTAS);
+        let registry = Registry::roadstead(options);
+        let status = upload_most_of_the_quota(&registry, 2);
+        assert_eq!(status, 403, "{}", stored.release);
     }
 }
 

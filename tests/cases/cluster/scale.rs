@@ -1,6 +1,6 @@
 //! Background work costs no more with more nodes. `tests/simulation/run --costs` counts it for larger clusters.
 
-mod garbage;
+pub(super) mod garbage;
 mod repositories;
 
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::facts::{Facts, still_holds};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/commands");
 
-/// A result of an earlier release that was wrong. The changelog names each under "Corrected behaviour".
+/// A result of an earlier release that was wrong. The changelog names each under "Changed behaviour".
 struct Correction {
     /// The beginning of the situation and the command.
     command: &'static str,

@@ -50,7 +50,7 @@ fn filled_registry(shell: &mut Shell) -> Registry {
 }
 
 /// These work wherever they run. Each finds something to report or to change.
-const EVERYWHERE: [&str; 28] = [
+const EVERYWHERE: [&str; 29] = [
     "usage",
     "usage --wide",
     "usage --untagged",
@@ -66,6 +66,7 @@ const EVERYWHERE: [&str; 28] = [
     "retention mark team/app:old",
     "retention mark team/app:unknown",
     "restore team/app --since 1h --dry-run",
+    "restore team/** --since 1h --dry-run",
     "restore team/app:latest",
     "restore team/app:unknown",
     "history forget team/app@$DIGEST",
@@ -121,6 +122,9 @@ fn commands_for_a_stopped_registry_keep_their_results() {
         }
         shell.observe("status");
         shell.run("check --connect");
+
+        shell.set("COPY", registry.root().display().to_string());
+        shell.run("verify --backup $COPY");
 
         shell.situation("a blob is lost");
         let image = Image::new(3).build();

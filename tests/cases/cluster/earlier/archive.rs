@@ -6,13 +6,14 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::site::FOLLOWING;
 use roadstead_tests::{
     Content, Family, Image, MockUpstream, Options, Registry, Repository, Run, Site, free_port,
-    registry, scratch,
+    registry, scratch, wait_until,
 };
 use serde_json::{Value, json};
 
-use super::{HISTORY, RETENTION, robots_only};
+use super::{HISTORY, QUOTAS, RETENTION, robots_only, upload_most_of_the_quota};
 use crate::auth::access_tokens::{status, token};
-use crate::cluster::nodes::{Cluster, path_of};
+use crate::cluster::nodes::{Cluster, DEADLINE, path_of};
+use crate::cluster::scale::garbage::{FINISHED, SOME, write_garbage};
 use crate::replication::sites::{APP, apart, catch_up, copy_tree, image, referrer};
 
 #[test]
@@ -80,7 +81,18 @@ fn cluster(home: &Path) -> Value {
     let (mut cluster, root, users) = (Cluster::start(0), home.join("store"), scratch());
     let keys = "http:\n  addr: 127.0.0.1:0\n";
     let with_auth = format!("{keys}{}", robots_only(users.path()));
-    cluster.add_with(&with_auth, Some(&root));
+
+    // A large collection leaves entries of the newest version in the member's log.
+    write_garbage(&root, SOME);
+    let collecting = format!("{with_auth}gc: {{interval: 10s, grace: 0s, window: 3s}}\n");
+    cluster.add_with(&collecting, Some(&root));
+    wait_until("the collection writes its list", DEADLINE, || {
+        root.join("roadstead/condemned").is_file()
+    });
+    wait_until("the collection ends", DEADLINE, || {
+        cluster.node(0).has_logged(FINISHED)
+    });
+
     let token = create_token(&cluster.node_with(&with_auth, Some(&root)), "ci");
     cluster.stop(0);
     cluster.command(&["allow-auth", "none"]).ok();
@@ -97,7 +109,7 @@ fn rich(root: &Path) -> Value {
     let (upstream, users) = (MockUpstream::start(), scratch());
     upstream.push("lib/base", "v1", &image(6));
     let mirrors = json!({"up": {"remoteurl": upstream.url(), "ttl": "87600h"}});
-    let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{HISTORY}");
+    let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{HISTORY}{QUOTAS}");
     let options = Options::default().root(root).yaml(&settings);
 
     let mut registry = Registry::roadstead(options.clone());
@@ -107,6 +119,10 @@ fn rich(root: &Path) -> Value {
     for seed in [12, 13] {
         registry.repository(APP).push("moved", &image(seed));
     }
+    let untagged = image(14);
+    let by_digest = untagged.root().digest.as_str();
+    registry.repository(APP).push(by_digest, &untagged);
+    assert_eq!(upload_most_of_the_quota(&registry, 1), 201);
     let base = registry.repository("up/lib/base");
     base.assert_serves("v1", &image(6));
     for words in ["retention run", "mirror pin up/lib/base:v1"] {
@@ -125,6 +141,8 @@ fn rich(root: &Path) -> Value {
         "settings": {"mirrors": mirrors},
         "removed": image(7).root().digest,
         "overwritten": image(12).root().digest,
+        "untagged": untagged.root().digest,
+        "quota": true,
         "cached": image(6).root().digest,
         "token": valid,
         "revoked": revoked,

@@ -1,6 +1,6 @@
 //! Collections whose objects are in a list. `ROADSTEAD_GARBAGE` sets the number of layers in the first case.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use roadstead_tests::{Document, wait_until};
@@ -9,26 +9,26 @@ use super::{DEADLINE, HTTP};
 use crate::cluster::nodes::Cluster;
 
 const CONDEMNED: &str = "garbage collection: condemned";
-const FINISHED: &str = "garbage collection: run finished";
+pub(crate) const FINISHED: &str = "garbage collection: run finished";
 const GIVEN_UP: &str = "their wait begins again";
 
 /// With their links, too many for a run that names its objects.
-const SOME: u64 = 600;
+pub(crate) const SOME: u64 = 600;
 
 fn layer(number: u64) -> Document {
     Document::new("application/octet-stream", number.to_string())
 }
 
-fn data(cluster: &Cluster, number: u64) -> PathBuf {
+fn data(root: &Path, number: u64) -> PathBuf {
     let digest = layer(number).digest;
-    cluster.root().join(format!(
+    root.join(format!(
         "docker/registry/v2/blobs/sha256/{0:.2}/{0}/data",
         digest.hex()
     ))
 }
 
-fn with_garbage(layers: u64) -> Cluster {
-    let cluster = Cluster::start(0);
+/// Stores layers that no manifest refers to.
+pub(crate) fn write_garbage(root: &Path, layers: u64) {
     let write = |path: PathBuf, content: &[u8]| {
         std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
         std::fs::write(path, content).expect("a file");
@@ -40,9 +40,14 @@ fn with_garbage(layers: u64) -> Cluster {
             number % 100,
             digest.hex()
         );
-        write(data(&cluster, number), &bytes);
-        write(cluster.root().join(link), digest.as_str().as_bytes());
+        write(data(root, number), &bytes);
+        write(root.join(link), digest.as_str().as_bytes());
     }
+}
+
+fn with_garbage(layers: u64) -> Cluster {
+    let cluster = Cluster::start(0);
+    write_garbage(&cluster.root(), layers);
     cluster
 }
 
@@ -70,7 +75,7 @@ fn look_up(cluster: &Cluster, node: usize, number: u64) {
 
 fn left(cluster: &Cluster, layers: u64) -> Vec<u64> {
     (0..layers)
-        .filter(|number| data(cluster, *number).is_file())
+        .filter(|number| data(&cluster.root(), *number).is_file())
         .collect()
 }
 
