@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use openraft::Membership;
 use openraft::error::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use roadstead_metadata_client::LEADER;
@@ -59,8 +60,8 @@ impl MemberList {
 pub(crate) struct Admission {
     /// A leader has begun to replace a lost disk with this member.
     pub(crate) is_invited: AtomicBool,
-    /// Why the member is not a voter at its configured address; empty if it is.
-    pub(crate) waiting: Mutex<String>,
+    /// Why the last attempt to become a voter at the configured address has failed; empty if it has not.
+    waiting: Mutex<String>,
 }
 
 /// The answers of other members.
@@ -94,6 +95,25 @@ impl RaftMember {
             tracing::info!("{state}: {reason}");
         }
         *waiting = reason.unwrap_or_default();
+    }
+
+    /// Why the member is not a voter at its configured address; empty if it is.
+    pub(crate) fn waiting_reason(&self) -> String {
+        let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
+
+        // An operator may have added the member since its last attempt was refused.
+        if self.is_settled_in(membership.membership()) {
+            return String::new();
+        }
+        self.admission.waiting.lock().clone()
+    }
+
+    /// Whether this member is a voter at its configured address, and its addition is complete.
+    fn is_settled_in(&self, group: &Membership<u64, Member>) -> bool {
+        let own_id = self.store.id();
+        group.get_node(&own_id) == Some(&self.member())
+            && group.voter_ids().any(|id| id == own_id)
+            && !is_half_added(group.get_joint_config(), own_id)
     }
 
     /// Tries to join or form a group. Fails with the reason for waiting.
@@ -132,9 +152,7 @@ impl RaftMember {
         let metrics = self.raft.metrics().borrow().clone();
         let (group, own) = (metrics.membership_config.membership(), self.member());
         let recorded = group.get_node(&self.store.id());
-        let is_settled = recorded == Some(&own)
-            && group.voter_ids().any(|id| id == self.store.id())
-            && !is_half_added(group.get_joint_config(), self.store.id());
+        let is_settled = self.is_settled_in(group);
         if is_settled && self.network.contacts.leader(&metrics).is_some() {
             return Ok(());
         }

@@ -41,7 +41,7 @@ impl Cluster for RaftMember {
 
         Ok(Response::new(wire::StatusResponse {
             secret: SecretUse::status(&request),
-            waiting: self.admission.waiting.lock().clone(),
+            waiting: self.waiting_reason(),
             degraded_nodes: self.last_known.degraded_nodes(),
             reports: self.last_known.reports(request.get_ref()),
             node_clocks: self.last_known.exchange_clocks(None),
