@@ -207,7 +207,7 @@ impl Drop for Machine {
     /// Stops the engine gracefully; after a timeout or a failed test, kills everything at once.
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            self.run("touch /run/halt; kill \"$(cat /run/docker.pid)\"");
+            self.run("exec 9>/run/halt; flock 9; kill \"$(cat /run/docker.pid)\"");
             poll(STOPS_WITHIN, || self.process.ended());
         }
         self.process.kill();

@@ -86,3 +86,6 @@ until [ -e /run/halt ]; do
     dockerd --containerd /run/containerd/containerd.sock --cgroup-parent "/$group" &
     wait "$!" || true
 done
+
+# The script that stopped the engine holds this lock. If the machine ended first, the kernel would kill that script.
+flock /run/halt true
