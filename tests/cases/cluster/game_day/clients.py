@@ -10,6 +10,7 @@ import ssl
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 NAME = "registry.example.com"
@@ -31,18 +32,29 @@ class Client(http.client.HTTPConnection):
         context = ssl.create_default_context(cafile="/etc/roadstead/registry.crt")
         self.sock = context.wrap_socket(socket.create_connection((self.machine.name, 443), 40), server_hostname=NAME)
 
-    def begin(self, method, path, body=None):
+    def connect_and_read_tickets(self):
+        """With unread TLS session tickets, `close` would reset the connection instead of ending it."""
+        self.connect()
+        timeout = self.sock.gettimeout()
+        self.sock.settimeout(0.2)
+        with suppress(TimeoutError):
+            self.sock.recv(1)
+        self.sock.settimeout(timeout)
+
+    def send_head(self, method, path, body):
         headers = {
             "Authorization": f"Basic {base64.b64encode(b'ann:ann-secret').decode()}",
             "Accept": MANIFEST,
             "Content-Type": MANIFEST if "/manifests/" in path else "application/octet-stream",
+            "Content-Length": len(body),
         }
-        self.request(method, path, body, headers)
+        self.request(method, path, headers=headers)
 
-    def call(self, method, path, body=None):
+    def call(self, method, path, body=b""):
         start = time.monotonic()
         try:
-            self.begin(method, path, body)
+            self.send_head(method, path, body)
+            self.send(body)
             answer = self.getresponse()
             answer.body = answer.read()
         finally:

@@ -41,22 +41,32 @@ def power_off(balancer, lost, other):
     return traffic
 
 
-def abandon_pushes(balancer, disturbed, other, seconds, begin, end):
+def abandon_pushes(balancer, disturbed, other, seconds, begin, end, *, are_first_requests=False):
     """Returns the tags that went back to the image of an abandoned request."""
     old = eventually(lambda: Client(other).push())
     new = eventually(lambda: Client(other).push())
 
     # The balancer chooses the machine, so it gets enough requests for all. Earlier requests fill its pool of connections.
+    # Without them it has to connect, and turns to another machine when that times out.
     hosts = [disturbed] * 2 + [balancer] * 6
-    clients = {f"/v2/app/manifests/{seconds}s-{host.short}-{n}": Client(host) for n, host in enumerate(hosts)}
+    fault = f"{seconds}s-{disturbed.short}"
+    clients = {f"/v2/app/manifests/{fault}-at-{host.short}-{n}": Client(host) for n, host in enumerate(hosts)}
     for client in clients.values():
-        client.pull(old)
+        if are_first_requests:
+            client.connect_and_read_tickets()
+        else:
+            client.pull(old)
 
     begin()
     ends_at = time.monotonic() + seconds
     for tag, client in clients.items():
-        client.begin("PUT", tag, old)
+        client.send_head("PUT", tag, old)
+    # haproxy may overlook the end of a connection whose body has come later than its head.
+    time.sleep(0.1)
+    for client in clients.values():
+        client.send(old)
     time.sleep(1)
+
     # The first connection stays open, as at a proxy that does not pass on that its client has left.
     for client in list(clients.values())[1:]:
         client.close()
@@ -83,6 +93,7 @@ with machines() as hosts:
 
     undone = abandon_pushes(balancer, second, third, 6, second.cut, second.heal)
     undone += abandon_pushes(balancer, third, first, 20, third.cut, third.heal)
+    undone += abandon_pushes(balancer, first, second, 6, first.cut, first.heal, are_first_requests=True)
     pause = partial(first.signal, signal.SIGSTOP)
     resume = partial(first.signal, signal.SIGCONT)
     undone += abandon_pushes(balancer, first, second, 5, pause, resume)
