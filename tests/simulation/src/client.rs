@@ -4,6 +4,7 @@ mod docker;
 mod pull;
 mod push;
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,9 @@ pub(crate) use push::Push;
 /// Longer than a lease, for which a deletion may wait.
 const PATIENCE: Duration = Duration::from_secs(15);
 
+/// As containerd waits. A node answers 503 within 25 s if its storage hangs.
+const FULL_PATIENCE: Duration = Duration::from_secs(30);
+
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     site: &'a Site,
@@ -30,6 +34,8 @@ pub(crate) struct Client<'a> {
     node: Option<Address>,
     /// A balancer sends only pulls to read-only nodes.
     writes: bool,
+    /// The time for each request.
+    patience: Duration,
 }
 
 #[derive(Debug)]
@@ -39,6 +45,8 @@ struct Answer {
     span: Span,
     /// 0 if no answer came.
     status: u16,
+    /// The connection broke, as it does when the network loses the request or its answer.
+    is_reset: bool,
     headers: HeaderMap,
     body: Bytes,
 }
@@ -72,6 +80,15 @@ impl<'a> Client<'a> {
             site,
             node: None,
             writes: true,
+            patience: PATIENCE,
+        }
+    }
+
+    /// Waits until a node has answered a slow request, or has failed it.
+    pub(crate) fn patient(self) -> Self {
+        Self {
+            patience: FULL_PATIENCE,
+            ..self
         }
     }
 
@@ -154,6 +171,7 @@ impl<'a> Client<'a> {
             from: "the balancer".to_owned(),
             span: Span::at(clock::now()),
             status: 0,
+            is_reset: false,
             headers: HeaderMap::new(),
             body: Bytes::new(),
         };
@@ -177,11 +195,15 @@ impl<'a> Client<'a> {
             from: Address::Client,
             to: node,
         };
-        if let Ok(Ok(response)) = timeout(PATIENCE, network::request(route, request)).await {
-            let (head, body) = response.into_parts();
-            answer.status = head.status.as_u16();
-            answer.headers = head.headers;
-            answer.body = body.to_bytes();
+        match timeout(self.patience, network::request(route, request)).await {
+            Ok(Ok(response)) => {
+                let (head, body) = response.into_parts();
+                answer.status = head.status.as_u16();
+                answer.headers = head.headers;
+                answer.body = body.to_bytes();
+            }
+            Ok(Err(error)) => answer.is_reset = error.kind() == ErrorKind::ConnectionReset,
+            Err(_timed_out) => {}
         }
         answer.from = node.to_string();
         answer.span.ended = clock::now();

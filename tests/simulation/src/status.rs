@@ -52,13 +52,13 @@ pub(crate) async fn asks_for_retention_run(site: &Site) -> bool {
         .any(|sentence| sentence.contains("`roadstead retention run` confirms"))
 }
 
-/// Lets one fault last for more than a minute, while a client pushes.
+/// Lets one fault last for more than a minute, while a client pushes. A push that is only slow has not failed.
 pub(crate) async fn drill(site: &Site, fault: Fault) {
     let pushes = (0..PUSHES).map(async |number| {
         sleep(NOTICED_WITHIN * number / PUSHES).await;
         let image = site.model.borrow_mut().new_image(Repository::App);
         Push::new(image, None, true, 1)
-            .finish(Client::behind_balancer(site))
+            .is_failed_by_registry(Client::behind_balancer(site).patient())
             .await
     });
     let asking = async {
@@ -68,18 +68,18 @@ pub(crate) async fn drill(site: &Site, fault: Fault) {
         (down, ask(site).await)
     };
     let happening = fault.happen(site, None, NOTICED_WITHIN + ANSWERS_WITHIN);
-    let ((), acknowledged, (down, problems)) =
+    let ((), failed, (down, problems)) =
         tokio::join!(Box::pin(happening), join_all(pushes), asking);
 
     // Most pushes have failed in each third of the minute.
     let mostly_fail = |third: &[bool]| {
-        2 * third
-            .iter()
-            .filter(|is_acknowledged| **is_acknowledged)
-            .count()
-            < third.len()
+        let failures = third.iter().filter(|has_failed| **has_failed).count();
+        2 * failures > third.len()
     };
-    let do_clients_fail = acknowledged.chunks(acknowledged.len() / 3).all(mostly_fail);
+    let do_clients_fail = failed.chunks(failed.len() / 3).all(mostly_fail);
+    if do_clients_fail {
+        count("status: most pushes fail during a drill");
+    }
 
     if !problems.is_empty() {
         count("status: names a lasting fault");

@@ -62,6 +62,15 @@ impl Push {
         }
     }
 
+    /// Returns whether the registry refused the push, or did not answer. A broken connection is the fault of the network.
+    pub(crate) async fn is_failed_by_registry(mut self, client: Client<'_>) -> bool {
+        loop {
+            if let Some(answer) = self.step_with_answer(client).await {
+                return answer.status != 201 && !answer.is_reset;
+            }
+        }
+    }
+
     /// Stops before the last manifest.
     pub(crate) async fn send_parts(mut self, client: Client<'_>) {
         while self.next_part < self.image.parts.len() && self.step(client).await.is_none() {}
@@ -69,6 +78,11 @@ impl Push {
 
     /// Sends one chunk or manifest. At the end of the push, returns whether it was acknowledged.
     pub(crate) async fn step(&mut self, client: Client<'_>) -> Option<bool> {
+        let answer = self.step_with_answer(client).await?;
+        Some(answer.status == 201)
+    }
+
+    async fn step_with_answer(&mut self, client: Client<'_>) -> Option<Answer> {
         let began = clock::now();
         let ended = self.send_next(client).await;
         self.longest_pause = self
@@ -82,7 +96,7 @@ impl Push {
             None => answer.note("push", self.image.id),
         }
         self.check_refusal(client, &answer);
-        Some(answer.status == 201)
+        Some(answer)
     }
 
     /// Returns the answer that ends the push, if one does.
