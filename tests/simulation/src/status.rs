@@ -58,7 +58,7 @@ pub(crate) async fn drill(site: &Site, fault: Fault) {
         sleep(NOTICED_WITHIN * number / PUSHES).await;
         let image = site.model.borrow_mut().new_image(Repository::App);
         Push::new(image, None, true, 1)
-            .is_failed_by_registry(Client::behind_balancer(site).patient())
+            .fails_at_registry(Client::behind_balancer(site).patient())
             .await
     });
     let asking = async {

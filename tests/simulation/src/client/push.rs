@@ -63,7 +63,7 @@ impl Push {
     }
 
     /// Returns whether the registry refused the push, or did not answer. A broken connection is the fault of the network.
-    pub(crate) async fn is_failed_by_registry(mut self, client: Client<'_>) -> bool {
+    pub(crate) async fn fails_at_registry(mut self, client: Client<'_>) -> bool {
         loop {
             if let Some(answer) = self.step_with_answer(client).await {
                 return answer.status != 201 && !answer.is_reset;

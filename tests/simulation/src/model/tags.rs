@@ -30,15 +30,19 @@ impl Model {
             answers.insert(None);
         }
         for change in self.changes_of(tag) {
-            if newest.is_some_and(|newest| change.span.precedes(newest)) {
-                continue;
-            }
+            let is_outdated = |span: Span| newest.is_some_and(|newest| span.precedes(newest));
             let Some(image) = change.pushed() else {
-                answers.insert(None);
+                if !is_outdated(change.span) {
+                    answers.insert(None);
+                }
                 continue;
             };
 
-            if !self.is_deleted_between(image, change.span, read) {
+            let writing = self.with_late_writes(change.span);
+            if is_outdated(writing) {
+                continue;
+            }
+            if !self.is_deleted_between(image, writing, read) {
                 answers.insert(Some(image));
             }
             if self.deleted_from(image, change.span) <= read.ended
