@@ -24,9 +24,6 @@ pub(crate) use push::Push;
 /// Longer than a lease, for which a deletion may wait.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// As containerd waits. A node answers 503 within 25 s if its storage hangs.
-const FULL_PATIENCE: Duration = Duration::from_secs(30);
-
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     site: &'a Site,
@@ -34,8 +31,6 @@ pub(crate) struct Client<'a> {
     node: Option<Address>,
     /// A balancer sends only pulls to read-only nodes.
     writes: bool,
-    /// The time for each request.
-    patience: Duration,
 }
 
 #[derive(Debug)]
@@ -80,15 +75,6 @@ impl<'a> Client<'a> {
             site,
             node: None,
             writes: true,
-            patience: PATIENCE,
-        }
-    }
-
-    /// Waits until a node has answered a slow request, or has failed it.
-    pub(crate) fn patient(self) -> Self {
-        Self {
-            patience: FULL_PATIENCE,
-            ..self
         }
     }
 
@@ -195,7 +181,7 @@ impl<'a> Client<'a> {
             from: Address::Client,
             to: node,
         };
-        match timeout(self.patience, network::request(route, request)).await {
+        match timeout(PATIENCE, network::request(route, request)).await {
             Ok(Ok(response)) => {
                 let (head, body) = response.into_parts();
                 answer.status = head.status.as_u16();

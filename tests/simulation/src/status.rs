@@ -52,13 +52,13 @@ pub(crate) async fn asks_for_retention_run(site: &Site) -> bool {
         .any(|sentence| sentence.contains("`roadstead retention run` confirms"))
 }
 
-/// Lets one fault last for more than a minute, while a client pushes. A push that is only slow has not failed.
+/// Lets one fault last for more than a minute, while a client pushes.
 pub(crate) async fn drill(site: &Site, fault: Fault) {
     let pushes = (0..PUSHES).map(async |number| {
         sleep(NOTICED_WITHIN * number / PUSHES).await;
         let image = site.model.borrow_mut().new_image(Repository::App);
         Push::new(image, None, true, 1)
-            .fails_at_registry(Client::behind_balancer(site).patient())
+            .fails_at_registry(Client::behind_balancer(site))
             .await
     });
     let asking = async {

@@ -9,12 +9,6 @@ use crate::world::clock::Time;
 /// `garbage-collect --now` spares a push until it pauses for this long.
 const LONGEST_PAUSE: Duration = Duration::from_mins(10);
 
-/// A node repeats a write that the bucket has not answered within this time.
-const REPEATED_AFTER: Duration = Duration::from_secs(10);
-
-/// The bucket accepts a write for this long after the node has signed it.
-const SIGNATURE_LASTS: Duration = Duration::from_secs(20);
-
 impl Model {
     /// The reason why a pull by digest must get the whole image, if there is one.
     pub(crate) fn why_pullable(&self, image: ImageId, read: Span) -> Option<&'static str> {
@@ -53,21 +47,7 @@ impl Model {
     /// Whether a pull by digest must get 404.
     pub(crate) fn is_deleted(&self, image: ImageId, read: Span) -> bool {
         self.pushes_of(image)
-            .all(|push| self.is_deleted_between(image, self.with_late_writes(push.span), read))
-    }
-
-    /// If a push has repeated a write, the bucket may still carry out the first attempt after the push has ended.
-    pub(super) fn with_late_writes(&self, push: Span) -> Span {
-        let took = push.ended.saturating_sub(push.began);
-        if took < REPEATED_AFTER || !self.faults.overlap(push) {
-            return push;
-        }
-
-        let last_unanswered = push.ended.saturating_sub(REPEATED_AFTER);
-        Span {
-            ended: last_unanswered.saturating_add(SIGNATURE_LASTS),
-            ..push
-        }
+            .all(|push| self.is_deleted_between(image, push.span, read))
     }
 
     pub(crate) fn was_ever_deleted(&self, image: ImageId) -> bool {

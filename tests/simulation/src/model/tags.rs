@@ -30,19 +30,15 @@ impl Model {
             answers.insert(None);
         }
         for change in self.changes_of(tag) {
-            let is_outdated = |span: Span| newest.is_some_and(|newest| span.precedes(newest));
+            if newest.is_some_and(|newest| change.span.precedes(newest)) {
+                continue;
+            }
             let Some(image) = change.pushed() else {
-                if !is_outdated(change.span) {
-                    answers.insert(None);
-                }
+                answers.insert(None);
                 continue;
             };
 
-            let writing = self.with_late_writes(change.span);
-            if is_outdated(writing) {
-                continue;
-            }
-            if !self.is_deleted_between(image, writing, read) {
+            if !self.is_deleted_between(image, change.span, read) {
                 answers.insert(Some(image));
             }
             if self.deleted_from(image, change.span) <= read.ended

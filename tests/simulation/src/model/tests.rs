@@ -78,32 +78,6 @@ fn a_deleted_image_is_gone_with_its_tag_but_restorable_for_its_undo() {
 }
 
 #[test]
-fn a_deleted_image_may_return_only_right_after_a_push_that_a_fault_has_delayed() {
-    let is_deleted = |push_takes: u64, deleted_after: u64| {
-        let mut model = model_of(Repository::App);
-        model.faults.begin(hour(0));
-        let pushed_at = hour(1) + Duration::from_secs(push_takes);
-        let deleted_at = pushed_at + Duration::from_secs(deleted_after);
-
-        let latest = tag(Repository::App, "latest");
-        let (image, tag) = (FIRST, Some(latest.clone()));
-        let push = model.begin(Change::Push { image, tag }, hour(1));
-        model.end(push, true, pushed_at);
-        let deletion = model.begin(Change::DeleteImage(FIRST), deleted_at);
-        model.end(deletion, true, deleted_at);
-
-        let is_deleted = model.is_deleted(FIRST, at(2));
-        let is_tag_gone = model.answers_for(&latest, at(2)) == [None].into();
-        assert_eq!(is_tag_gone, is_deleted);
-        is_deleted
-    };
-
-    assert!(!is_deleted(11, 1));
-    assert!(is_deleted(9, 1));
-    assert!(is_deleted(11, 11));
-}
-
-#[test]
 fn an_image_that_a_rule_removes_stays_for_its_undo_and_after_a_pull() {
     let mut model = model_of(Repository::Builds);
     let old = tag(Repository::Builds, "old");
