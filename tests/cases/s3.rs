@@ -6,6 +6,7 @@ mod degraded;
 mod disk_cache;
 mod endpoints;
 mod faults;
+mod hung_attempts;
 mod large;
 pub(crate) mod last_known;
 mod listings;

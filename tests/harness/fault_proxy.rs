@@ -1,5 +1,7 @@
 //! An HTTP proxy to a store, which records requests and can cause faults.
 
+mod stall;
+
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -8,6 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use roadstead_mock_http::{Request, Response};
+
+use stall::Stall;
+pub use stall::{StallEnd, StalledRequest};
 
 /// The treatment of requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,6 +31,8 @@ pub enum ProxyFault {
     Full,
     /// Each `PUT` gets this status and error code.
     Unwritable(u16, &'static str),
+    /// Each `DELETE` with `If-Match` gets this status and error code.
+    NoConditionalDeletes(u16, &'static str),
     /// Each `PUT` gets 503.
     NoWrites,
     /// Each `PUT` is read, and never answered.
@@ -78,6 +85,7 @@ struct Shared {
     forwarded_bytes: AtomicUsize,
     /// The requests that [`ProxyFault::EverySecond`] lets through the next time.
     refused: Mutex<BTreeSet<String>>,
+    stalls: Mutex<Vec<Stall>>,
 }
 
 impl FaultProxy {
@@ -95,6 +103,7 @@ impl FaultProxy {
             held_responses: AtomicUsize::new(0),
             forwarded_bytes: AtomicUsize::new(0),
             refused: Mutex::default(),
+            stalls: Mutex::default(),
         });
         let all = Arc::clone(&shared);
         // The thread ends with the test's process.
@@ -119,6 +128,13 @@ impl FaultProxy {
     /// Requests with this text in their target pass during each fault.
     pub fn spare(&self, text: Option<&'static str>) {
         *lock(&self.shared.spared) = text;
+    }
+
+    /// Keeps the next request with this method and text in its target from the store.
+    pub fn stall_next(&self, method: &'static str, text: &str, end: StallEnd) -> StalledRequest {
+        let (stall, request) = Stall::new(self.shared.to, method, text, end);
+        lock(&self.shared.stalls).push(stall);
+        request
     }
 
     pub fn fault(&self) -> ProxyFault {
@@ -156,9 +172,13 @@ pub fn is_for_image(request: &str) -> bool {
     request.contains("/v2/repositories") || request.contains("/v2/blobs")
 }
 
+fn has_header(head: &str, name: &str) -> bool {
+    head.to_ascii_lowercase().contains(&format!("\r\n{name}:"))
+}
+
 /// Returns the method as it is recorded.
 fn record<'a>(shared: &Shared, head: &str, method: &'a str, target: &str) -> &'a str {
-    let is_copy = head.to_ascii_lowercase().contains("\r\nx-amz-copy-source:");
+    let is_copy = has_header(head, "x-amz-copy-source");
     let shown = if is_copy { "COPY" } else { method };
     lock(&shared.seen).push(format!("{shown} {target}"));
     shown
@@ -172,6 +192,19 @@ fn is_unanswered(shared: &Shared, method: &str, target: &str) -> bool {
         *fault = ProxyFault::None;
     }
     is_lost
+}
+
+fn take_stall(shared: &Shared, method: &str, target: &str) -> Option<Stall> {
+    let mut stalls = lock(&shared.stalls);
+    let index = stalls
+        .iter()
+        .position(|stall| stall.matches(method, target))?;
+    Some(stalls.remove(index))
+}
+
+/// The head of a request after which the store closes the connection.
+fn closing(head: &str) -> String {
+    head.replacen("\r\n", "\r\nConnection: close\r\n", 1)
 }
 
 fn is_read_of(request_line: &str, text: &str) -> bool {
@@ -191,6 +224,9 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let first = head.lines().next().unwrap_or_default();
     let [method, target] = [0, 1].map(|at| first.split(' ').nth(at).unwrap_or_default());
     let (shown, is_put) = (record(shared, &head, method, target), method == "PUT");
+    if let Some(stall) = take_stall(shared, shown, target) {
+        return stall.catch(client, &head, &rest);
+    }
     let refused = {
         let mut fault = lock(&shared.fault);
         match *fault {
@@ -220,6 +256,9 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 is_read_of(first, text).then(|| refusal(status, code))
             }
             ProxyFault::Unwritable(status, code) => is_put.then(|| refusal(status, code)),
+            ProxyFault::NoConditionalDeletes(status, code) => {
+                (method == "DELETE" && has_header(&head, "if-match")).then(|| refusal(status, code))
+            }
             ProxyFault::Full => is_put.then(|| refusal(400, "QuotaExceeded")),
             ProxyFault::NoWrites | ProxyFault::NoObjects => is_put.then(|| refusal(503, "")),
             ProxyFault::Foreign(status, kind, body) => Some(page(status, kind, body)),
@@ -273,7 +312,7 @@ fn forward(
 ) -> std::io::Result<()> {
     let fault = *lock(&shared.fault);
     let mut server = TcpStream::connect(shared.to)?;
-    let head = head.replacen("\r\n", "\r\nConnection: close\r\n", 1);
+    let head = closing(head);
     server.write_all(head.as_bytes())?;
     server.write_all(rest)?;
     let (mut from, mut on) = (client.try_clone()?, server.try_clone()?);

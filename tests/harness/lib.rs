@@ -76,7 +76,7 @@ pub use browser::Browser;
 pub use client::{Answer, Client, Download, Repository};
 pub use containerd::Containerd;
 pub use docker::Docker;
-pub use fault_proxy::{FaultProxy, ProxyFault};
+pub use fault_proxy::{FaultProxy, ProxyFault, StallEnd};
 pub use gateway::Gateway;
 pub use google::Google;
 pub use image::{Content, Document, Family, Image};

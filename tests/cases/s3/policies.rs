@@ -90,3 +90,29 @@ fn a_collection_without_any_fence_is_refused_with_cause_and_remedy() {
     proxy.set(ProxyFault::None);
     collect().ok();
 }
+
+#[test]
+fn deletions_work_at_a_store_that_refuses_or_misjudges_their_condition() {
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "conditions");
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let app = registry.repository("app");
+
+    for (status, code) in [
+        (400, "InvalidArgument"),
+        (412, "PreconditionFailed"),
+        (501, "NotImplemented"),
+    ] {
+        proxy.set(ProxyFault::NoConditionalDeletes(status, code));
+        let image = Image::new(status.into()).build();
+        app.push("v1", &image);
+
+        for reference in ["v1", image.root().digest.as_str()] {
+            app.delete_manifest(reference).expect_status(202);
+            app.manifest(reference).expect_status(404);
+        }
+        app.delete_blob(&image.config().digest).expect_status(202);
+        app.blob(&image.config().digest).expect_status(404);
+    }
+}

@@ -8,23 +8,34 @@ use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePa
 use roadstead_util::scaled;
 use tokio::time::Instant;
 
+use crate::failure::optional;
 use crate::fence::{
-    EXPIRY, LIFETIME, RETRIES, is_accepted, may_retry, require, send_for_proof, unfit, validity,
+    EXPIRY, LIFETIME, RETRIES, TIMEOUT, is_accepted, may_retry, require, send_for_proof, unfit,
+    validity,
 };
+use crate::hung_attempts::HungAttempts;
 use crate::{
-    AT_ONCE, Failure, FailureCause, ObjectService, ObjectWrite, PutCondition, SignatureValidity,
-    SignedRequest, StoreAttempts, all_unordered, list,
+    AT_ONCE, Failure, FailureCause, ObjectService, ObjectWrite, PutCondition, RetryPolicy,
+    SignatureValidity, SignedRequest, StoreAttempts, all_unordered, list,
 };
 
 /// Keys removed per check of the fence.
 const REMOVED_AT_ONCE: usize = 256;
 
+/// The removal of one version ends after two attempts that time out, like other small requests.
+const VERSION_RETRIES: RetryPolicy = RetryPolicy {
+    total: TIMEOUT.saturating_mul(2),
+    ..RETRIES
+};
+
 /// A store that takes signed removals.
 #[async_trait]
 pub trait ExpiringRemovals: ObjectService {
+    /// Signs the removal of an object, or only of this version of it.
     async fn sign_delete(
         &self,
         key: &str,
+        version: Option<&str>,
         validity: SignatureValidity,
     ) -> Result<SignedRequest, Failure>;
 
@@ -68,7 +79,7 @@ async fn remove_keys(
         let validity = validity.map_err(Failure::writing)?;
         let mut requests = Vec::with_capacity(keys.len());
         for (key, mut attempts) in std::mem::take(&mut keys) {
-            let signed = store.sign_delete(&key, validity).await;
+            let signed = store.sign_delete(&key, None, validity).await;
             let signed = signed.map_err(Failure::writing)?;
             requests.push(async move {
                 let what = store.describe("delete", &key);
@@ -89,7 +100,7 @@ async fn remove_keys(
                         return Err(failure.writing());
                     };
                     pause = pause.max(before_retry);
-                    if failure.status.is_none() {
+                    if failure.is_unanswered() {
                         lost = Some(Instant::now());
                     }
                     keys.push((key, attempts));
@@ -111,6 +122,74 @@ async fn remove_keys(
     Ok(())
 }
 
+/// Removes one version of an object. The condition alone does not stop a hung attempt: an object that is written again with
+/// the same bytes has the same version.
+pub async fn remove_version(
+    store: &dyn ExpiringRemovals,
+    key: &str,
+    version: &str,
+) -> Result<(), Failure> {
+    let mut hung = HungAttempts::of_removal();
+
+    let mut removed = remove_one(store, key, Some(version), &mut hung).await;
+    if let Err(failure) = &removed
+        && lacks_conditions(store, key, version, failure).await?
+    {
+        removed = remove_one(store, key, None, &mut hung).await;
+    }
+
+    // Clients may delete even if the bucket's policy refuses each signature that expires.
+    let is_refused = |failure: &Failure| !failure.is_gone() && !failure.is_transient();
+    if removed.as_ref().is_err_and(is_refused) {
+        removed = store.delete(key, Some(version)).await;
+    }
+
+    if removed.as_ref().err().is_none_or(Failure::is_gone) {
+        hung.wait_for_expiry(key).await;
+    }
+    removed
+}
+
+/// Whether the store has refused a removal because it knows no conditions, or compares versions wrongly.
+async fn lacks_conditions(
+    store: &dyn ExpiringRemovals,
+    key: &str,
+    version: &str,
+    failure: &Failure,
+) -> Result<bool, Failure> {
+    if !failure.is_changed() {
+        return Ok(failure.is_unsupported());
+    }
+
+    let present = optional(store.head(key).await)?;
+    Ok(present.is_some_and(|object| object.version == version))
+}
+
+/// Sends a removal until the store has answered it, with a new signature for each attempt.
+async fn remove_one(
+    store: &dyn ExpiringRemovals,
+    key: &str,
+    version: Option<&str>,
+    hung: &mut HungAttempts,
+) -> Result<(), Failure> {
+    let what = store.describe("delete", key);
+    let mut attempts = StoreAttempts::new(store.connection(), VERSION_RETRIES);
+    loop {
+        let validity = validity(store, scaled(LIFETIME)).await?;
+        let signed = store.sign_delete(key, version, validity).await?;
+
+        match hung.send(store, &mut attempts, &what, key, signed).await {
+            Err(failure) if may_retry(&failure) && failure.cause != FailureCause::Unsigned => {
+                attempts.pause(failure).await?;
+            }
+            answered => {
+                attempts.settle();
+                return answered;
+            }
+        }
+    }
+}
+
 /// Tests whether the store accepts signed requests, and refuses expired ones.
 pub async fn prove(store: &dyn ExpiringRemovals, key: &str) -> Result<(), StoreError> {
     // Without content, a removal.
@@ -118,7 +197,7 @@ pub async fn prove(store: &dyn ExpiringRemovals, key: &str) -> Result<(), StoreE
         let mut valid = validity(store, LIFETIME).await?;
         valid.since -= age;
         let Some(content) = content else {
-            return store.sign_delete(key, valid).await;
+            return store.sign_delete(key, None, valid).await;
         };
         let write = ObjectWrite::new(key, content.into(), PutCondition::None);
         store.sign_put(&write, valid).await

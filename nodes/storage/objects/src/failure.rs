@@ -5,6 +5,12 @@ use std::time::Duration;
 
 use roadstead_storage_driver::{StoreError, StorePath};
 
+use crate::fence::TIMEOUT;
+
+/// The statuses of a proxy that has lost its connection to the store, or has stopped waiting for it.
+const BAD_GATEWAY: u16 = 502;
+const GATEWAY_TIMEOUT: u16 = 504;
+
 /// Codes of a busy store that also come with a status of 200 or 400.
 const TRANSIENT_CODES: [&str; 5] = [
     "InternalError",
@@ -124,6 +130,16 @@ impl Failure {
                     && !self.names_lack_of_space()
             }
         }
+    }
+
+    /// Whether the attempt, which has taken this long, was given up here or by a proxy. The store may still carry it out.
+    pub(crate) fn is_timeout(&self, took: Duration) -> bool {
+        self.status == Some(GATEWAY_TIMEOUT) || (self.status.is_none() && took >= TIMEOUT)
+    }
+
+    /// Whether the store's answer has not arrived, because of a timeout or a broken connection.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        matches!(self.status, None | Some(BAD_GATEWAY | GATEWAY_TIMEOUT))
     }
 
     /// A working store has given one of the answers that requests expect, such as that there is no such object. Any other

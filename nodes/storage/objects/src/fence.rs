@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use roadstead_storage_driver::{FencingToken, StoreError};
 use roadstead_util::{Backoff, scaled};
 
+use crate::hung_attempts::HungAttempts;
 use crate::{
     Failure, FailureCause, ObjectService, ObjectWrite, RepeatedWrite, RetryPolicy,
     SignatureValidity, SignedRequest, StoreAttempts, list,
@@ -91,6 +92,7 @@ pub(crate) async fn put_one(
     service: &dyn ObjectService,
     token: FencingToken<'_>,
     write: &ObjectWrite<'_>,
+    hung: &mut HungAttempts,
 ) -> Result<(), FencedPutError> {
     let what = service.describe("put", write.key);
     let mut attempts = StoreAttempts::new(service.connection(), RETRIES);
@@ -103,8 +105,8 @@ pub(crate) async fn put_one(
         }
         let sent = match signed {
             Ok(signed) => {
-                let sending = service.send_signed(write.key, signed);
-                attempts.once(&what, sending).await
+                hung.send(service, &mut attempts, &what, write.key, signed)
+                    .await
             }
             Err(failure) => Err(failure),
         };

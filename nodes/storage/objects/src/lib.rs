@@ -12,6 +12,7 @@ mod driver;
 pub mod expiring_removals;
 mod failure;
 pub mod fence;
+mod hung_attempts;
 mod keys;
 pub mod list;
 mod locks;

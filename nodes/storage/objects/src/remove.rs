@@ -49,7 +49,11 @@ pub(crate) async fn object(
     key: &str,
     version: Option<&str>,
 ) -> Result<bool, Failure> {
-    match service.delete(key, version).await {
+    let deleted = match version {
+        Some(version) => service.delete_version(key, version).await,
+        None => service.delete(key, None).await,
+    };
+    match deleted {
         Ok(()) => Ok(true),
         Err(failure) if failure.is_gone() => Ok(false),
         Err(failure) => Err(failure),

@@ -11,6 +11,7 @@ use roadstead_storage_driver::{Existing, FencedPut, FencingToken, FileVersion, S
 
 use crate::failure::optional;
 use crate::fence::{self, FencedPutError, put_one};
+use crate::hung_attempts::HungAttempts;
 use crate::{AT_ONCE, Failure, FailureCause, ObjectService, ObjectWrite, PutCondition};
 
 /// Attempts with a new condition, while other requests write or remove the object.
@@ -108,12 +109,29 @@ async fn put(
 pub async fn put_if(
     service: &dyn ObjectService,
     token: FencingToken<'_>,
+    write: ObjectWrite<'_>,
+    only_creates: bool,
+) -> Result<(), FencedPutError> {
+    let key = write.key;
+    let mut hung = HungAttempts::of_write();
+    put_until_decided(service, token, write, only_creates, &mut hung).await?;
+
+    // Also if another writer came first: once its object is deleted, the condition of a hung attempt may hold again.
+    hung.wait_for_expiry(key).await;
+    Ok(())
+}
+
+/// Repeats a write with new conditions, until it has succeeded or another writer has come first.
+async fn put_until_decided(
+    service: &dyn ObjectService,
+    token: FencingToken<'_>,
     mut write: ObjectWrite<'_>,
     only_creates: bool,
+    hung: &mut HungAttempts,
 ) -> Result<(), FencedPutError> {
     let is_strict = service.bucket().profile.has_strict_conditions;
     for _attempt in 0..ATTEMPTS {
-        let failure = match put_one(service, token, &write).await {
+        let failure = match put_one(service, token, &write, hung).await {
             Err(FencedPutError::ByStore(failure))
                 if write.condition != PutCondition::None
                     && failure.cause != FailureCause::OtherKind =>
@@ -163,7 +181,7 @@ pub(crate) async fn creates_once(service: &dyn ObjectService) -> Result<bool, St
     let mut is_kept = false;
     for content in ["first", "second"] {
         let write = ObjectWrite::new(&key, content.into(), PutCondition::IsAbsent);
-        is_kept = match put_one(service, token, &write).await {
+        is_kept = match put_one(service, token, &write, &mut HungAttempts::of_write()).await {
             Ok(()) => false,
             Err(FencedPutError::ByStore(failure)) if matches!(failure.status, Some(409 | 412)) => {
                 true

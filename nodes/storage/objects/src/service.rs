@@ -176,6 +176,12 @@ pub trait ObjectService: fmt::Debug + Send + Sync + 'static {
     /// Deletes an object, or only this version of it.
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure>;
 
+    /// Deletes this version of an object. An object that is written after this has returned stays, even if an attempt has hung.
+    /// The default suits a store that gives each write a new version.
+    async fn delete_version(&self, key: &str, version: &str) -> Result<(), Failure> {
+        self.delete(key, Some(version)).await
+    }
+
     /// Deletes objects, with a request for each. Missing ones are no error.
     async fn delete_each(&self, keys: &[String]) -> Result<(), Failure> {
         let mut deletions = Vec::with_capacity(keys.len());

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use http::Method;
-use http::header::RETRY_AFTER;
+use http::header::{IF_MATCH, RETRY_AFTER};
 use http_body_util::{BodyExt as _, Full, Limited};
 use roadstead_objects::expiring_removals::ExpiringRemovals;
 use roadstead_objects::fence::{
@@ -59,7 +59,13 @@ pub(crate) async fn send(
 async fn headers_expire(store: &S3Service) -> Result<bool, Failure> {
     let (key, mut valid) = (probe_key(store), validity(store, LIFETIME).await?);
     valid.since -= EXPIRY;
-    let sent = send_once(store, &key, sign::delete(store, &key, valid).await?, true).await;
+    let sent = send_once(
+        store,
+        &key,
+        sign::delete(store, &key, None, valid).await?,
+        true,
+    )
+    .await;
     match sent {
         Err(failure) if failure.is_transient() => Err(failure),
         sent => Ok(sent.is_err_and(|it| it.code == TOO_SKEWED)),
@@ -73,6 +79,7 @@ async fn send_once(
     in_header: bool,
 ) -> Result<(), Failure> {
     let is_delete = request.method() == Method::DELETE;
+    let may_be_absent = is_delete && !request.headers().contains_key(IF_MATCH);
     let what = describe(
         if is_delete {
             "DeleteObject"
@@ -95,7 +102,7 @@ async fn send_once(
     let (head, body) = response
         .map_err(|error| Failure::lost(&what, io::ErrorKind::NotConnected, error_chain(&*error)))?;
     let status = head.status.as_u16();
-    if matches!(status, 200..300) || (status == 404 && is_delete) {
+    if matches!(status, 200..300) || (status == 404 && may_be_absent) {
         return Ok(());
     }
     let body = String::from_utf8_lossy(&body);
@@ -110,9 +117,10 @@ impl ExpiringRemovals for S3Service {
     async fn sign_delete(
         &self,
         key: &str,
+        version: Option<&str>,
         validity: SignatureValidity,
     ) -> Result<SignedRequest, Failure> {
-        sign::delete(self, key, validity).await
+        sign::delete(self, key, version, validity).await
     }
 
     async fn explain_refusal(&self, failure: Failure) -> StoreError {

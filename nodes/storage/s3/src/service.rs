@@ -182,6 +182,10 @@ impl ObjectService for S3Service {
         }
     }
 
+    async fn delete_version(&self, key: &str, version: &str) -> Result<(), Failure> {
+        expiring_removals::remove_version(self, key, version).await
+    }
+
     async fn delete_all(&self, keys: &[String]) -> Result<(), Failure> {
         remove::objects(self, keys).await
     }

@@ -16,7 +16,7 @@ use roadstead_objects::{
 use roadstead_storage_driver::UrlMethod;
 
 use crate::failure::{failed, invalid};
-use crate::objects::put_request;
+use crate::objects::{etag, put_request};
 use crate::service::S3Service;
 
 pub(crate) const SIGN: &str = "sign";
@@ -48,10 +48,12 @@ pub(crate) async fn put(
 pub(crate) async fn delete(
     store: &S3Service,
     key: &str,
+    version: Option<&str>,
     validity: SignatureValidity,
 ) -> Result<SignedRequest, Failure> {
     let delete = store.clients.quick.delete_object().bucket(&store.name);
-    let signed = delete.key(key).presigned(config(key, validity)?).await;
+    let delete = delete.key(key).set_if_match(version.and_then(etag));
+    let signed = delete.presigned(config(key, validity)?).await;
     let signed = signed.map_err(|error| failed(SIGN, key, &error))?;
     let mut request = signed.into_http_1x_request(Bytes::new());
     request.extensions_mut().insert(validity);

@@ -268,6 +268,10 @@ impl ObjectService for BucketClient {
             .map(drop)
     }
 
+    async fn delete_version(&self, key: &str, version: &str) -> Result<(), Failure> {
+        expiring_removals::remove_version(self, key, version).await
+    }
+
     async fn sign_put(
         &self,
         write: &ObjectWrite<'_>,
@@ -359,9 +363,11 @@ impl ExpiringRemovals for BucketClient {
     async fn sign_delete(
         &self,
         key: &str,
+        version: Option<&str>,
         validity: SignatureValidity,
     ) -> Result<SignedRequest, Failure> {
-        Ok(sign(key, Operation::Delete { version: None }, validity))
+        let version = version.map(str::to_owned);
+        Ok(sign(key, Operation::Delete { version }, validity))
     }
 
     async fn explain_refusal(&self, failure: Failure) -> StoreError {

@@ -2,7 +2,7 @@
 
 use roadstead_cache::CacheKey;
 use roadstead_metadata_client::GcObject;
-use roadstead_storage_driver::{Optional as _, StorePath, layout};
+use roadstead_storage_driver::{Expected, Optional as _, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::cache_invalidation::AnnouncedRemoval;
@@ -65,7 +65,7 @@ impl Backend {
     ) -> Result<Option<()>, RegistryError> {
         let link = layout::link_in(directory);
         let Some(announced) = announced else {
-            return Ok(self.store.remove(&link).await.optional()?);
+            return self.remove_link_alone(&link).await;
         };
         if !self.exists(&link).await? {
             return Ok(None);
@@ -78,6 +78,21 @@ impl Backend {
             .store
             .remove_fenced(directories, &still_holds_lease)
             .await?;
+        Ok(Some(()))
+    }
+
+    /// Removes a link in a single registry. Returns `None` if there is no link.
+    async fn remove_link_alone(&self, link: &StorePath) -> Result<Option<()>, RegistryError> {
+        if !self.is_on_bucket() {
+            return Ok(self.store.remove(link).await.optional()?);
+        }
+
+        // A bucket may carry out a plain removal after its retry, when a client has pushed the link again.
+        let versions = self.store.versions(std::slice::from_ref(link)).await?;
+        let Some(seen) = versions.first().filter(|seen| seen.exists()) else {
+            return Ok(None);
+        };
+        self.store.remove_if(link, Expected::Version(seen)).await?;
         Ok(Some(()))
     }
 }
