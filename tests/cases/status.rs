@@ -2,6 +2,7 @@
 
 mod machines;
 mod parts;
+mod requests;
 mod writes;
 
 use std::path::Path;

@@ -58,6 +58,15 @@ fn the_promises_hold_for_deletions_during_partitions() {
     assert!(printed.contains("client: delete: 202"), "{printed}");
 }
 
+/// A repeated write undid a deletion in the first history, and the status overlooked hanging pushes in the second.
+#[test]
+fn the_promises_hold_when_the_bucket_carries_out_writes_late() {
+    for seed in ["--seed=1443382617", "--seed=858438057"] {
+        let printed = simulate(&[seed, "--counts"]);
+        assert!(printed.contains("fault: LateWrites"), "{printed}");
+    }
+}
+
 #[test]
 fn a_seed_repeats_each_request_and_log_line() {
     let first = simulate(&["--seed=1", "--show=requests"]);

@@ -13,12 +13,25 @@ use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget, run_request
 use crate::error::{ErrorResponse, RETRY_AFTER};
 use crate::request::RequestContext;
 
-/// The budget of a request that is not served yet. When this is dropped, tasks that still work for the request end.
-struct Unserved(Option<RequestBudget>);
+/// A request until its response begins, or its client leaves.
+struct RunningRequest<'a> {
+    request: &'a RequestContext,
+    /// `None` while the request has not waited for anything.
+    budget: Option<RequestBudget>,
+    is_served: bool,
+}
 
-impl Drop for Unserved {
+impl Drop for RunningRequest<'_> {
     fn drop(&mut self) {
-        if let Some(budget) = &self.0 {
+        let Some(budget) = &self.budget else {
+            return;
+        };
+        if let Some(at) = budget.timed_out_at() {
+            self.request.storage_timed_out_at.get_or_init(|| at);
+        }
+
+        // Ends the tasks that still work for the request.
+        if !self.is_served {
             budget.leave();
         }
     }
@@ -37,16 +50,22 @@ pub(crate) async fn within_deadline(
         is_retry: turn == AttemptTurn::Second,
         has_closed: Arc::clone(request.handle.closed()),
     };
-    let mut unserved = Unserved(None);
-    let response = run_request(options, &mut unserved.0, handler).await;
+
+    let mut running = RunningRequest {
+        request,
+        budget: None,
+        is_served: false,
+    };
+    let response = run_request(options, &mut running.budget, handler).await;
     let mut response = response.unwrap_or_else(|| {
         let cause = format!("no answer within {deadline:.0?}");
         let error = StoreError::other("waiting for the storage".to_owned(), cause);
         ErrorResponse::from(RegistryError::Store(error)).into_response()
     });
-    if !response.status().is_server_error() {
-        unserved.0 = None;
-    } else if let (StatusCode::SERVICE_UNAVAILABLE, Some(budget)) = (response.status(), &unserved.0)
+
+    running.is_served = !response.status().is_server_error();
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE
+        && let Some(budget) = &running.budget
     {
         report_setback(budget, of_gateway.is_some(), response.headers_mut());
     }

@@ -15,6 +15,7 @@ use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 
+use crate::failed_requests::FailureSeries;
 use crate::gateways::GatewayStatus;
 use crate::node_reports::{self, NodeDetails, NodeReport, ServerSetup};
 use crate::state::Api;
@@ -178,6 +179,12 @@ impl NodeStatus {
     /// Whether its directory or its bucket fails.
     pub(crate) fn lacks_storage(&self) -> bool {
         self.is_degraded || self.announced.lacks_storage
+    }
+
+    /// The ages in the last announcement of a silent node would never grow.
+    pub(crate) fn failed_requests(&self) -> Option<FailureSeries> {
+        let announced = self.announced.details.failed_requests;
+        announced.filter(|_| !self.is_silent)
     }
 
     pub(crate) fn setup(&self) -> Option<ServerSetup> {
@@ -393,6 +400,11 @@ impl ClusterState {
         } else {
             self.nodes.push(own);
         }
+    }
+
+    /// The failed requests of all nodes together, if they are a problem now.
+    pub(crate) fn lasting_failures(&self) -> Option<FailureSeries> {
+        FailureSeries::lasting(self.nodes.iter().filter_map(NodeStatus::failed_requests))
     }
 
     /// Whether separate gateways have served lately, and none does now.

@@ -8,7 +8,7 @@ use roadstead_retention::retention_fingerprint;
 use roadstead_util::{Problem, Severity, fingerprint};
 use serde::{Deserialize, Serialize};
 
-use crate::failed_requests::FailedRequests;
+use crate::failed_requests::FailureSeries;
 use crate::state::Api;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,14 +28,10 @@ pub(crate) const USERS: &str = "users or passwords";
 /// The facts that nodes of 1.1.0 do not announce.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "independent facts, which other releases read by name"
-)]
 pub(crate) struct NodeDetails {
     /// Its bucket returns no objects.
     pub(crate) fails_reads: bool,
-    pub(crate) fails_requests: bool,
+    pub(crate) failed_requests: Option<FailureSeries>,
     pub(crate) is_read_only: bool,
     /// Its certificate has expired, or was not issued yet.
     pub(crate) lacks_certificate: bool,
@@ -105,7 +101,7 @@ impl NodeDetails {
 
         Self {
             fails_reads: backend.store.health().is_failing(),
-            fails_requests: has(FailedRequests::KIND),
+            failed_requests: api.failed_requests.recent(),
             is_read_only: backend.is_read_only(),
             lacks_certificate: has("certificate"),
             refused_logins: api
@@ -211,10 +207,8 @@ pub(crate) fn own_problems(api: &Api) -> Vec<Problem> {
     let mirrors = &api.registry.mirrors;
     let has_failing_mirror = mirrors.states().any(|(_, works)| works == Some(false))
         || mirrors.with_refused_login().next().is_some();
-    if has_outage || has_failing_mirror {
-        api.failed_requests.forget();
-    }
-    problems.extend(api.failed_requests.problem());
+    api.failed_requests
+        .observe_other_problem(has_outage || has_failing_mirror);
     problems
 }
 

@@ -20,6 +20,7 @@ use roadstead_http_server::{
     ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest, RequestHandle,
 };
 use roadstead_mirror::MirroredRepository;
+use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
 use crate::query::Query;
@@ -62,6 +63,8 @@ pub struct RequestContext {
     pub(crate) logged_user: OnceLock<String>,
     /// The client has sent no login, and is asked for one.
     pub(crate) is_challenged: AtomicBool,
+    /// When an attempt at the storage last timed out for this request.
+    pub(crate) storage_timed_out_at: OnceLock<Instant>,
     /// Received bytes of the body.
     pub(crate) received: AtomicU64,
     /// The client in whose share the request counts, and its slot there.
@@ -158,6 +161,7 @@ impl RequestContext {
             handle,
             logged_user: OnceLock::new(),
             is_challenged: AtomicBool::new(false),
+            storage_timed_out_at: OnceLock::new(),
             received: AtomicU64::new(0),
             client: OnceLock::new(),
             permit: OnceLock::new(),

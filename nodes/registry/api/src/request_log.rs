@@ -103,6 +103,15 @@ impl RequestLog {
         answer.map(|body| count_bytes(body, self, context, |it, sent| it.answer.written += sent))
     }
 
+    fn record_failure(&self, status: u16) {
+        let failures = &self.api.failed_requests;
+        if status >= 500 {
+            failures.record_error();
+        } else if let Some(at) = self.request.storage_timed_out_at.get() {
+            failures.record_timeout(*at);
+        }
+    }
+
     /// Such checks would fill the log of an idle node.
     fn is_passed_check(&self) -> bool {
         matches!(self.answer.status, 200 | 401) && self.request.is_gateway_check()
@@ -178,8 +187,8 @@ impl Drop for RequestLog {
             return;
         }
         let answer = &self.answer;
-        if answer.status >= 500 && self.handler.is_some() {
-            self.api.failed_requests.record();
+        if self.handler.is_some() {
+            self.record_failure(answer.status);
         }
         if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
         {

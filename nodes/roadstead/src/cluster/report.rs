@@ -133,7 +133,7 @@ fn problems(view: &ClusterReport) -> Vec<String> {
     shared.retain(|problem| {
         matches!(
             problem.kind,
-            "machine" | "membership" | "settings" | "start"
+            "failed requests" | "machine" | "membership" | "settings" | "start"
         )
     });
 

@@ -107,6 +107,7 @@ struct BudgetState {
     is_committed: bool,
     is_expired: bool,
     setback: Option<StoreSetback>,
+    timed_out_at: Option<Instant>,
 }
 
 /// Runs work within the budget of the current task, if that has one.
@@ -151,6 +152,7 @@ impl RequestBudget {
                 is_committed: false,
                 is_expired: false,
                 setback: None,
+                timed_out_at: None,
             }),
             options,
             has_left: AtomicBool::new(false),
@@ -226,6 +228,17 @@ impl RequestBudget {
 
     pub fn setback(&self) -> Option<StoreSetback> {
         self.0.state.lock().setback
+    }
+
+    /// Records that an attempt at the store has timed out. The client has waited for it, even if a retry succeeds.
+    pub fn timed_out(&self) {
+        self.tell_waiting(Self::timed_out);
+        self.0.state.lock().timed_out_at = Some(Instant::now());
+    }
+
+    /// When an attempt at the store last timed out.
+    pub fn timed_out_at(&self) -> Option<Instant> {
+        self.0.state.lock().timed_out_at
     }
 
     pub fn has_begun_to_write(&self) -> bool {

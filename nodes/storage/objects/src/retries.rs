@@ -177,19 +177,26 @@ impl<'a> StoreAttempts<'a> {
         };
         let sent = sent.unwrap_or_else(|| Err(Failure::past_deadline(what)));
         match &sent {
-            Err(failure) if !failure.is_answer() => self.failed(failure),
+            Err(failure) if !failure.is_answer() => self.failed(failure, began.elapsed()),
             _answered => self.succeeded(began.elapsed()),
         }
         sent
     }
 
-    fn failed(&mut self, failure: &Failure) {
+    fn failed(&mut self, failure: &Failure, took: Duration) {
         self.connection.breaker.failed(failure);
         let now = Instant::now();
         self.first_failure.get_or_insert(now);
         self.setback = Some(StoreSetback::default());
-        if self.budget.is_some() {
-            self.connection.ledger.lock().failed_at = Some(now);
+
+        let Some(budget) = &self.budget else {
+            return;
+        };
+        self.connection.ledger.lock().failed_at = Some(now);
+
+        // A large transfer may have made progress all the time.
+        if self.probed.is_none() && failure.is_timeout(took) {
+            budget.timed_out();
         }
     }
 

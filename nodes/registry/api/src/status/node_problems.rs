@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use roadstead_content::PushRefusal;
-use roadstead_util::Problem;
+use roadstead_util::{Problem, Severity};
 
 use crate::cluster_state::{ClusterState, NodeFault, NodeStatus};
 
@@ -47,6 +47,8 @@ pub(super) fn of_service(state: &ClusterState, is_led: bool) -> Vec<Problem> {
         ));
     }
 
+    problems.extend(failed_requests(state));
+
     if state.lacks_gateway() {
         let sentence = "No gateway has checked the nodes lately: start one, unless clients no longer use gateways";
         problems.push(Problem::warning("gateway", sentence));
@@ -58,6 +60,19 @@ pub(super) fn of_service(state: &ClusterState, is_led: bool) -> Vec<Problem> {
         );
     }
     problems
+}
+
+fn failed_requests(state: &ClusterState) -> Option<Problem> {
+    let sentence = if state.lasting_failures()?.has_mostly_timeouts() {
+        "Clients keep waiting because requests to the storage time out: check the storage, and the network on the way to it"
+    } else {
+        "Clients keep getting server errors: the log has the causes, under \"response completed with error\""
+    };
+
+    let has_failures = |node: &&NodeStatus| node.failed_requests().is_some();
+    let failing: Vec<_> = state.nodes.iter().filter(has_failures).collect();
+    let sentence = format!("{sentence}{}", place(&failing, &state.nodes));
+    Some(Problem::new(Severity::Symptom, "failed requests", sentence))
 }
 
 /// The problems that nodes have found in their own parts.

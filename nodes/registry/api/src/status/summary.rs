@@ -2,6 +2,7 @@
 
 use super::{ClusterReport, GroupState};
 use crate::cluster_state::{ClusterState, NodeStatus};
+use crate::failed_requests::FailureSeries;
 
 #[derive(Debug)]
 pub struct Summary {
@@ -57,6 +58,7 @@ impl Summary {
             observed => observed,
         };
 
+        let failures = state.lasting_failures();
         let has_machines = cluster.is_some_and(|cluster| !cluster.machines.is_empty());
         let service = match pushes {
             PushService::NoNode if nodes.iter().any(NodeStatus::answers_clients) => {
@@ -72,13 +74,10 @@ impl Summary {
             _ if storage == ObservedStorage::Unreadable => {
                 "The storage cannot be read from here. Pulls and pushes may fail."
             }
-            PushService::Accepted
-                if serving
-                    .iter()
-                    .any(|node| node.announced.details.fails_requests) =>
-            {
-                "Some pulls or pushes fail."
+            PushService::Accepted if failures.is_some_and(FailureSeries::has_mostly_timeouts) => {
+                "Some pulls or pushes hang."
             }
+            PushService::Accepted if failures.is_some() => "Some pulls or pushes fail.",
             PushService::Accepted if state.lacks_gateway() => {
                 "No gateway runs. Pulls and pushes work only at the nodes themselves."
             }
