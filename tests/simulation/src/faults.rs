@@ -12,7 +12,7 @@ use crate::counts::count;
 use crate::settings::one_of;
 use crate::site::Site;
 use crate::world::network::{self, Route};
-use crate::world::{Address, host, trace};
+use crate::world::{Address, clock, host, trace};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Fault {
@@ -134,10 +134,9 @@ impl Fault {
                     "from now on, the only wrong clock is that of {victim}: {seconds:+} s"
                 ));
                 host::set_wrong_clock(Some((victim, seconds)));
-                let mut model = site.model.borrow_mut();
-                model.clock_error = model
-                    .clock_error
-                    .max(Duration::from_secs(seconds.unsigned_abs()));
+                site.model
+                    .borrow_mut()
+                    .set_wrong_clock(seconds, clock::now());
             }
         }
     }

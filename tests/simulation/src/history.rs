@@ -146,6 +146,11 @@ pub(crate) async fn run(mut plan: Plan) {
 
     trace::event("no more faults, and all clocks are right");
     host::set_wrong_clock(None);
+    history
+        .site
+        .model
+        .borrow_mut()
+        .set_wrong_clock(0, clock::now());
     history.check_service().await;
     if chance::one_in(2) {
         // Takes all that nothing protects, while most periods still run.
@@ -346,6 +351,7 @@ impl History {
                 operator::collect(&self.site, false, true).await;
             }
             sleep(lingers.next().unwrap_or(LINGER)).await;
+            Box::pin(self.confirm_retention()).await;
             if self.plan.replaces_nodes {
                 operator::replace_oldest_node(&self.site).await;
             }
@@ -353,14 +359,18 @@ impl History {
         }
     }
 
-    /// A drill takes as long as the rest of a history, since it can skip no time. So only some histories have one.
-    async fn check_status(&self) {
-        // Tags that a wrong clock has dated in the future wait for an operator. The remedy in the status has to end that.
+    /// Once a wrong clock has dated a tag in the future, retention waits for an operator. The remedy in the status has to end that.
+    async fn confirm_retention(&self) {
         if self.plan.faults.contains(&Fault::WrongClock)
             && status::asks_for_retention_run(&self.site).await
         {
             operator::run_retention(&self.site).await;
         }
+    }
+
+    /// A drill takes as long as the rest of a history, since it can skip no time. So only some histories have one.
+    async fn check_status(&self) {
+        self.confirm_retention().await;
         status::check_all_is_well(&self.site).await;
 
         // A wrong clock does not end by itself.

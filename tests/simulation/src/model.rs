@@ -63,6 +63,12 @@ impl Periods {
         self.0[period].ended = now;
     }
 
+    fn end_all(&mut self, now: Time) {
+        for period in &mut self.0 {
+            period.ended = period.ended.min(now);
+        }
+    }
+
     pub(crate) fn overlap(&self, span: Span) -> bool {
         self.0.iter().any(|period| period.overlaps(span))
     }
@@ -142,6 +148,8 @@ pub(crate) struct Model {
     pub(crate) may_collect_untagged: bool,
     /// The largest error of a clock so far. Periods may be wrong by as much at both ends.
     pub(crate) clock_error: Duration,
+    /// A clock is more than a minute ahead, so pushes may be dated in the future.
+    fast_clocks: Periods,
 }
 
 impl Model {
@@ -158,6 +166,18 @@ impl Model {
             rollbacks: Periods::default(),
             immediate_collections: Periods::default(),
             clock_error: Duration::ZERO,
+            fast_clocks: Periods::default(),
+        }
+    }
+
+    /// From now on, the only wrong clock is so many seconds ahead.
+    pub(crate) fn set_wrong_clock(&mut self, seconds: i64, now: Time) {
+        let error = Duration::from_secs(seconds.unsigned_abs());
+        self.clock_error = self.clock_error.max(error);
+
+        self.fast_clocks.end_all(now);
+        if seconds > 60 {
+            self.fast_clocks.begin(now);
         }
     }
 

@@ -77,11 +77,12 @@ impl Model {
             .unwrap_or(Time::MAX)
             .saturating_add(self.tolerance());
 
+        // Retention does not trust a time in the future, so such a tag displaces no other one.
+        let is_later = |push: &Attempt| {
+            push.span.began > certainly_later && !self.fast_clocks.overlap(push.span)
+        };
         let is_newer = |other: &ImageId| {
-            self.rule_for(*other).is_some()
-                && self
-                    .pushes_of(*other)
-                    .all(|push| push.span.began > certainly_later)
+            self.rule_for(*other).is_some() && self.pushes_of(*other).all(is_later)
         };
         tagged.filter(is_newer).count() >= rule.newest
     }
