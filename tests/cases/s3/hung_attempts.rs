@@ -5,6 +5,7 @@
 use std::thread;
 use std::time::Duration;
 
+use roadstead_tests::registry::command;
 use roadstead_tests::{
     Client, Content, FaultProxy, Image, Options, Registry, Repository, Seaweed, StallEnd, seaweed,
 };
@@ -168,4 +169,34 @@ fn a_hung_attempt_undoes_no_later_change_in_a_cluster() {
     cluster.add();
 
     play_all(&cluster.node(0).url(), &proxy);
+}
+
+#[test]
+fn a_restoration_is_not_repeated_when_its_command_reaches_the_store_again() {
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "hung");
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let run = |arguments: [&str; 2]| {
+        let command = command().args(arguments).arg("--config");
+        command.arg(registry.config()).deadline(PATIENCE).ok();
+    };
+    let app = registry.repository("app");
+    let [good, bad, fixed] = [1, 2, 3].map(|seed| Image::new(seed).build());
+    app.push("v1", &good);
+    app.push("v1", &bad);
+
+    let stalled = proxy.stall_next("PUT", "/collect/command-", StallEnd::BrokenConnection);
+    run(["restore", "app:v1"]);
+    app.assert_serves("v1", &good);
+    app.push("v1", &fixed);
+
+    let answer = stalled.deliver();
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+
+    // The registry finds the late file together with the first of these commands, and is done with it by the second.
+    for _command in 0..2 {
+        run(["garbage-collect", "--dry-run"]);
+    }
+    app.assert_serves("v1", &fixed);
 }

@@ -8,7 +8,7 @@
 //! /roadstead/collect/said/ID/0-stop  the client has interrupted it
 //! ```
 //! A client that can write here can also remove all content, so a command needs no further right. No removal depends on
-//! these files: a late, torn or repeated one costs a line of output.
+//! these files, and a node does not repeat a restoration whose file returns.
 
 mod absence;
 mod legacy;

@@ -1,6 +1,6 @@
 //! The leading node reads commands from the store, and writes their replies there.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -41,18 +41,46 @@ const PAGE_TIME: Duration = Duration::from_millis(200);
 const ATTEMPTS: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The responses that this node is writing.
-type Active = HashMap<Uuid, JoinHandle<()>>;
+/// The latest commands that must not run twice. A node takes far fewer in the minute in which a copy may arrive.
+const REMEMBERED: usize = 4096;
+
+/// The commands that this node has taken.
+#[derive(Default)]
+struct TakenCommands {
+    /// The responses that it is writing.
+    active: HashMap<Uuid, JoinHandle<()>>,
+    /// The oldest first. A command's file may return: a bucket can carry out the client's write after its retry.
+    unrepeatable: VecDeque<Uuid>,
+}
+
+impl TakenCommands {
+    fn can_start(&self, id: Uuid) -> bool {
+        self.active.len() < COMMANDS && !self.active.contains_key(&id)
+    }
+
+    /// Returns false if this node has taken the command before.
+    fn take_once(&mut self, id: Uuid) -> bool {
+        if self.unrepeatable.contains(&id) {
+            return false;
+        }
+
+        if self.unrepeatable.len() == REMEMBERED {
+            self.unrepeatable.pop_front();
+        }
+        self.unrepeatable.push_back(id);
+        true
+    }
+}
 
 /// Answers commands until it is dropped. With `mirrors`, commands for mirrors come this way, too.
 pub async fn serve_mailbox(handler: impl Handler, interval: Duration, mirrors: bool) {
     let mut schedule = CheckSchedule::new(handler.backend(), interval, mirrors);
-    let mut active = Active::new();
+    let mut taken = TakenCommands::default();
     loop {
         schedule.due().await;
         // Before the listing, which may still have the file of a command that ends meanwhile.
-        active.retain(|_, writing| !writing.is_finished());
-        match Box::pin(check(&handler, &mut active, mirrors)).await {
+        taken.active.retain(|_, writing| !writing.is_finished());
+        match Box::pin(check(&handler, &mut taken, mirrors)).await {
             Ok(true) => schedule.found_empty(),
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, "could not check the storage for commands"),
@@ -63,7 +91,7 @@ pub async fn serve_mailbox(handler: impl Handler, interval: Duration, mirrors: b
 /// Returns whether the mailbox is known to be empty. A file that fails does not stop the others.
 async fn check(
     handler: &impl Handler,
-    active: &mut Active,
+    taken: &mut TakenCommands,
     mirrors: bool,
 ) -> Result<bool, StopReason> {
     let (backend, store) = (handler.backend(), &*handler.backend().store);
@@ -86,7 +114,7 @@ async fn check(
     }
     let is_empty = files.is_empty();
     for path in files {
-        result = result.and(take(handler, active, path).await);
+        result = result.and(take(handler, taken, path).await);
     }
     result.map(|()| is_empty)
 }
@@ -112,13 +140,12 @@ async fn cancel(handler: &impl Handler, store: &dyn Driver) -> Result<(), StopRe
 
 async fn take(
     handler: &impl Handler,
-    active: &mut Active,
+    taken: &mut TakenCommands,
     path: StorePath,
 ) -> Result<(), StopReason> {
     let store = Arc::clone(&handler.backend().store);
     let file = CommandFile::read(&*store, path).await?;
-    let is_free = |it: &CommandFile| active.len() < COMMANDS && !active.contains_key(&it.id);
-    let Some(mut file) = file.filter(is_free) else {
+    let Some(mut file) = file.filter(|file| taken.can_start(file.id)) else {
         return Ok(());
     };
     // Only the owner of a socket may manage access tokens.
@@ -135,11 +162,16 @@ async fn take(
     if last.is_none() && at.plus(COMMAND_LIFETIME) < now {
         return Ok(file.remove(&*store).await?);
     }
-    // Of two nodes, one removes it.
-    let content = Expected::Content(&file.content);
-    if !file.command().is_resumed() && !store.remove_if(&file.path, content).await? {
-        return Ok(());
+
+    if !file.command().is_resumed() {
+        // Of two nodes, one removes it.
+        let content = Expected::Content(&file.content);
+        let is_removed_here = store.remove_if(&file.path, content).await?;
+        if !is_removed_here || !taken.take_once(id) {
+            return Ok(());
+        }
     }
+
     let (stop, interrupted) = (file.stop_file()?, file.envelope.interrupted.clone());
     if pages.iter().any(|it| it.name == stop.name()) {
         interrupted.cancel();
@@ -163,7 +195,7 @@ async fn take(
             tracing::debug!(%error, "could not remove old replies to commands");
         }
     });
-    active.insert(id, writing);
+    taken.active.insert(id, writing);
     Ok(())
 }
 
