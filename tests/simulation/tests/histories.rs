@@ -67,6 +67,13 @@ fn the_promises_hold_when_the_bucket_carries_out_writes_late() {
     }
 }
 
+/// The leader cannot read the schedule, begins a purge that is not due, and fails. It does not purge again for hours.
+#[test]
+fn the_status_forgets_a_purge_that_an_outage_has_started_early() {
+    let printed = simulate(&["--seed=3577900480", "--show=logs"]);
+    assert!(printed.contains("could not purge"), "{printed}");
+}
+
 #[test]
 fn a_seed_repeats_each_request_and_log_line() {
     let first = simulate(&["--seed=1", "--show=requests"]);

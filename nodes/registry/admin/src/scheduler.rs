@@ -158,6 +158,9 @@ pub trait Job: Send {
     /// Called in place of `run` if another node leads.
     fn stand_by(&mut self) {}
 
+    /// Called in place of `run` if the stored schedule says that the job is not due, even if its last run here has failed.
+    fn not_due(&mut self) {}
+
     /// Counts a failure. The scheduler logs it.
     fn failed(&mut self);
 }
@@ -332,6 +335,7 @@ async fn run_unless_early(
     {
         let left = stored.time_left().await;
         if !left.is_zero() {
+            job.not_due();
             return Ok(Some(left));
         }
     }

@@ -12,7 +12,11 @@ use tokio::time::Instant;
 /// purge at once.
 const FIRST_PURGE_WITHIN: Duration = Duration::from_hours(1);
 
-/// The pause after a failed purge is so many times its duration, within these limits: a purge may walk all repositories.
+/// So many failures in a row get the shortest pause. They may have spent their time waiting for a storage that is back by now,
+/// and the status names the failure until a purge succeeds.
+const QUICK_RETRIES: u32 = 5;
+
+/// Later pauses are so many times the failed purge's duration, within these limits: a purge may walk all repositories.
 const RETRY_SHARE: u32 = 10;
 const SHORTEST_RETRY: Duration = Duration::from_secs(30);
 const LONGEST_RETRY: Duration = Duration::from_hours(1);
@@ -25,6 +29,7 @@ pub(super) struct UploadPurge {
     pub(super) first_delay: Duration,
     /// A purge without a first delay does not wait for the scheduler's next check.
     starts_at_once: bool,
+    failures_in_a_row: u32,
     worker: Worker,
 }
 
@@ -36,8 +41,14 @@ impl UploadPurge {
             settings,
             first_delay,
             starts_at_once: first_delay.is_zero(),
+            failures_in_a_row: 0,
             worker: Worker::new(Self::NAME, FAILURE),
         }
+    }
+
+    fn forget_failures(&mut self) {
+        self.failures_in_a_row = 0;
+        self.worker.succeeded();
     }
 }
 
@@ -61,23 +72,35 @@ impl Job for UploadPurge {
     async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
         let began = Instant::now();
         let Err(error) = self.maintenance.purge(self.settings).await else {
-            self.worker.succeeded();
+            self.forget_failures();
             return Ok(Some(Schedule::INTERVAL));
         };
 
         if self.worker.failed(&error) {
             tracing::error!(%error, "{FAILURE}");
         }
-        let pause = began.elapsed() * RETRY_SHARE;
-        Ok(Some(pause.clamp(SHORTEST_RETRY, LONGEST_RETRY)))
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        Ok(Some(retry_pause(self.failures_in_a_row, began.elapsed())))
     }
 
     /// The leader reports the purge.
     fn stand_by(&mut self) {
-        self.worker.succeeded();
+        self.forget_failures();
+    }
+
+    /// The failed purge was not needed: it began only because the schedule could not be read.
+    fn not_due(&mut self) {
+        self.forget_failures();
     }
 
     fn failed(&mut self) {}
+}
+
+fn retry_pause(failures_in_a_row: u32, took: Duration) -> Duration {
+    if failures_in_a_row <= QUICK_RETRIES {
+        return SHORTEST_RETRY;
+    }
+    (took * RETRY_SHARE).clamp(SHORTEST_RETRY, LONGEST_RETRY)
 }
 
 /// The delay of the first purge; `random` is from 0 up to 1. It has whole minutes, like the log line of the CNCF
@@ -93,6 +116,15 @@ fn first_purge(interval: Duration, random: f64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_failure_delays_the_next_purge_only_if_it_keeps_happening() {
+        let minute = Duration::from_mins(1);
+        assert_eq!(retry_pause(1, minute), Duration::from_secs(30));
+        assert_eq!(retry_pause(6, minute), Duration::from_mins(10));
+        assert_eq!(retry_pause(6, minute * 20), Duration::from_hours(1));
+        assert_eq!(retry_pause(6, Duration::ZERO), Duration::from_secs(30));
+    }
 
     #[test]
     fn the_first_purge_comes_within_an_hour_and_within_the_interval() {
