@@ -74,6 +74,13 @@ fn the_status_forgets_a_purge_that_an_outage_has_started_early() {
     assert!(printed.contains("could not purge"), "{printed}");
 }
 
+/// Collections run only on request there, so the former leader never runs another one.
+#[test]
+fn the_status_forgets_the_failed_collection_of_a_former_leader() {
+    let printed = simulate(&["--seed=4186245928", "--show=logs"]);
+    assert!(printed.contains("garbage collection failed"), "{printed}");
+}
+
 #[test]
 fn a_seed_repeats_each_request_and_log_line() {
     let first = simulate(&["--seed=1", "--show=requests"]);

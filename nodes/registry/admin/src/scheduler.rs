@@ -201,6 +201,7 @@ impl Scheduler {
             failure: Alarm::default(),
         };
         let mut logged_failure = None;
+        let mut last_turn_epoch = None;
         // Creates the job's series in the metric, so that it exists before the first failure.
         self.problems.set(J::NAME, 0, "");
 
@@ -213,11 +214,19 @@ impl Scheduler {
                 return;
             };
 
+            // The lead ends with the lease, and the next leader reports whether the job fails. This node may never get
+            // another turn, if the job runs only on request.
+            let epoch = self.lease.epoch();
+            if epoch.is_some() && epoch != last_turn_epoch {
+                progress.failure.clear();
+            }
+
             let is_due = due.is_some_and(|due| due <= Instant::now());
             if !is_due && !has_work {
                 continue;
             }
 
+            last_turn_epoch = epoch;
             let turn = Box::pin(self.take_turn(&mut job, is_due, stored.as_ref(), &progress));
             match progress.worker.timed(turn).await {
                 Ok(None) => progress.report(),
