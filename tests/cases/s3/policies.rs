@@ -1,9 +1,11 @@
-//! A bucket whose policy denies requests that are signed in their URL.
+//! A bucket whose policy denies requests that are signed in their URL, and one that refuses conditions.
+
+use std::thread;
 
 use roadstead_mock_http::{BucketOptions, MockBucket};
 use roadstead_tests::{
-    FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, registry, seaweed,
-    shorten_protocol_times,
+    FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, StallEnd, registry,
+    seaweed, shorten_protocol_times, wait_until,
 };
 
 use crate::cluster::nodes::Cluster;
@@ -115,4 +117,39 @@ fn deletions_work_at_a_store_that_refuses_or_misjudges_their_condition() {
         app.delete_blob(&image.config().digest).expect_status(202);
         app.blob(&image.config().digest).expect_status(404);
     }
+}
+
+/// Another node moves the tag after the deletion of its image has read it: the first attempt to remove the tag hangs, and
+/// the second one is refused.
+#[test]
+fn a_tag_that_has_moved_stays_when_the_store_refuses_the_condition_of_its_removal() {
+    const TAG: &str = "moved/docker/registry/v2/repositories/app/_manifests/tags/v1/current/link";
+
+    shorten_protocol_times();
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "moved");
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let app = registry.repository("app");
+
+    let old = Image::new(1).build();
+    let new = Image::new(2).build();
+    app.push("v1", &old);
+    app.push("v2", &new);
+
+    proxy.set(ProxyFault::NoConditionalDeletes(400, "InvalidArgument"));
+    let _stalled = proxy.stall_next("DELETE", TAG, StallEnd::Timeout);
+
+    thread::scope(|scope| {
+        let digest = old.root().digest.as_str();
+        scope.spawn(|| app.delete_manifest(digest).expect_status(202));
+
+        let removes_tag = |request: &String| request.starts_with("DELETE") && request.contains(TAG);
+        wait_until("the tag's removal is sent", super::SOON, || {
+            proxy.seen().iter().any(removes_tag)
+        });
+        seaweed.write(TAG, new.root().digest.as_str().as_bytes());
+    });
+
+    assert!(seaweed.has(TAG), "the tag of the new image is gone");
 }

@@ -132,10 +132,16 @@ pub async fn remove_version(
     let mut hung = HungAttempts::of_removal();
 
     let mut removed = remove_one(store, key, Some(version), &mut hung).await;
-    if let Err(failure) = &removed
-        && lacks_conditions(store, key, version, failure).await?
-    {
-        removed = remove_one(store, key, None, &mut hung).await;
+
+    // Some stores know no conditions, or compare versions wrongly. Then the version is compared here.
+    let may_lack_conditions = |failure: &Failure| failure.is_changed() || failure.is_unsupported();
+    if removed.as_ref().is_err_and(may_lack_conditions) {
+        let present = optional(store.head(key).await)?;
+        removed = if present.is_some_and(|object| object.version == version) {
+            remove_one(store, key, None, &mut hung).await
+        } else {
+            Err(Failure::changed(&store.describe("delete", key)))
+        };
     }
 
     // Clients may delete even if the bucket's policy refuses each signature that expires.
@@ -148,21 +154,6 @@ pub async fn remove_version(
         hung.wait_for_expiry(key).await;
     }
     removed
-}
-
-/// Whether the store has refused a removal because it knows no conditions, or compares versions wrongly.
-async fn lacks_conditions(
-    store: &dyn ExpiringRemovals,
-    key: &str,
-    version: &str,
-    failure: &Failure,
-) -> Result<bool, Failure> {
-    if !failure.is_changed() {
-        return Ok(failure.is_unsupported());
-    }
-
-    let present = optional(store.head(key).await)?;
-    Ok(present.is_some_and(|object| object.version == version))
 }
 
 /// Sends a removal until the store has answered it, with a new signature for each attempt.

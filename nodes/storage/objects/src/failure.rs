@@ -90,6 +90,11 @@ impl Failure {
         Self::lost(what, io::ErrorKind::TimedOut, message)
     }
 
+    /// A read has shown that the expected version of the object does not exist any more.
+    pub(crate) fn changed(what: &str) -> Self {
+        Self::refused(what, 412, "PreconditionFailed", "the object has changed")
+    }
+
     /// The response makes no sense, or broke off.
     pub fn invalid(what: &str, message: impl Into<String>) -> Self {
         Self::lost(what, io::ErrorKind::UnexpectedEof, message)
