@@ -81,6 +81,13 @@ fn the_status_forgets_the_failed_collection_of_a_former_leader() {
     assert!(printed.contains("garbage collection failed"), "{printed}");
 }
 
+/// The node fails as the leader, and is then one of the nodes that count only each quarter of an hour.
+#[test]
+fn the_status_forgets_a_failed_count_of_the_quotas() {
+    let printed = simulate(&["--seed=1315004327", "--show=logs"]);
+    assert!(printed.contains("could not be counted"), "{printed}");
+}
+
 #[test]
 fn a_seed_repeats_each_request_and_log_line() {
     let first = simulate(&["--seed=1", "--show=requests"]);

@@ -101,6 +101,8 @@ impl Quotas {
                 }
                 self.report_count(taken.as_ref().err());
                 if taken.is_err() {
+                    // The next turn is due right after the pause, since only a turn ends the problem in Status.
+                    turn.ended = None;
                     sleep(FAILURE_PAUSE).await;
                 }
             }
