@@ -16,9 +16,10 @@ use super::scope::stored;
 use super::{BlobStore, DEADLINE, node};
 use crate::cluster::nodes::{Cluster, path_of};
 
-/// With these settings, a push may pause for this time instead of ten minutes.
-const GC: &str = "gc: {grace: 0s, window: 8s}\n";
-const PAUSE: Duration = Duration::from_secs(8);
+/// With these settings, a push may pause for this time instead of ten minutes. It is longer than the 12 s for which a
+/// released program waits with `--now`: a run that waits the whole window is an ordinary one, and spares no slower push.
+const GC: &str = "gc: {grace: 0s, window: 15s}\n";
+const PAUSE: Duration = Duration::from_secs(15);
 
 /// Sends all but the last byte of a layer, as the second chunk of its upload.
 pub(super) struct SlowUpload<'a> {
