@@ -69,17 +69,6 @@ impl Site {
         }
     }
 
-    fn one_node_loses_the_store(&self) {
-        self.proxies.0[0].set(ProxyFault::Down);
-        wait_until("the gateway avoids the node", SOON, || {
-            self.assert_serves_all_kinds();
-            let state = self.gateway.node_state(self.nodes[0]);
-            state == "failing" || state == "degraded"
-        });
-        self.proxies.set(ProxyFault::None);
-        self.gateway.wait_until(self.nodes[0], "up");
-    }
-
     fn retry_after_is_respected(&self) {
         let client = self.gateway.client();
         self.proxies.set(ProxyFault::Throttled(2));
@@ -118,8 +107,21 @@ fn a_failing_store_gets_at_most_twice_the_requests_through_a_gateway() {
     });
     let asked = proxies.count();
     assert!(asked <= 40, "{asked} requests for 20 lists");
-    proxies.set(ProxyFault::None);
-    site.one_node_loses_the_store();
+}
+
+#[test]
+fn a_gateway_serves_all_requests_while_one_node_loses_the_store() {
+    let site = Site::start();
+
+    site.proxies.0[0].set(ProxyFault::Down);
+    wait_until("the gateway avoids the node", SOON, || {
+        site.assert_serves_all_kinds();
+        let state = site.gateway.node_state(site.nodes[0]);
+        state == "failing" || state == "degraded"
+    });
+
+    site.proxies.set(ProxyFault::None);
+    site.gateway.wait_until(site.nodes[0], "up");
 }
 
 /// Such a node is degraded, and still reads from its store.
