@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # the caller sets `target`, and reads the other variables
 # Builds the program of a commit, for deploy/release and tests/run.
 
-# The last release: a commit or tag that upgrades are tested from.
+# The commit or tag that upgrades are tested from: the oldest release that runs beside this one, since operators may skip releases.
 previous_release=8bb8d025
 
 # install_from_git REVISION: sets `installed`. Not optimized, which takes a quarter of the time; both revisions share libraries.

@@ -27,11 +27,17 @@ fn upgrades_keep_the_undo_when_an_earlier_node_joins_and_collects() {
 
     cluster.program = earlier.clone().into();
     cluster.add_with(&keys, None);
-    wait_until(
-        "the leader has listed the deletion",
-        Duration::from_mins(2),
-        || lists.is_dir(),
-    );
+
+    // Later releases read the journal, and get no lists.
+    let version = Run::new(&earlier).arg("--version").ok().text();
+    if version.starts_with("roadstead 1.1.") {
+        wait_until(
+            "the leader has listed the deletion",
+            Duration::from_mins(2),
+            || lists.is_dir(),
+        );
+    }
+
     app.delete_manifest(&digest(&image(2))).expect_status(202);
     cluster.stop(0);
 
