@@ -1,16 +1,20 @@
-//! A bucket whose policy denies requests that are signed in their URL, and one that refuses conditions.
+//! A bucket whose policy denies requests that are signed in their URL, and a bucket that refuses or ignores conditions.
 
 use std::thread;
+use std::time::Duration;
 
 use roadstead_mock_http::{BucketOptions, MockBucket};
 use roadstead_tests::{
-    FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, StallEnd, registry,
-    seaweed, shorten_protocol_times, wait_until,
+    Client, FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry, Seaweed, StallEnd,
+    registry, seaweed, shorten_protocol_times, wait_until,
 };
 
 use crate::cluster::nodes::Cluster;
 
 const POLICY: ProxyFault = ProxyFault::Denied("", "X-Amz-Signature");
+
+/// A deletion with a hung attempt takes half a minute.
+const PATIENCE: Duration = Duration::from_mins(2);
 
 /// For a store that refuses old signatures in headers.
 pub(super) fn work_without_presigned_requests(store: &dyn ObjectStore) {
@@ -119,15 +123,15 @@ fn deletions_work_at_a_store_that_refuses_or_misjudges_their_condition() {
     }
 }
 
-/// Another node moves the tag after the deletion of its image has read it: the first attempt to remove the tag hangs, and
-/// the second one is refused.
+/// Another node moves the tag after the deletion of its image has read it, while the store's refusal is under way.
 #[test]
 fn a_tag_that_has_moved_stays_when_the_store_refuses_the_condition_of_its_removal() {
     const TAG: &str = "moved/docker/registry/v2/repositories/app/_manifests/tags/v1/current/link";
 
     shorten_protocol_times();
     let seaweed = Seaweed::start();
-    let proxy = FaultProxy::to(seaweed.addr());
+    let refusing = FaultProxy::to(seaweed.addr());
+    let proxy = FaultProxy::to(refusing.addr());
     let storage = seaweed::storage(&proxy.addr().to_string(), "moved");
     let registry = Registry::roadstead(Options::default().storage(storage));
     let app = registry.repository("app");
@@ -137,19 +141,93 @@ fn a_tag_that_has_moved_stays_when_the_store_refuses_the_condition_of_its_remova
     app.push("v1", &old);
     app.push("v2", &new);
 
-    proxy.set(ProxyFault::NoConditionalDeletes(400, "InvalidArgument"));
-    let _stalled = proxy.stall_next("DELETE", TAG, StallEnd::Timeout);
+    refusing.set(ProxyFault::NoConditionalDeletes(400, "InvalidArgument"));
+    proxy.set(ProxyFault::Held("/current/link?x-id=DeleteObject"));
 
     thread::scope(|scope| {
         let digest = old.root().digest.as_str();
         scope.spawn(|| app.delete_manifest(digest).expect_status(202));
 
-        let removes_tag = |request: &String| request.starts_with("DELETE") && request.contains(TAG);
-        wait_until("the tag's removal is sent", super::SOON, || {
-            proxy.seen().iter().any(removes_tag)
+        wait_until("the refusal is held", PATIENCE, || {
+            proxy.held_responses() > 0
         });
         seaweed.write(TAG, new.root().digest.as_str().as_bytes());
+        proxy.set(ProxyFault::None);
     });
 
     assert!(seaweed.has(TAG), "the tag of the new image is gone");
+}
+
+/// The deleting node has read the tag, and its first attempt to remove it hangs.
+#[test]
+fn a_tag_that_another_node_moves_during_the_deletion_of_its_image_stays() {
+    const TAG: &str = "/repositories/app/_manifests/tags/v1/current/link";
+
+    shorten_protocol_times();
+    let bucket = MockBucket::start(BucketOptions {
+        ignores_delete_conditions: true,
+        ..BucketOptions::default()
+    });
+    let proxy = FaultProxy::to(bucket.server.addr());
+    let mut cluster = Cluster::start(0);
+    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "root"));
+    cluster.add();
+    cluster.add();
+    let [deleting, pushing] = [0, 1]
+        .map(|node| Client::with_timeout(&cluster.node(node).url(), PATIENCE).repository("app"));
+
+    let old = Image::new(1).build();
+    let new = Image::new(2).build();
+    deleting.push("v1", &old);
+    pushing.push("v2", &new);
+
+    let _stalled = proxy.stall_next("DELETE", TAG, StallEnd::Timeout);
+    thread::scope(|scope| {
+        let digest = old.root().digest.as_str();
+        scope.spawn(|| deleting.delete_manifest(digest).expect_status(202));
+
+        wait_for_removal(&proxy, TAG);
+        pushing.push_manifest("v1", new.root()).expect_status(201);
+    });
+
+    deleting.assert_serves("v1", &new);
+    pushing.assert_serves("v1", &new);
+}
+
+/// The first attempt to remove the tag gets no answer, and another node writes the tag before the second one.
+#[test]
+fn a_repeated_removal_spares_a_tag_that_was_pushed_after_the_first_attempt() {
+    const TAG: &str = "root/docker/registry/v2/repositories/app/_manifests/tags/v1/current/link";
+
+    shorten_protocol_times();
+    let bucket = MockBucket::start(BucketOptions {
+        ignores_delete_conditions: true,
+        ..BucketOptions::default()
+    });
+    let proxy = FaultProxy::to(bucket.server.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "root");
+    let registry = Registry::roadstead(Options::default().storage(storage));
+    let app = Client::with_timeout(&registry.url(), PATIENCE).repository("app");
+
+    let old = Image::new(1).build();
+    let new = Image::new(2).build();
+    app.push("v1", &old);
+    app.push("v2", &new);
+
+    let _stalled = proxy.stall_next("DELETE", TAG, StallEnd::Timeout);
+    thread::scope(|scope| {
+        scope.spawn(|| app.delete_manifest("v1").expect_status(202));
+
+        wait_for_removal(&proxy, TAG);
+        bucket.put(TAG, new.root().digest.as_str());
+    });
+
+    assert!(bucket.contains(TAG), "the tag of the new image is gone");
+}
+
+fn wait_for_removal(proxy: &FaultProxy, key: &str) {
+    let removes_key = |request: &String| request.starts_with("DELETE") && request.contains(key);
+    wait_until("the tag's removal is sent", PATIENCE, || {
+        proxy.seen().iter().any(removes_key)
+    });
 }

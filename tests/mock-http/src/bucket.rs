@@ -22,6 +22,8 @@ pub struct BucketOptions {
     pub is_encrypted: bool,
     /// Each listing begins at the first key, as in some Azure accounts.
     pub ignores_start: bool,
+    /// A `DELETE` removes any version, whatever its `If-Match` says, as in `MinIO`.
+    pub ignores_delete_conditions: bool,
 }
 
 #[derive(Debug)]
@@ -93,9 +95,11 @@ impl Objects {
         let key = key_of(request.path());
         let object = self.by_key.get(&key);
         let differs = |wanted: &str| object.is_none_or(|it| it.etag != wanted);
+        let ignores_condition =
+            self.options.ignores_delete_conditions && request.method == "DELETE";
         match request.method.as_str() {
             _ if has_expired(request) == Some(true) => error(403, "AccessDenied"),
-            _ if request.header("if-match").is_some_and(differs) => {
+            _ if !ignores_condition && request.header("if-match").is_some_and(differs) => {
                 error(412, "PreconditionFailed")
             }
             "PUT" if object.is_some() && request.header("if-none-match").is_some() => {

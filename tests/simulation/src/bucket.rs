@@ -33,6 +33,8 @@ pub(crate) struct MemoryBucket {
     pub(crate) faults: BucketFaults,
     /// Each request takes this long, without a fault.
     pub(crate) latency: Duration,
+    /// As in `MinIO`, a removal takes any version of its object.
+    pub(crate) ignores_delete_conditions: bool,
     observers: Vec<mpsc::UnboundedSender<ObservedRequest>>,
 }
 
@@ -228,7 +230,7 @@ impl MemoryBucket {
                 answer.info = self.write(key, content.clone());
             }
             Operation::Delete { version } => {
-                if version.is_some() {
+                if version.is_some() && !self.ignores_delete_conditions {
                     self.find(key, version.as_ref())?;
                 }
                 self.objects.remove(key);

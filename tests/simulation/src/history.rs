@@ -53,6 +53,7 @@ pub(crate) struct Plan {
     /// In each round, also during the recovery: machines with a limited lifetime are no fault.
     replaces_nodes: bool,
     rolls_back: bool,
+    pub(crate) ignores_delete_conditions: bool,
     pub(crate) dump: Option<PathBuf>,
 }
 
@@ -67,6 +68,7 @@ impl Plan {
             percent_lasting: one_of(&[0, 10, 30]),
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
             rolls_back: chance::one_in(4),
+            ignores_delete_conditions: false,
             dump: None,
             settings,
         }
@@ -97,6 +99,9 @@ impl fmt::Display for Plan {
         }
         if self.rolls_back {
             write!(f, ", with rollbacks")?;
+        }
+        if self.ignores_delete_conditions {
+            write!(f, ", on a bucket that ignores the condition of a removal")?;
         }
         writeln!(
             f,
@@ -129,6 +134,8 @@ pub(crate) async fn run(mut plan: Plan) {
         .retain(|fault| *fault != Fault::LostDisk || plan.settings.members > 1);
 
     let site = Rc::new(Site::new(plan.settings.clone()));
+    site.cluster.bucket.lock().ignores_delete_conditions = plan.ignores_delete_conditions;
+
     let mut history = History {
         plan,
         workload: Rc::new(Workload::new(Rc::clone(&site))),

@@ -100,6 +100,10 @@ struct Overrides {
     /// Draw only from these actions
     #[arg(long, value_delimiter = ',')]
     actions: Option<Vec<Action>>,
+
+    /// Let the bucket ignore the condition of a removal
+    #[arg(long)]
+    ignore_delete_conditions: bool,
 }
 
 /// The result of one history.
@@ -146,6 +150,7 @@ fn simulate(seed: u64, options: &Options) -> ExitCode {
     plan.settings.nodes = overrides.nodes.unwrap_or(plan.settings.nodes);
     plan.faults = overrides.faults.clone().unwrap_or(plan.faults);
     plan.actions = overrides.actions.clone().unwrap_or(plan.actions);
+    plan.ignores_delete_conditions = overrides.ignore_delete_conditions;
     plan.dump.clone_from(&options.dump);
     let description = plan.to_string();
     if options.show.is_some() {

@@ -157,7 +157,13 @@ impl Overrides {
             .actions
             .as_ref()
             .map(|actions| list_argument("--actions", actions));
-        [nodes, faults, actions].into_iter().flatten().collect()
+        let conditions = self
+            .ignore_delete_conditions
+            .then(|| "--ignore-delete-conditions".to_owned());
+        [nodes, faults, actions, conditions]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 }
 

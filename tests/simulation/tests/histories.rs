@@ -58,6 +58,45 @@ fn the_promises_hold_for_deletions_during_partitions() {
     assert!(printed.contains("client: delete: 202"), "{printed}");
 }
 
+/// In these histories, a push that does not wait falls between a deletion's read of a tag and its removal.
+#[test]
+fn a_moved_tag_stays_in_a_bucket_that_ignores_the_condition_of_a_removal() {
+    for seed in ["--seed=3", "--seed=18"] {
+        let printed = simulate(&[
+            seed,
+            "--nodes=3",
+            "--faults=slow-bucket",
+            "--actions=race",
+            "--ignore-delete-conditions",
+            "--counts",
+        ]);
+        assert!(printed.contains("client: delete: 202"), "{printed}");
+        assert!(printed.contains("client: tag: 201"), "{printed}");
+    }
+}
+
+/// If a push and a deletion waited for each other, one of them would get 503.
+#[test]
+fn pushes_and_deletions_of_one_tag_all_end_without_a_fault() {
+    let printed = simulate(&[
+        "--seed=1",
+        "--nodes=3",
+        "--faults",
+        "--actions=race",
+        "--counts",
+    ]);
+    for request in ["tag", "delete"] {
+        assert!(
+            printed.contains(&format!("client: {request}: 20")),
+            "{printed}"
+        );
+        assert!(
+            !printed.contains(&format!("client: {request}: 503")),
+            "{printed}"
+        );
+    }
+}
+
 /// A repeated write undid a deletion in the first history, and the status overlooked hanging pushes in the second.
 #[test]
 fn the_promises_hold_when_the_bucket_carries_out_writes_late() {

@@ -9,7 +9,7 @@
 
 mod announced_removal;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use roadstead_metadata_client::{
     InvalidationReader, InvalidationUpdate, Lease, Metadata, Outcome, TagUpdate, Unavailable,
     follow_tags,
 };
+use roadstead_oci::{Digest, Name};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -84,6 +85,35 @@ impl CacheInvalidation {
     pub(crate) fn may_have_late_removal(&self) -> bool {
         let last_deletion = *self.0.last_deletion.lock();
         last_deletion.is_some_and(|heard| heard.elapsed() < LATE_REMOVAL)
+    }
+
+    /// The manifests of a repository whose deletion, or that of a tag, is announced and not yet settled.
+    pub(crate) fn pending_manifests(&self, name: &Name) -> BTreeSet<Digest> {
+        let state = self.applied();
+        let manifests = state
+            .pending
+            .values()
+            .flatten()
+            .filter_map(|object| match object {
+                GcObject::Revision { repository, digest } if repository == name => {
+                    Some(digest.clone())
+                }
+                _ => None,
+            });
+        manifests.collect()
+    }
+
+    /// Waits until this node knows of no pending deletion of the object.
+    pub(crate) async fn settled(&self, object: &GcObject) {
+        let is_settled = |state: &Arc<InvalidationUpdate>| {
+            state
+                .pending
+                .values()
+                .all(|pending| !pending.contains(object))
+        };
+
+        let mut applied = self.0.applied.subscribe();
+        let _sender_outlives_this = applied.wait_for(is_settled).await;
     }
 
     fn applied(&self) -> Arc<InvalidationUpdate> {

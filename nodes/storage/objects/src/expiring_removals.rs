@@ -131,14 +131,14 @@ pub async fn remove_version(
 ) -> Result<(), Failure> {
     let mut hung = HungAttempts::of_removal();
 
-    let mut removed = remove_one(store, key, Some(version), &mut hung).await;
+    let mut removed = remove_one(store, key, version, Some(version), &mut hung).await;
 
     // Some stores know no conditions, or compare versions wrongly. Then the version is compared here.
     let may_lack_conditions = |failure: &Failure| failure.is_changed() || failure.is_unsupported();
     if removed.as_ref().is_err_and(may_lack_conditions) {
         let present = optional(store.head(key).await)?;
         removed = if present.is_some_and(|object| object.version == version) {
-            remove_one(store, key, None, &mut hung).await
+            remove_one(store, key, version, None, &mut hung).await
         } else {
             Err(Failure::changed(&store.describe("delete", key)))
         };
@@ -156,22 +156,30 @@ pub async fn remove_version(
     removed
 }
 
-/// Sends a removal until the store has answered it, with a new signature for each attempt.
+/// Sends the removal of a version until the store has answered it, with a new signature for each attempt. The request names
+/// only the version in `condition`.
 async fn remove_one(
     store: &dyn ExpiringRemovals,
     key: &str,
-    version: Option<&str>,
+    version: &str,
+    condition: Option<&str>,
     hung: &mut HungAttempts,
 ) -> Result<(), Failure> {
     let what = store.describe("delete", key);
     let mut attempts = StoreAttempts::new(store.connection(), VERSION_RETRIES);
     loop {
         let validity = validity(store, scaled(LIFETIME)).await?;
-        let signed = store.sign_delete(key, version, validity).await?;
+        let signed = store.sign_delete(key, condition, validity).await?;
 
         match hung.send(store, &mut attempts, &what, key, signed).await {
             Err(failure) if may_retry(&failure) && failure.cause != FailureCause::Unsigned => {
+                let may_be_removed = failure.is_unanswered();
                 attempts.pause(failure).await?;
+
+                // A client may have found the object gone, and written another. Some stores would remove that one, too.
+                if may_be_removed && has_other_version(store, key, version).await? {
+                    return Err(Failure::changed(&what));
+                }
             }
             answered => {
                 attempts.settle();
@@ -179,6 +187,15 @@ async fn remove_one(
             }
         }
     }
+}
+
+async fn has_other_version(
+    store: &dyn ExpiringRemovals,
+    key: &str,
+    version: &str,
+) -> Result<bool, Failure> {
+    let present = optional(store.head(key).await)?;
+    Ok(present.is_some_and(|object| object.version != version))
 }
 
 /// Tests whether the store accepts signed requests, and refuses expired ones.

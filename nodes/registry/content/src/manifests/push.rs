@@ -1,5 +1,6 @@
 //! Pushing a manifest: check its references, store it, then point tags to it.
 
+mod after_deletion;
 mod head_start;
 
 use std::borrow::Cow;
@@ -271,7 +272,7 @@ impl Manifests {
     }
 
     /// Checks the references and the quota, and stores the push under a [`GcGuard`]. Starts over if another node deletes the
-    /// manifest meanwhile, or the garbage collection selects a reference for removal.
+    /// manifest or the image that it replaces, or if the garbage collection selects a reference for removal.
     async fn store_admitted(
         &self,
         editor: &mut TagEditor<'_>,
@@ -288,11 +289,15 @@ impl Manifests {
         // References need no check for a mirror, which fetches them later, or for a stored manifest, which has kept them.
         let is_fetched = pushed.origin.cause == Cause::Mirror;
         let needs_references = !is_fetched && !moves.is_retagging;
-        let mut guard = self.backend.register_write(if is_fetched {
-            manifest_objects(name, digest)
-        } else {
-            push_objects(name, digest, manifest)
-        });
+        let register = || {
+            self.backend.register_write(if is_fetched {
+                manifest_objects(name, digest)
+            } else {
+                push_objects(name, digest, manifest)
+            })
+        };
+        let mut guard = register();
+        let mut has_waited = false;
 
         for attempt in 0..GUARD_ATTEMPTS {
             let being_removed = self.backend.admit(&mut guard).await?;
@@ -313,6 +318,17 @@ impl Manifests {
 
             // The link of a reference may point to another digest. The guard must then be admitted for that content, too.
             if guard.add_objects(checked.link_targets) {
+                continue;
+            }
+
+            if !has_waited
+                && let Some(deleted) =
+                    Box::pin(self.replaced_image_in_deletion(pushed, moves)).await?
+            {
+                // The deletion may itself be waiting for the pushes in flight.
+                drop(guard);
+                guard = Box::pin(self.wait_for_deletions(pushed, moves, deleted, register)).await?;
+                has_waited = true;
                 continue;
             }
 
