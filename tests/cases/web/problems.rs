@@ -70,7 +70,9 @@ fn a_refused_write_shows_with_its_cause_until_a_push_succeeds_or_space_is_free()
         shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 0");
     }
     shows(&debug, "/metrics", "roadstead_storage_free_inodes{");
-    disk.power().fill_after(0);
+
+    // Less than the disk holds, so it stays full when the server removes a temporary file.
+    disk.power().set_capacity(Some(1 << 20));
     shows(&client, STATUS, "little free space");
     shows(&client, STATUS, "Pulls work. Pushes fail.");
     push(&repository, &noise(3, 3_000_000), 503);
