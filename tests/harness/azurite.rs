@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::free_port;
 use crate::gate::locked;
-use crate::ports::free_port;
 use crate::process::Process;
 use crate::proxy::certificate;
 use crate::registry::target_profile;

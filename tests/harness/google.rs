@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::ports::free_port;
+use crate::free_port;
 use crate::process::Process;
 use crate::registry::target_profile;
 use crate::run::Run;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::ports::free_port;
+use crate::free_port;
 use crate::process::Process;
 use crate::registry::search_path;
 use crate::rsa_keys::write_rsa_key;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::ports::free_port;
+use crate::free_port;
 use crate::process::Process;
 use crate::run::Run;
 use crate::wait::wait_for_work;

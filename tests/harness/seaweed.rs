@@ -13,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roadstead_util::{since_epoch, system_clock};
 use tempfile::TempDir;
 
-use crate::ports::free_ports;
+use crate::free_ports;
 use crate::process::Process;
 use crate::registry::target_profile;
 use crate::run::Run;

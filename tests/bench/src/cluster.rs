@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_mock_http::free_ports;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ use crate::content::Blob;
 use crate::http::Target;
 use crate::process::{Process, pause, wait_until};
 use crate::registry::Client;
-use crate::server::{Server, ServerOptions, answers, home, local, ports, storage, tls_setting};
+use crate::server::{Server, ServerOptions, answers, home, local, storage, tls_setting};
 use crate::work::{WorkDone, together};
 
 pub(crate) const NODES: usize = 3;
@@ -40,7 +41,7 @@ pub(crate) fn start_behind(
     mut link: impl FnMut(u16) -> Result<u16>,
 ) -> Result<Server> {
     let home = home()?;
-    let [one, two, three, nodes @ ..] = ports::<{ MEMBERS + NODES }>()?;
+    let [one, two, three, nodes @ ..] = free_ports::<{ MEMBERS + NODES }>();
     let members = [link(one)?, link(two)?, link(three)?];
     let begun = Instant::now();
     let mut kept = Vec::new();
@@ -72,7 +73,7 @@ pub(crate) fn start_behind(
 /// Three machines, each with all roles in one process.
 pub(crate) fn start_machines(setting: ServerOptions<'_>, more: &str) -> Result<Server> {
     let home = home()?;
-    let [one, two, three, nodes @ ..] = ports::<{ MEMBERS + NODES }>()?;
+    let [one, two, three, nodes @ ..] = free_ports::<{ MEMBERS + NODES }>();
     let members = [one, two, three];
     let begun = Instant::now();
     let mut processes = Vec::new();
@@ -103,7 +104,7 @@ pub(crate) fn start_machines(setting: ServerOptions<'_>, more: &str) -> Result<S
 
 /// A gateway that finds the nodes by itself, and gives each its full share at once.
 pub(crate) fn gateway(cluster: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
-    let (home, [addr, debug]) = (cluster.home.path(), ports()?.map(local));
+    let (home, [addr, debug]) = (cluster.home.path(), free_ports().map(local));
     let node = fs::read_to_string(home.join("registry-0.yml"))?;
     let text = format!(
         "{node}gateway:\n  addr: '{addr}'\n  debug: {{addr: '{debug}'}}\n  timeouts: {{lameduck: 0s}}\n  \

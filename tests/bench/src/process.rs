@@ -80,10 +80,11 @@ impl Process {
         Ok(())
     }
 
-    /// The beginning of the log.
+    /// The end of the log, where a program says why it has stopped.
     pub(crate) fn printed(&self) -> String {
-        let message = fs::read_to_string(&self.log).unwrap_or_default();
-        message.chars().take(4096).collect()
+        let log = fs::read(&self.log).unwrap_or_default();
+        let (_earlier, end) = log.split_at(log.len().saturating_sub(4096));
+        String::from_utf8_lossy(end).into_owned()
     }
 
     /// The number of log lines with this text, since the first start.

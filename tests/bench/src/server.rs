@@ -1,12 +1,13 @@
 //! The measured servers, with configurations typical for operators.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_mock_http::free_port;
 use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -215,7 +216,7 @@ impl Server {
             return cluster::start_machines(setting, "");
         }
         let home = home()?;
-        let [port] = ports()?;
+        let port = free_port();
         let arguments = configure(program, setting, port, home.path())?;
         let begun = Instant::now();
         let mut process = Process::start(
@@ -275,17 +276,6 @@ pub(crate) fn home() -> Result<TempDir> {
     Ok(tempfile::Builder::new()
         .prefix("home-")
         .tempdir_in(reaper::directory()?)?)
-}
-
-/// Unused ports; all are held open together, so that they differ.
-pub(crate) fn ports<const N: usize>() -> Result<[u16; N]> {
-    let held = (0..N).map(|_| TcpListener::bind(local(0)));
-    let held: Vec<TcpListener> = held.collect::<Result<_, _>>()?;
-    let mut ports = [0; N];
-    for (port, listener) in ports.iter_mut().zip(&held) {
-        *port = listener.local_addr()?.port();
-    }
-    Ok(ports)
 }
 
 pub(crate) fn local(port: u16) -> SocketAddr {

@@ -4,13 +4,14 @@ use std::fs;
 use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_mock_http::free_ports;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::http::{Connection, Target};
 use crate::machine;
 use crate::process::{LOOK_EVERY, Process, pause};
-use crate::server::{STARTS_WITHIN, home, local, ports};
+use crate::server::{STARTS_WITHIN, home, local};
 
 pub(crate) const BUCKET: &str = "images";
 pub(crate) const KEY: &str = "bench";
@@ -40,7 +41,7 @@ pub(crate) fn program() -> Option<String> {
 
 impl Store {
     pub(crate) fn start(program: &str) -> Result<Self> {
-        let (home, ports) = (home()?, ports::<9>()?);
+        let (home, ports) = (home()?, free_ports::<9>());
         let [.., s3, _, metrics] = ports;
         fs::create_dir(home.path().join("data"))?;
         fs::write(home.path().join("s3.json"), identities())?;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use roadstead_mock_http::free_ports;
 use tokio::time::Instant;
 
 use crate::cluster::{self, NODES};
@@ -17,7 +18,7 @@ use crate::mix::{KnownContent, Mix};
 use crate::peers::{BucketPlace, Peer};
 use crate::process::Process;
 use crate::registry::Client;
-use crate::server::{self, Server, ServerKind, ServerOptions, answers, home, local, ports};
+use crate::server::{self, Server, ServerKind, ServerOptions, answers, home, local};
 
 /// The CNCF registry's image has this cache, too.
 pub(crate) const DESCRIPTORS: &str = "  cache: {blobdescriptor: inmemory}\n";
@@ -203,7 +204,7 @@ fn write_file(root: &Path, path: &str, bytes: &[u8]) -> Result<()> {
 pub(crate) fn instances(peer: &Peer, place: &BucketPlace<'_>) -> Result<Server> {
     let (home, begun) = (home()?, Instant::now());
     let program = peer.command.first().context("a peer without a command")?;
-    let targets = ports::<NODES>()?.map(|port| Target::plain(local(port)).with_login());
+    let targets = free_ports::<NODES>().map(|port| Target::plain(local(port)).with_login());
     let mut processes = Vec::new();
     for target in &targets {
         let port = target.addr.port();
@@ -227,7 +228,7 @@ pub(crate) fn instances(peer: &Peer, place: &BucketPlace<'_>) -> Result<Server> 
 }
 
 fn haproxy(instances: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
-    let (home, [port]) = (instances.home.path(), ports()?);
+    let (home, [port]) = (instances.home.path(), free_ports());
     let targets = [&instances.target].into_iter().chain(&instances.others);
     let upstreams: Vec<_> = targets.map(|it| it.addr).collect();
     let file = home.join("haproxy.cfg");

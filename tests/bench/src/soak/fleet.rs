@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use fastrand::Rng;
+use roadstead_mock_http::free_ports;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -20,7 +21,7 @@ use crate::link::{self, Partition};
 use crate::measure::Bench;
 use crate::process::{Process, wait_until};
 use crate::registry::Client;
-use crate::server::{Server, ServerOptions, answers, local, ports};
+use crate::server::{Server, ServerOptions, answers, local};
 
 /// Entries that a member may lack while clients push.
 const CAUGHT_UP: u64 = 10;
@@ -196,7 +197,7 @@ impl Soaked for Fleet<'_> {
 
 /// With the default settings, so it finds the nodes by itself.
 fn launch_gateway(bench: &Bench, cluster: &Server, node: &str, number: usize) -> Result<Gateway> {
-    let [addr, debug] = ports()?.map(local);
+    let [addr, debug] = free_ports().map(local);
     let text = format!(
         "{node}gateway: {{addr: '{addr}', debug: {{addr: '{debug}'}}, timeouts: {{lameduck: 0s}}}}\n"
     );

@@ -1,13 +1,19 @@
 //! Free ports, for programs that accept a port number but no open socket.
 
+use std::collections::VecDeque;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use parking_lot::Mutex;
+
 /// Below the system's ephemeral ports: an outgoing connection could take one of those before the program binds it.
 const FIRST: u16 = 20_000;
 const COUNT: u16 = 12_000;
+
+/// More than a case uses. The benchmark starts thousands of servers in one process, and would run out of ports.
+const MOST_RESERVED: usize = 256;
 
 /// Ports of the loopback address at which no program listens.
 #[track_caller]
@@ -27,11 +33,19 @@ pub fn free_port() -> u16 {
     port.expect("a free port")
 }
 
-/// Keeps other cases from the port until this process ends: its program may not have started yet, or may be restarting.
+/// Keeps other cases from the port: its program may not have started yet, or may be restarting.
 fn reserve(port: u16) -> bool {
+    static RESERVED: Mutex<VecDeque<UnixDatagram>> = Mutex::new(VecDeque::new());
+
     let name = SocketAddr::from_abstract_name(format!("roadstead-tests/port/{port}"));
-    let held = name.and_then(|name| UnixDatagram::bind_addr(&name));
-    held.map(|socket| Box::leak(Box::new(socket))).is_ok()
+    let Ok(socket) = name.and_then(|name| UnixDatagram::bind_addr(&name)) else {
+        return false;
+    };
+
+    let mut reserved = RESERVED.lock();
+    reserved.push_front(socket);
+    reserved.truncate(MOST_RESERVED);
+    true
 }
 
 #[cfg(test)]
