@@ -348,6 +348,10 @@ fn serve(home: &TempDir, ports: &[u16; 8]) -> Process {
     Process::start(command, &home.path().join("log"))
 }
 
+/// Follows the `storage` section in a case that counts requests. One server in sixty begins its purge of uploads at once,
+/// which lists the repositories.
+pub const NO_PURGE: &str = "  maintenance: {uploadpurging: {enabled: false}}\n";
+
 /// The `storage` section for the bucket at this address, with deletion enabled and redirects disabled.
 pub fn storage(addr: &str, root: &str) -> String {
     let ((key, secret), bucket) = (ADMIN, bucket());

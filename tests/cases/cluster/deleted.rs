@@ -216,7 +216,7 @@ fn a_node_with_a_warm_cache_sends_no_request_to_the_bucket() {
     let seaweed = Seaweed::start();
     let proxy = FaultProxy::to(seaweed.addr());
     let mut cluster = Cluster::start(0);
-    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "warm"));
+    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "warm") + seaweed::NO_PURGE);
     for _ in 0..2 {
         cluster.add_cached(KEYS);
     }

@@ -135,7 +135,7 @@ fn five_hundred_pinned_repositories_are_listed_once() {
         }
     }
     let (storage, directory) = (
-        seaweed::storage(&bucket.server.addr().to_string(), "idle"),
+        seaweed::storage(&bucket.server.addr().to_string(), "idle") + seaweed::NO_PURGE,
         home.path().display(),
     );
     let cache =

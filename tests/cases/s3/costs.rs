@@ -18,7 +18,7 @@ impl Bench {
     fn new() -> Self {
         let seaweed = Seaweed::start();
         let proxy = FaultProxy::to(seaweed.addr());
-        let storage = seaweed::storage(&proxy.addr().to_string(), "costs");
+        let storage = seaweed::storage(&proxy.addr().to_string(), "costs") + seaweed::NO_PURGE;
         // The smallest part size of S3, so that little data makes many parts.
         let parts = "    chunksize: 5242880\n    multipartcopychunksize: 5242880\n    multipartcopythresholdsize: 5242880\n";
         let storage = storage.replace("  delete:", &format!("{parts}  delete:"));

@@ -65,7 +65,7 @@ fn filled(options: BucketOptions, tags: usize) -> MockBucket {
 }
 
 fn storage(bucket: &MockBucket) -> String {
-    seaweed::storage(&bucket.server.addr().to_string(), "root")
+    seaweed::storage(&bucket.server.addr().to_string(), "root") + seaweed::NO_PURGE
 }
 
 fn serve_mock(bucket: &MockBucket, yaml: &str) -> Registry {

@@ -39,7 +39,7 @@ impl Site {
         let behind =
             |text: &str| text.replace(&store.addr().to_string(), &proxy.addr().to_string());
         let mut options = Options::default()
-            .storage(behind(&store.storage(root)) + more)
+            .storage(behind(&store.storage(root)) + more + seaweed::NO_PURGE)
             .env("REGISTRY_HTTP_DEBUG_ADDR", &debug.to_string())
             .env("REGISTRY_HTTP_DEBUG_PROMETHEUS_ENABLED", "true");
         for (name, value) in store.variables() {

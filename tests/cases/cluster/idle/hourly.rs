@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use roadstead_tests::Site;
+use roadstead_tests::seaweed::NO_PURGE;
 use roadstead_tests::site::EVERYTHING;
 
 use super::*;
 
 /// The first runs of the jobs read all repositories, and so does the count of a quota that follows them after 15 minutes.
 const SETTLING: Duration = Duration::from_mins(20);
-/// The daily purge of uploads begins at a random time in the first hour.
-const NO_PURGE: &str = "  maintenance: {uploadpurging: {enabled: false}}\n";
 const COUNTED: Duration = Duration::from_mins(30);
 
 /// The second count of a quota waits twenty times as long as the first took. Only an optimized program counts 500

@@ -76,7 +76,7 @@ fn cost_few_requests(nodes: usize) {
     let mut cluster = Cluster::start(0);
     let with_new_proxy = |cluster: &mut Cluster| {
         let proxy = FaultProxy::to(seaweed.addr());
-        cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "many"));
+        cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "many") + seaweed::NO_PURGE);
         proxy
     };
 
