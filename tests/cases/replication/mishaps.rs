@@ -80,7 +80,11 @@ fn the_tags_of_a_listed_peer_follow_it_under_a_new_name_and_its_deletions_wait()
         source.repository(APP).push(tag, &image(1));
     }
     eu.start(Options::default(), &[peer("old", &source.url(), &keys)]);
-    eu.wait_for("both tags have arrived", || eu.stored_tags().len() == 2);
+    // A tag is stored before its record, and the first listing after a start misses a tag without one.
+    status_when(&eu, "both tags are recorded", |peer| {
+        peer["complete"].is_u64()
+    });
+    assert_eq!(eu.stored_tags().len(), 2);
     eu.stop();
     let deleted = source.repository(APP).delete_manifest("gone");
     deleted.expect_status(202);
