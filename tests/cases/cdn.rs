@@ -2,6 +2,7 @@
 
 mod cloudfront;
 
+use roadstead_tests::seaweed::NO_PURGE;
 use roadstead_tests::{Document, Image, Kind, Options, Registry, Seaweed, scratch};
 
 /// Pushes an image to `app`, and returns one of its blobs.
@@ -29,7 +30,7 @@ fn location(registry: &Registry, method: &str, blob: &Document) -> String {
 fn in_bucket(seaweed: &Seaweed, root: &str) -> Options {
     let storage = seaweed.storage(root);
     let storage = storage.replace("disable: true", "disable: false");
-    Options::default().storage(storage + "  maintenance: {uploadpurging: {enabled: false}}\n")
+    Options::default().storage(storage + NO_PURGE)
 }
 
 #[test]

@@ -104,7 +104,8 @@ pub(crate) fn start_machines(setting: ServerOptions<'_>, more: &str) -> Result<S
 
 /// A gateway that finds the nodes by itself, and gives each its full share at once.
 pub(crate) fn gateway(cluster: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
-    let (home, [addr, debug]) = (cluster.home.path(), free_ports().map(local));
+    let home = cluster.home.path();
+    let [addr, debug] = free_ports().map(local);
     let node = fs::read_to_string(home.join("registry-0.yml"))?;
     let text = format!(
         "{node}gateway:\n  addr: '{addr}'\n  debug: {{addr: '{debug}'}}\n  timeouts: {{lameduck: 0s}}\n  \

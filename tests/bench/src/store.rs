@@ -41,7 +41,8 @@ pub(crate) fn program() -> Option<String> {
 
 impl Store {
     pub(crate) fn start(program: &str) -> Result<Self> {
-        let (home, ports) = (home()?, free_ports::<9>());
+        let home = home()?;
+        let ports = free_ports::<9>();
         let [.., s3, _, metrics] = ports;
         fs::create_dir(home.path().join("data"))?;
         fs::write(home.path().join("s3.json"), identities())?;

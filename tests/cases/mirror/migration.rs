@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_tests::seaweed::NO_PURGE;
 use roadstead_tests::{
     Content, Fault, Image, Kind, MockUpstream, Options, Registry, UpstreamRequest,
 };
@@ -166,8 +167,7 @@ fn tags_that_the_schedule_of_a_cncf_cache_lacks_follow_the_upstream() {
 #[test]
 fn tags_that_the_schedule_of_a_cncf_cache_lacks_follow_the_upstream_in_a_bucket() {
     let (seaweed, hub) = (Seaweed::start(), MockUpstream::start());
-    let no_purge = "  maintenance: {uploadpurging: {enabled: false}}\n";
-    let storage = Options::default().storage(seaweed.storage("cache") + no_purge);
+    let storage = Options::default().storage(seaweed.storage("cache") + NO_PURGE);
     fill_cncf_cache(&hub, &storage, || {
         let keys = seaweed.keys("cache/").into_iter();
         keys.filter(|it| it.contains("/_layers/") && it.ends_with("/link"))

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use roadstead_mock_http::free_ports;
+use roadstead_mock_http::{free_port, free_ports};
 use tokio::time::Instant;
 
 use crate::cluster::{self, NODES};
@@ -228,7 +228,8 @@ pub(crate) fn instances(peer: &Peer, place: &BucketPlace<'_>) -> Result<Server> 
 }
 
 fn haproxy(instances: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
-    let (home, [port]) = (instances.home.path(), free_ports());
+    let home = instances.home.path();
+    let port = free_port();
     let targets = [&instances.target].into_iter().chain(&instances.others);
     let upstreams: Vec<_> = targets.map(|it| it.addr).collect();
     let file = home.join("haproxy.cfg");
