@@ -19,6 +19,7 @@ not_quick=(
     # Network namespaces
     hosts_reach_each_other_unless_they_are_cut_off
     clients_resolve_no_names
+    the_number_of_another_network_is_skipped
     # openssl
     files_from_openssl_are_parsed
     unusable_files_are_reported_with_a_remedy

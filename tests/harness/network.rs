@@ -7,7 +7,6 @@ use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::net::Ipv4Addr;
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -26,9 +25,6 @@ const STARTS_WITHIN: Duration = Duration::from_secs(30);
 const FIRST: u32 = 0xc612_0000;
 const SIZE: u32 = 32;
 const NETWORKS: u32 = (1 << 17) / SIZE;
-
-/// The number of networks in this process; other processes start at another number.
-static MADE: AtomicU32 = AtomicU32::new(0);
 
 /// A bridge, and this process's link to it.
 #[derive(Debug)]
@@ -54,19 +50,18 @@ impl Network {
     /// When the network cannot be created, which needs root and `ip`.
     #[track_caller]
     pub fn start() -> Self {
-        let made = MADE.fetch_add(1, Ordering::Relaxed);
-        let number = std::process::id().wrapping_mul(8).wrapping_add(made) % NETWORKS;
+        let switch = hold();
+        let pid = switch.pid();
+        in_space(pid, "ip link add lan type bridge && ip link set lan up");
+        let number = link_with_a_free_number(pid, pid % NETWORKS);
+        in_space(pid, "ip link set own master lan up");
+
         let network = Self {
-            switch: hold(),
+            switch,
             first: FIRST + number * SIZE,
             joined: Cell::new(1),
         };
-        let (pid, own) = (network.switch.pid(), format!("rs{number}"));
-        in_space(pid, "ip link add lan type bridge && ip link set lan up");
-        sh(&format!(
-            "ip link add {own} type veth peer name own netns {pid}"
-        ));
-        in_space(pid, "ip link set own master lan up");
+        let own = link_name(number);
         let addr = network.addr();
         sh(&format!(
             "ip addr add {addr}/27 dev {own} && ip link set {own} up"
@@ -187,6 +182,29 @@ impl NetworkHost {
     }
 }
 
+/// Links this machine to the namespace of the process `switch`, and returns the network's number: the first free one from
+/// `from` on. The link's name reserves the number, and with it the addresses, against the networks of other cases.
+#[track_caller]
+fn link_with_a_free_number(switch: u32, from: u32) -> u32 {
+    for number in (from..NETWORKS).chain(0..from) {
+        let added = Run::new("ip")
+            .args(["link", "add", &link_name(number), "type", "veth"])
+            .args(["peer", "name", "own", "netns", &switch.to_string()])
+            .ends();
+        if added.status.success() {
+            return number;
+        }
+
+        let is_taken = added.stderr.contains("File exists");
+        assert!(is_taken, "ip link add failed: {}", added.stderr);
+    }
+    panic!("all {NETWORKS} networks are in use");
+}
+
+fn link_name(number: u32) -> String {
+    format!("rs{number}")
+}
+
 /// A process that does nothing, in its own network namespace.
 #[track_caller]
 fn hold() -> Process {
@@ -236,6 +254,14 @@ mod tests {
         let printed = command.output().expect("bash runs");
         // The port is closed, and only a reachable host can refuse the connection.
         String::from_utf8_lossy(&printed.stderr).contains("refused")
+    }
+
+    #[test]
+    fn the_number_of_another_network_is_skipped() {
+        let network = Network::start();
+        let taken = (network.first - FIRST) / SIZE;
+        let switch = hold();
+        assert_ne!(link_with_a_free_number(switch.pid(), taken), taken);
     }
 
     #[test]
