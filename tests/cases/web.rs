@@ -3,7 +3,7 @@
 #![expect(clippy::panic, reason = "a missing text fails the test")]
 
 mod access;
-mod administration;
+pub(crate) mod administration;
 mod answers;
 mod browser;
 mod cluster;

@@ -221,7 +221,7 @@ fn upgrades_keep_commands_working_while_the_leader_changes() {
         let repository = cluster.node(1).repository("team/app");
         repository.push("by-the-page", &Image::new(4).build());
         let visitor = crate::web::Visitor::anonymous(cluster.node(1).client());
-        let page = visitor.get("/ui/-/retention").expect_status(200);
+        let page = crate::web::administration::decisions(&visitor);
         visitor
             .submit(&page, "/ui/-/retention", &[("sure", "9")])
             .expect_status(200);

@@ -12,7 +12,7 @@ const RETENTION: &str = "/ui/-/retention";
 
 /// On a busy machine, the first view comes before the decisions.
 #[track_caller]
-fn decisions(visitor: &Visitor) -> Answer {
+pub(crate) fn decisions(visitor: &Visitor) -> Answer {
     let view = || visitor.get(RETENTION).expect_status(200);
     wait_until("the tags are read", DEADLINE, || {
         view().text().contains("Decided ")
