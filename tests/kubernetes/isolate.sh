@@ -64,6 +64,10 @@ ip address add 10.244.0.1/16 dev pods
 ip link set pods up
 ip route add 10.96.0.0/16 dev pods
 
+# Refuses an address that no Service has; kube-proxy has translated the others before this rule. An attempt without an answer would
+# stay in conntrack for two minutes, and a later connection from the same port would bypass a Service that exists by then.
+iptables --append OUTPUT --destination 10.96.0.0/16 --jump REJECT
+
 cd /repository
 exec env --ignore-environment PATH="/tools/$helm/bin:/tools/conda/bin:/tools/conda-long/bin:$PATH" TERM="$TERM" HOME=/root \
     bucket="${bucket:-}" tests/kubernetes/main.sh "$@"
