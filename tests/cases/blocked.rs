@@ -249,7 +249,7 @@ fn replication_copies_other_images_and_reads_no_blocked_one_through() {
     receiver.wait_for_tag("team/app", "good", &good);
     assert_blocked(receiver.repository("team/app").manifest("bad"));
     receiver.wait_for("the status has the reason", || {
-        let status = receiver.command(&["replication", "status"]).ends();
+        let status = receiver.command(&["replication", "status"]).output();
         status.printed().contains(REASON)
     });
     receiver.wait_for("the list lacks the blocked image", || {

@@ -32,7 +32,7 @@ impl Checked {
     /// Runs the command, whose exit code must agree with its report.
     #[track_caller]
     fn by(command: Run) -> Self {
-        let output = command.arg("--json").ends();
+        let output = command.arg("--json").output();
         assert!(!output.stdout.is_empty(), "{}", output.printed());
         let report = output.json();
         let code = i32::from(report["ok"] != true);

@@ -92,7 +92,7 @@ fn messages_and_exit_codes_equal_those_of_apache() {
     let by = |tool: fn(&Path, &[&str]) -> Run| {
         let _absent = std::fs::remove_file(dir.join("file"));
         let ended = asked.iter().map(|args| {
-            let ended = tool(dir, args).ends();
+            let ended = tool(dir, args).output();
             (ended.status.code(), ended.text(), ended.stderr)
         });
         ended.collect::<Vec<_>>()

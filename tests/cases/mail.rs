@@ -142,7 +142,7 @@ fn a_failed_start_is_mailed_as_fatal() {
     let run = roadstead_tests::registry::command()
         .arg("serve")
         .arg(&config)
-        .ends();
+        .output();
     assert!(!run.status.success());
     let subject = server.next(SOON).header("Subject");
     let words = subject.strip_prefix("[fatal] 127.0.0.1: ");

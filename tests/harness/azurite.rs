@@ -97,7 +97,7 @@ impl Azurite {
             // The certificate is self-signed.
             let curl = Run::new("curl").args(["--silent", "--insecure", "--fail", "--disable"]);
             let url = azurite.signed("", "restype=container&");
-            let created = curl.args(["--request", "PUT", "--data", "", &url]).ends();
+            let created = curl.args(["--request", "PUT", "--data", "", &url]).output();
             created.status.success()
         });
         azurite

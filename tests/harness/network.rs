@@ -190,7 +190,7 @@ fn link_with_a_free_number(switch: u32, from: u32) -> u32 {
         let added = Run::new("ip")
             .args(["link", "add", &link_name(number), "type", "veth"])
             .args(["peer", "name", "own", "netns", &switch.to_string()])
-            .ends();
+            .output();
         if added.status.success() {
             return number;
         }

@@ -99,7 +99,9 @@ impl Pebble {
         self.process = Some(Process::start(command, &self.home.path().join("log")));
         wait_for_work("pebble answers", STARTS_WITHIN, || {
             let url = format!("https://{}:{ROOTS_PORT}/roots/0", self.host);
-            let asked = Run::new("curl").args(["-q", "-s", "-k", "-f", &url]).ends();
+            let asked = Run::new("curl")
+                .args(["-q", "-s", "-k", "-f", &url])
+                .output();
             if asked.status.success() {
                 std::fs::write(self.root(), asked.text()).expect("a file");
             }

@@ -85,7 +85,7 @@ impl RealStore {
                 .args(words.split(' '))
         };
         wait_for_work("Garage answers", START, || {
-            garage("status").ends().status.success()
+            garage("status").output().status.success()
         });
         let node = garage("node id --quiet").ok().text();
         for words in [
@@ -113,7 +113,7 @@ impl RealStore {
         wait_for_work("the store creates a bucket", START, || {
             self.curl("")
                 .args(["--request", "PUT"])
-                .ends()
+                .output()
                 .status
                 .success()
         });

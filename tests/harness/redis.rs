@@ -61,7 +61,7 @@ impl Redis {
         if let Some(password) = &self.password {
             arguments.extend(["--no-auth-warning", "-a", password]);
         }
-        let output = Run::new("redis-cli").args(arguments).args(command).ends();
+        let output = Run::new("redis-cli").args(arguments).args(command).output();
         output.text().trim_end().to_owned()
     }
 

@@ -128,12 +128,6 @@ impl Run {
         output
     }
 
-    /// Runs the program, and returns its output even if it fails.
-    #[track_caller]
-    pub fn ends(self) -> Output {
-        self.run().1
-    }
-
     /// The output goes to files, so that a program with much output does not wait for a reader.
     #[track_caller]
     fn run(mut self) -> (String, Output) {

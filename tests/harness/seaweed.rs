@@ -134,7 +134,7 @@ impl Seaweed {
         let file = self.home.path().join("first");
         std::fs::write(&file, "x").expect("a file");
         let put = self.curl_status().arg("--upload-file").arg(&file);
-        let output = put.arg(self.url("elsewhere/first")).ends();
+        let output = put.arg(self.url("elsewhere/first")).output();
         output.status.success() && output.text() == "200"
     }
 
@@ -300,7 +300,7 @@ impl Drop for Seaweed {
         // SeaweedFS deletes a bucket with its objects. A second panic would hide the first.
         if self.server.is_none() && !std::thread::panicking() {
             let delete = self.curl().args(["--request", "DELETE"]);
-            delete.arg(self.bucket_url()).ends();
+            delete.arg(self.bucket_url()).output();
         }
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn shown(pebble: &Pebble, addr: SocketAddr, name: &str) -> Option<Str
              -verify_return_error </dev/null 2>/dev/null | openssl x509 -noout -serial",
             pebble.root().display()
         ))
-        .ends();
+        .output();
     let text = seen.text();
     text.strip_prefix("serial=").map(str::to_owned)
 }

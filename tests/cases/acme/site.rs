@@ -156,6 +156,6 @@ pub(super) fn pull(authority: &std::path::Path, addr: SocketAddr) -> String {
         .args(["--resolve", &format!("{NAME}:{port}:{ip}"), "--cacert"])
         .arg(authority)
         .arg(format!("https://{NAME}:{port}/v2/app/manifests/v1"))
-        .ends()
+        .output()
         .text()
 }

@@ -31,7 +31,7 @@ fn run(arguments: &[&str], keys: &str, variable: &str) -> Output {
     std::fs::write(home.path().join("c.yml"), text).expect("a configuration");
     let (name, value) = variable.split_once('=').unwrap_or(("UNUSED", ""));
     let command = registry::command().args(arguments).arg("c.yml");
-    command.env(name, value).dir(home.path()).ends()
+    command.env(name, value).dir(home.path()).output()
 }
 
 #[track_caller]

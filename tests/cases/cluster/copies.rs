@@ -21,7 +21,7 @@ fn a_node_on_a_replica_is_refused_until_the_others_have_stopped() {
         cluster.root(),
         cluster.node_with(NODE, Some(replica.path())),
     );
-    let _with_vanishing_files = copy(&root, replica.path()).ends();
+    let _with_vanishing_files = copy(&root, replica.path()).output();
     let (running, refused) = std::sync::mpsc::channel::<()>();
     let (claim, staged) = (root.join("roadstead/server"), replica.path().join("claim"));
     let replicated = replica.path().join("roadstead/server");

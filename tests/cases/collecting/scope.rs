@@ -17,7 +17,7 @@ const SOON: Duration = Duration::from_secs(90);
 
 /// Runs `garbage-collect -m`, which may fail. Returns its output.
 fn request(config: PathBuf) -> JoinHandle<String> {
-    thread::spawn(move || collect(&config, &["-m"]).ends().printed())
+    thread::spawn(move || collect(&config, &["-m"]).output().printed())
 }
 
 /// The number of its documents that are stored. A request for one would spare it.

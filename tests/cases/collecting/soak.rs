@@ -61,7 +61,7 @@ fn keep_collecting(config: PathBuf) -> (mpsc::Sender<()>, JoinHandle<()>) {
     let (stop, stopped) = mpsc::channel();
     let operator = thread::spawn(move || {
         while stopped.recv_timeout(WINDOW) == Err(mpsc::RecvTimeoutError::Timeout) {
-            super::requested::collect(&config, &["--now", "--no-wait", "-m"]).ends();
+            super::requested::collect(&config, &["--now", "--no-wait", "-m"]).output();
         }
     });
     (stop, operator)

@@ -305,7 +305,7 @@ mirrors: {{hub: {{remoteurl: '{}'}}}}
                 }
             }
 
-            let ended = run.ends();
+            let ended = run.output();
             let printed = ended.printed();
             let is_right = if expect == Expect::NeedsServer && self.way == Way::Stopped {
                 !ended.status.success() && printed.contains("no registry serves the storage")

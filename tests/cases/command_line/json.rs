@@ -15,7 +15,7 @@ use crate::cluster::nodes::Cluster;
 #[track_caller]
 fn document(config: &Path, line: &str, code: i32) -> Value {
     let run = command().args(line.split(' ')).args(["--json", "--config"]);
-    let ended = run.arg(config).ends();
+    let ended = run.arg(config).output();
     assert_eq!(
         ended.status.code(),
         Some(code),
@@ -165,7 +165,7 @@ fn changes_of_a_cluster_are_reported() {
     let drained = run(&["drain", addr.as_str().unwrap()]);
     assert_eq!(drained, json!({"addr": addr, "draining": true, "nodes": 1}));
     let allowed = wait_for("most members answer", Duration::from_mins(1), || {
-        let ended = cluster.command(&["allow-auth", "token", "--json"]).ends();
+        let ended = cluster.command(&["allow-auth", "token", "--json"]).output();
         ended.status.success().then(|| ended.json())
     });
     assert_eq!(allowed["allowed"], "token", "{allowed}");

@@ -245,7 +245,7 @@ impl History {
             let image = format!("{APP}:{}", release.tag);
             // The peer may bring the tag back first.
             let restored = self.sites[EU].command(&["retention", "restore", &image]);
-            release.is_restored = restored.ends().status.success();
+            release.is_restored = restored.output().status.success();
         }
     }
 

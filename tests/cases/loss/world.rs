@@ -147,7 +147,7 @@ impl World {
         wait_for("a node takes the command", DEADLINE, || {
             let mut outputs = homes
                 .iter()
-                .map(|it| self.prepare(arguments).dir(it).ends());
+                .map(|it| self.prepare(arguments).dir(it).output());
             outputs.find(|it| !it.printed().contains("run it at the leading node"))
         })
     }

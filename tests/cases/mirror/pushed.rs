@@ -185,7 +185,7 @@ fn the_cache_of_an_earlier_release_is_told_from_pushed_images() {
     for (root, images) in [(&root, 1), (&copy, 2)] {
         let registry = on(root.path(), &settings);
         assert_eq!(unmanaged(&registry.config()), [(APP.to_owned(), images)]);
-        let _if_any = mirror(&registry.config(), &["evict", APP]).ends();
+        let _if_any = mirror(&registry.config(), &["evict", APP]).output();
         registry.repository(APP).assert_serves("pushed", &pushed);
     }
 }
@@ -308,7 +308,7 @@ fn a_copy_in_the_order_of_a_pull_makes_no_pushed_image_a_cached_one() {
         touch.arg(layout.join(file)).ok();
     }
     let registry = on(root.path(), &partner(&upstream, ""));
-    let _if_any = mirror(&registry.config(), &["evict", APP]).ends();
+    let _if_any = mirror(&registry.config(), &["evict", APP]).output();
     registry.repository(APP).assert_serves("v1", &pushed);
 }
 

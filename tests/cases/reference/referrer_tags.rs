@@ -24,7 +24,9 @@ fn run(config: &Path, words: &[&str]) -> Run {
 /// The sorted results.
 #[track_caller]
 fn tag_referrers(config: &Path, flags: &[&str]) -> Vec<String> {
-    let output = run(config, &["tag-referrers", "--json"]).args(flags).ends();
+    let output = run(config, &["tag-referrers", "--json"])
+        .args(flags)
+        .output();
     let report = output.json();
     assert_eq!(output.status.success(), report["failed"] == 0, "{output:?}");
     let tags = report["tags"].as_array().expect("a list").iter();

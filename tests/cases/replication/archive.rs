@@ -39,7 +39,7 @@ fn import(config: &Path, layout: &Path, more: &[&str]) -> Run {
 /// `name result` of each image.
 #[track_caller]
 fn results(run: Run) -> Vec<String> {
-    let output = run.arg("--json").ends();
+    let output = run.arg("--json").output();
     let report = output.json();
     assert_eq!(output.status.success(), report["failed"] == 0, "{output:?}");
     let text = |value: &Value| value.as_str().expect("a text").to_owned();

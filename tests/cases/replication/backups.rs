@@ -84,7 +84,7 @@ fn a_restored_listed_peer_changes_no_tag_until_an_operator_decides() {
         eu.wait_for("the command is taken", || {
             eu.command(&["replication"])
                 .args(words)
-                .ends()
+                .output()
                 .status
                 .success()
         });

@@ -42,7 +42,7 @@ fn a_cluster_in_a_bucket_copies_reads_through_and_reports_at_each_node() {
         "{verified}"
     );
     us.wait_for("the cluster is current", || {
-        run(&["status", "--json"]).ends().json()["peers"][0]["state"] == "current"
+        run(&["status", "--json"]).output().json()["peers"][0]["state"] == "current"
     });
     run(&["compare"]).ok();
     for node in 0..2 {

@@ -47,11 +47,11 @@ fn verify_leaves_out_what_retention_removed_until_the_peer_moves_the_tag() {
     eu.start(Options::default().yaml(rules), &[us.as_peer(EVERYTHING)]);
     eu.wait_for("both tags have arrived", || eu.stored_tags().len() == 2);
     eu.wait_for("retention has removed a tag", || {
-        eu.command(&["retention", "run"]).ends();
+        eu.command(&["retention", "run"]).output();
         eu.stored_tag(APP, "b").is_none()
     });
     eu.wait_for("verify passes", || {
-        let verified = eu.command(&["replication", "verify"]).ends();
+        let verified = eu.command(&["replication", "verify"]).output();
         verified.status.success() && verified.text().contains("1 tag removed here by retention")
     });
     eu.stop();
@@ -103,7 +103,7 @@ fn an_immutable_tag_that_is_read_through_takes_no_other_image() {
         let home = scratch();
         layout::write(home.path(), "v1", &image(seed));
         let run = eu.command(&["import", "--to", APP, option]);
-        run.arg(home.path()).ends()
+        run.arg(home.path()).output()
     };
     for option in ["--overwrite", "--dry-run"] {
         let refused = import(2, option);
@@ -175,7 +175,7 @@ fn after_accept_only_a_restoration_that_works_is_advised() {
     status_when(&eu, "the conflict is decided", |peer| {
         peer["recent_conflicts"] == 1
     });
-    let status = eu.command(&["replication", "status"]).ends().printed();
+    let status = eu.command(&["replication", "status"]).output().printed();
     assert!(!status.contains("replication restore"), "{status}");
     let restore = || eu.command(&["replication", "restore", "team/app:v1"]);
     let refusal = restore().fails().printed();

@@ -123,7 +123,7 @@ fn unusually_many_deletions_wait_for_a_confirmation_also_after_a_restart() {
 
     eu.wait_for("the deletions are confirmed", || {
         eu.command(&["replication", "confirm", "us"])
-            .ends()
+            .output()
             .status
             .success()
     });
@@ -158,7 +158,7 @@ fn deletions_from_before_a_rule_follows_them_wait_for_a_confirmation() {
 
     eu.wait_for("the deletion is confirmed", || {
         let confirm = eu.command(&["replication", "confirm", "us"]);
-        confirm.ends().status.success()
+        confirm.output().status.success()
     });
     eu.wait_for_no_tag(APP, "earlier");
     eu.stop();

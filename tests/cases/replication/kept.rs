@@ -59,7 +59,7 @@ fn images_that_are_pulled_or_marked_at_the_peer_stay_or_return_whatever_the_rule
     app.manifest("v1").expect_status(200);
     wait_for_tags(&us, &["v1", "v2", "v3", "v4", "v5"]);
     us.wait_for("the pull keeps the tag here", || {
-        let preview = us.command(&["retention", "preview"]).ends();
+        let preview = us.command(&["retention", "preview"]).output();
         preview.text().contains("in use at a peer")
     });
     us.command(&["retention", "run"]).ok();
@@ -68,7 +68,7 @@ fn images_that_are_pulled_or_marked_at_the_peer_stay_or_return_whatever_the_rule
     assert!(!us.stores(APP, &pinned));
     us.wait_for("verify passes", || {
         us.command(&["replication", "verify"])
-            .ends()
+            .output()
             .status
             .success()
     });

@@ -39,7 +39,7 @@ fn site(peers: &[String]) -> Site {
 
 fn status(site: &Site) -> Value {
     let status = site.command(&["replication", "status", "--json"]);
-    status.ends().json()["peers"][0].clone()
+    status.output().json()["peers"][0].clone()
 }
 
 /// Returns after a listing that began after the call has been followed by another.
@@ -225,7 +225,7 @@ fn a_roadstead_without_the_section_is_listed_with_a_hint_and_late_referrers_arri
     site.command(&["replication", "wait", "app:v1"]).ok();
     assert!(site.stores("app", &sbom) && site.stores("app", &signed));
     site.wait_for("the status and the log name the remedy", || {
-        let status = site.command(&["replication", "status"]).ends().printed();
+        let status = site.command(&["replication", "status"]).output().printed();
         status.contains("replication: {site: us}") && site.log().contains("replication.site")
     });
 }

@@ -99,7 +99,7 @@ fn a_cluster_on_a_bucket_is_not_current_until_a_digest_that_was_read_through_is_
     }
     let config = cluster.node_with(&keys, None);
     let is_current = || {
-        let status = run(&config, &["replication", "status", "--json"]).ends();
+        let status = run(&config, &["replication", "status", "--json"]).output();
         status.json()["peers"][0]["state"] == "current"
     };
     wait_for_work("the tag has arrived", ARRIVES_WITHIN, is_current);

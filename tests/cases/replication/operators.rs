@@ -15,7 +15,7 @@ fn image(seed: u64) -> Content {
 /// The exit code and the output of `roadstead replication WORDS`.
 fn run(site: &Site, words: &str) -> (i32, String) {
     let command = site.command(&["replication"]);
-    let ended = command.args(words.split_whitespace()).ends();
+    let ended = command.args(words.split_whitespace()).output();
     (ended.status.code().expect("an exit code"), ended.printed())
 }
 
@@ -34,7 +34,7 @@ fn expect(site: &Site, words: &str, code: i32, part: &str) -> String {
 fn status_when(site: &Site, sentence: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let mut peer = Value::Null;
     site.wait_for(sentence, || {
-        let status = site.command(&["replication", "status", "--json"]).ends();
+        let status = site.command(&["replication", "status", "--json"]).output();
         peer = status.json()["peers"][0].take();
         holds(&peer)
     });
@@ -154,7 +154,7 @@ fn a_site_that_restarts_read_only_is_shown_as_stopped() {
     let read_only = ("REGISTRY_STORAGE_MAINTENANCE_READONLY", "{enabled: true}");
     let state = |site: &Site| {
         let status = site.command(&["replication", "status", "--json"]);
-        status.env(read_only.0, read_only.1).ends().json()["peers"][0]["state"].take()
+        status.env(read_only.0, read_only.1).output().json()["peers"][0]["state"].take()
     };
     // Another process on the storage still replicates.
     assert_ne!(state(&eu), "stopped");

@@ -34,7 +34,7 @@ pub(crate) fn signature_tag(image: &Content) -> String {
 pub(super) fn status_when(site: &Site, sentence: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let mut peer = Value::Null;
     site.wait_for(sentence, || {
-        let status = site.command(&["replication", "status", "--json"]).ends();
+        let status = site.command(&["replication", "status", "--json"]).output();
         peer = status.json()["peers"][0].take();
         holds(&peer)
     });
@@ -51,7 +51,7 @@ pub(crate) fn catch_up(source: &Site, receiver: &Site, seed: u64) {
     receiver.wait_for_tag("team/marker", source.name(), &marker);
     let now = receiver
         .command(&["replication", "status", "--json"])
-        .ends()
+        .output()
         .json();
     let seen = now["peers"][0]["contact"].as_u64();
     status_when(receiver, "the peer's state has arrived", |peer| {
@@ -336,7 +336,7 @@ fn a_peer_that_is_this_site_or_has_its_name_is_refused() {
     eu.wait_for("the status names both mistakes", || {
         let status = eu
             .command(&["replication", "status", "--json"])
-            .ends()
+            .output()
             .text();
         status.contains("its own replication.site") && status.contains("this site itself")
     });

@@ -97,7 +97,7 @@ impl GuardedSite {
         self.site
             .wait_for(&format!("status and log say {message}"), || {
                 let status = self.site.command(&["replication", "status"]);
-                self.site.log().contains(message) && status.ends().printed().contains(message)
+                self.site.log().contains(message) && status.output().printed().contains(message)
             });
     }
 }

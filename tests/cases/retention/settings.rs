@@ -16,7 +16,7 @@ fn with_edit(config: &Path, (from, to): (&str, &str), arguments: &[&str]) -> Out
     assert!(text.contains(from), "{from}");
     std::fs::write(&edited, text.replace(from, to)).expect("a file");
     let command = command().arg("retention").args(arguments).arg("--config");
-    command.arg(edited).deadline(DEADLINE).ends()
+    command.arg(edited).deadline(DEADLINE).output()
 }
 
 #[test]

@@ -148,10 +148,10 @@ impl Site {
     pub(super) fn wait_until_verified(&self) {
         let mut printed = String::new();
         let passed = poll(DEADLINE / 4, || {
-            let status = self.command(&["replication", "status", "--json"]).ends();
+            let status = self.command(&["replication", "status", "--json"]).output();
             printed = status.printed();
             (status.json()["peers"][0]["state"] == "current").then_some(())?;
-            let verified = self.command(&["replication", "verify"]).ends();
+            let verified = self.command(&["replication", "verify"]).output();
             printed = verified.printed();
             verified.status.success().then_some(())
         });

@@ -49,7 +49,7 @@ impl World {
         self.is_collecting = true;
         self.expose_to_jobs();
         let command = self.prepare(&NOW);
-        let collection = std::thread::spawn(|| command.ends());
+        let collection = std::thread::spawn(|| command.output());
         let most = if is_short(self.seed) { 3 } else { 15 };
         for step in beside.iter().cycle().take(most) {
             self.step(*step);

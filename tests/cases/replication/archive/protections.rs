@@ -34,7 +34,7 @@ fn a_tag_moves_only_on_request_and_an_immutable_one_never() {
     app.push("v1", &old);
     let run = |name, more: &[&str]| {
         let layout = layout_of(name, &new);
-        import(&target.config(), layout.path(), more).ends()
+        import(&target.config(), layout.path(), more).output()
     };
     for (name, more, words) in [
         ("app:latest", &[][..], "--overwrite"),
@@ -106,7 +106,7 @@ fn an_index_that_exceeds_a_quota_takes_none_of_it() {
     let run = |content| {
         let layout = layout_of("v1", content);
         let importing = import(&target.config(), layout.path(), &["--to", "team/app"]);
-        importing.ends()
+        importing.output()
     };
     let refused = run(&index);
     assert!(refused.stderr.contains("quota of team"), "{refused:?}");
