@@ -277,6 +277,29 @@ fn a_group_serves_while_every_call_is_slow() {
     }
 }
 
+/// A history may end with a fault, which is then repaired in the same instant. The election that follows is no violation.
+#[test]
+fn a_loss_of_power_just_before_the_repair_may_change_the_leader() {
+    for seed in 0..4 {
+        let violation = on_a_thread(seed, None, || async {
+            truth::begin(false);
+            let mut world = World::begin().await;
+            world.heal().await;
+            until(&mut world, |_| {
+                (begun().elapsed() < FAULTS_FOR)
+                    .then(|| "the group has not run for long".to_owned())
+            })
+            .await;
+
+            world.lose_power();
+            world.heal().await;
+            settles(&mut world).await;
+            truth::look(|truth| truth.violation.clone())
+        });
+        assert_eq!(violation, None, "seed {seed}");
+    }
+}
+
 /// The bug must be detected within the number of seeds that a test run has.
 fn finds(mutant: Mutant) {
     let found = (0..SEEDS * PARTS).find_map(|seed| {

@@ -212,6 +212,9 @@ impl World {
 
     /// Repairs all faults.
     pub(super) async fn heal(&mut self) {
+        // A fault of this same instant would otherwise go unseen, and its election would count against a healthy majority.
+        self.check();
+
         truth::event(format_args!("healed"));
         self.net.mend();
         self.net.set_faults(NetworkFaults::calm());

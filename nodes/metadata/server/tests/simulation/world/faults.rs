@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    fn lose_power(&mut self) {
+    pub(crate) fn lose_power(&mut self) {
         truth::event(format_args!("power is lost"));
         for at in 0..self.members.len() {
             self.members[at].crash(false);
