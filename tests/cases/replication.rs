@@ -9,6 +9,7 @@ mod combinations;
 mod copies;
 mod corners;
 mod deletions;
+mod followed;
 mod guides;
 mod idle;
 mod kept;

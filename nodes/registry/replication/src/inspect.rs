@@ -73,10 +73,12 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
         let failure = format!("could not read the digests that were read through: {error}");
         report.failures.push(failure);
     });
-    for (name, digests) in wanted.unwrap_or_default() {
+    for (name, files) in wanted.unwrap_or_default() {
         if let Some(selection) = peer.rules.of_local(&name) {
             let images = kept.entry(selection.remote).or_default();
-            images.wanted.extend(digests.into_iter().map(|it| it.1));
+            // The listing has the tags.
+            let digests = files.iter().filter_map(|(_, key)| key.digest());
+            images.wanted.extend(digests.cloned());
         }
     }
     names.extend(kept.keys().cloned());

@@ -19,6 +19,7 @@ use crate::copy::may_be_manifest;
 use crate::peer::Peer;
 use crate::record::Key;
 use crate::rules::{Selection, TagChoice};
+pub(crate) use evidence::{Arrivals, Evidence};
 
 /// The response to `/v2/_roadstead/replication/product` of a Roadstead that lacks only the `replication` section for a feed.
 pub const PRODUCT: &str = "Roadstead";

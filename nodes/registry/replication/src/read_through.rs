@@ -1,11 +1,12 @@
 //! Read-through: a client gets from a peer what has not arrived yet.
 //!
 //! Manifests are only passed on, so a tag appears here only when the copy of its image is whole. Blobs are stored while the
-//! client reads them, and an image that is read by digest is queued for a copy.
+//! client reads them, and an image that no feed will report is queued for a copy.
 //!
 //! Callers have checked the client's access, and never call this for a request of a peer: one hop only.
 
 mod known;
+mod listed;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -157,6 +158,11 @@ impl ReadThrough {
                 // No listing finds an image without a tag, so its copy is queued here.
                 let file = wanted::file(&from.peer.name, name, &digest)?;
                 self.wanted.add(backend, file).await;
+            }
+            if let Reference::Tag(tag) = reference
+                && self.is_listed(&from).await
+            {
+                self.queue_tag(&from, tag).await;
             }
             return Ok(Some(StoredManifest::fetched(digest, bytes, false)));
         }

@@ -178,6 +178,16 @@ impl SiteStatus {
         self.backlogs.get(peer).unwrap_or(&UNKNOWN_BACKLOG)
     }
 
+    /// Whether the peer is known to have no feed.
+    pub(crate) fn is_listed(&self, peer: &str) -> bool {
+        let status = self.peers.iter().find(|status| status.name == peer);
+        let source = status.map(|status| status.source);
+        matches!(
+            source,
+            Some(SourceKind::Listed | SourceKind::ListedRoadstead)
+        )
+    }
+
     /// Whether the peer has worked until a moment ago, and the leader has not found it failing.
     pub(crate) fn is_in_contact(&self, peer: &Peer, now: Timestamp) -> bool {
         let Some(status) = self.peers.iter().find(|status| status.name == peer.name) else {

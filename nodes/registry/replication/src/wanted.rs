@@ -1,7 +1,8 @@
-//! The digests that clients have read through, until their images are stored. No listing or feed need show such an image.
+//! The digests that clients have read through, and the tags of listed peers, until their images are stored. No listing or feed
+//! need show such a digest, and the next listing may come too late for such a tag.
 //!
 //! ```text
-//! /roadstead/replication/wanted/<peer>/<SHA-256 of the content>      <repository at this site>@<digest>
+//! /roadstead/replication/wanted/<peer>/<SHA-256 of the content>      <repository at this site>@<digest>, or :<tag>
 //! ```
 
 use std::collections::{BTreeMap, HashSet};
@@ -11,12 +12,14 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_content::Backend;
-use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::REPLICATION_WANTED;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_util::Supervisor;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+
+use crate::record::Key;
 
 /// Bytes of a file: more than the longest name and digest.
 const LIMIT: usize = 4096;
@@ -74,7 +77,15 @@ async fn save(backend: &Backend, file: &Put) -> Result<(), StoreError> {
 }
 
 pub(crate) fn file(peer: &str, name: &Name, digest: &Digest) -> Result<Put, StoreError> {
-    let content = format!("{name}@{digest}\n");
+    file_of(peer, name, &Key::Manifest(digest.clone()))
+}
+
+pub(crate) fn tag_file(peer: &str, name: &Name, tag: &Tag) -> Result<Put, StoreError> {
+    file_of(peer, name, &Key::Tag(tag.clone()))
+}
+
+fn file_of(peer: &str, name: &Name, key: &Key) -> Result<Put, StoreError> {
+    let content = format!("{}\n", key.in_repository(name));
     let hash = Digest::of(Algorithm::Sha256, content.as_bytes());
     Ok(Put {
         path: REPLICATION_WANTED.join(peer)?.join(hash.hex())?,
@@ -86,21 +97,23 @@ pub(crate) async fn paths(store: &dyn Driver, peer: &str) -> Result<Vec<StorePat
     store.list_paths(&REPLICATION_WANTED.join(peer)?).await
 }
 
-/// The digests in these files, by repository. Files that are gone or damaged are left out.
+/// The digests and tags in these files, by repository. Files that are gone or damaged are left out.
 pub(crate) async fn read(
     store: &dyn Driver,
     paths: Vec<StorePath>,
-) -> Result<BTreeMap<Name, Vec<(StorePath, Digest)>>, StoreError> {
+) -> Result<BTreeMap<Name, Vec<(StorePath, Key)>>, StoreError> {
     let files = stream::iter(paths).map(|path| async move {
         let content = store.get_lenient(&path, LIMIT).await?;
         Ok::<_, StoreError>((path, content.unwrap_or_default()))
     });
     let (mut files, mut all) = (files.buffered(AT_ONCE), BTreeMap::<_, Vec<_>>::new());
     while let Some((path, content)) = files.try_next().await? {
-        if let Some((name, digest)) = String::from_utf8_lossy(&content).trim().split_once('@')
-            && let (Ok(name), Ok(digest)) = (name.parse(), digest.parse())
+        if let Some((name, key)) = String::from_utf8_lossy(&content)
+            .trim()
+            .split_once(['@', ':'])
+            && let (Ok(name), Ok(key)) = (name.parse(), key.parse())
         {
-            all.entry(name).or_default().push((path, digest));
+            all.entry(name).or_default().push((path, key));
         }
     }
     Ok(all)
@@ -115,6 +128,17 @@ mod tests {
         let digest = Digest::of(Algorithm::Sha256, b"");
         let Put { path, content } = file("old", &"team/app".parse().unwrap(), &digest).unwrap();
         let golden = include_str!("../tests/golden/replication-wanted-1.txt");
+        assert_eq!(
+            format!("{path}\n{}", String::from_utf8_lossy(&content)),
+            golden
+        );
+    }
+
+    #[test]
+    fn the_file_of_a_tag_has_a_frozen_format() {
+        let (name, tag) = ("team/app".parse().unwrap(), "latest".parse().unwrap());
+        let Put { path, content } = tag_file("old", &name, &tag).unwrap();
+        let golden = include_str!("../tests/golden/replication-wanted-tag-1.txt");
         assert_eq!(
             format!("{path}\n{}", String::from_utf8_lossy(&content)),
             golden

@@ -35,6 +35,27 @@ pub(crate) enum Offered {
     },
 }
 
+/// See [`Listed::place`].
+fn place(peer: &Peer, remote: &Name) -> String {
+    let place = format!("{} {remote}", peer.settings.remote.remote_url);
+    let hash = Digest::of(Algorithm::Sha256, place.as_bytes());
+    hash.hex().chars().take(12).collect()
+}
+
+impl Record {
+    /// The tag's origin, if it is a listing of this peer. An entry may get another name or another address.
+    fn origin_at(&self, peer: &Peer, remote: &Name) -> Option<&Listed> {
+        let listed = self.listed.as_ref()?;
+        let is_same = listed.peer == peer.name || listed.place == Some(place(peer, remote));
+        is_same.then_some(listed)
+    }
+
+    /// Whether the tag's state came from this peer, so that a listing of the peer may change it.
+    pub(crate) fn follows(&self, peer: &Peer, remote: &Name) -> bool {
+        self.origin_at(peer, remote).is_some() || self.peer.as_ref() == Some(&peer.name)
+    }
+}
+
 impl Offer {
     pub(crate) fn digest(&self) -> Option<&Digest> {
         match (&self.change, &self.key) {
@@ -71,13 +92,6 @@ impl Offer {
         )
     }
 
-    /// See [`Listed::place`].
-    fn place(&self, peer: &Peer) -> String {
-        let place = format!("{} {}", peer.settings.remote.remote_url, self.remote);
-        let hash = Digest::of(Algorithm::Sha256, place.as_bytes());
-        hash.hex().chars().take(12).collect()
-    }
-
     pub(crate) fn decide(
         &self,
         local: &Record,
@@ -88,9 +102,8 @@ impl Offer {
             return decide(Some(&local.state), state, policy);
         }
         let target = &local.state.target;
-        // An entry may get another name or another address.
-        let (listed, place) = (local.listed.as_ref(), Some(self.place(peer)));
-        let listed = listed.filter(|it| it.peer == peer.name || it.place == place);
+        let listed = local.origin_at(peer, &self.remote);
+        let place = Some(place(peer, &self.remote));
         let is_from_elsewhere = listed.is_some_and(|it| it.place != place);
         let Some(digest) = self.digest() else {
             let deleted = State::new(Target::Deleted, writer, now().0, [&local.state]);
@@ -105,7 +118,7 @@ impl Offer {
             Key::Tag(_) => State::suspect(digest.clone(), writer, now().0, Some(&local.state)),
             Key::Manifest(_) => State::unversioned(digest.clone(), now().0),
         };
-        let is_from_peer = listed.is_some() || local.peer.as_ref() == Some(&peer.name);
+        let is_from_peer = local.follows(peer, &self.remote);
         // A registry without versions changes only what it has brought: a push or a deletion at this site wins.
         match target {
             Target::Lost => Decision::Take(next),
@@ -155,7 +168,7 @@ impl Offer {
                 Some(Listed {
                     peer: peer.name.clone(),
                     digest: digest.clone(),
-                    place: Some(self.place(peer)),
+                    place: Some(place(peer, &self.remote)),
                     after: after.filter(|_| is_new),
                 })
             }

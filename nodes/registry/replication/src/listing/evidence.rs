@@ -10,15 +10,16 @@ use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::millis;
 
 use super::Listing;
-use crate::inbox::Inbox;
+use crate::peer::Peer;
 use crate::record::Record;
+use crate::records::Records;
 
 /// Platforms of an image whose blobs are looked up.
 const PLATFORMS: usize = 16;
 
 /// The part of an image that a peer still has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(crate) enum Evidence {
     Manifest,
     /// Only the blobs. Registries keep them after the deletion of a manifest, until their garbage collection.
     Blobs,
@@ -27,7 +28,7 @@ pub(super) enum Evidence {
 
 impl Listing<'_> {
     /// Asks the peer what it still has of `image`. The image must be stored at this site, whose manifests name the blobs.
-    pub(super) async fn evidence(
+    pub(crate) async fn evidence(
         &self,
         name: &Name,
         image: &Digest,
@@ -75,15 +76,14 @@ impl Listing<'_> {
 }
 
 /// When the images of a repository first arrived at this site.
-pub(super) struct Arrivals {
+pub(crate) struct Arrivals {
     first: HashMap<Digest, u64>,
     /// Images that arrived within so many milliseconds count as found by the same listing, so their order means nothing.
     together: u64,
 }
 
 impl Arrivals {
-    pub(super) fn new(inbox: &Inbox, local: &Name) -> Self {
-        let records = &inbox.site.records;
+    pub(crate) fn new(records: &Records, peer: &Peer, local: &Name) -> Self {
         let keys = records.table().keys(local);
 
         let mut first = HashMap::new();
@@ -95,12 +95,12 @@ impl Arrivals {
             }
         }
 
-        let together = millis(inbox.peer.settings.listing_interval()) / 2;
+        let together = millis(peer.settings.listing_interval()) / 2;
         Self { first, together }
     }
 
     /// Whether `image` was here by the time that the tag got its present image. A backup may then set the tag back to it.
-    pub(super) fn is_former(&self, image: &Digest, tag: &Record) -> bool {
+    pub(crate) fn is_former(&self, image: &Digest, tag: &Record) -> bool {
         let until = tag.state.time.saturating_add(self.together);
         self.first
             .get(image)

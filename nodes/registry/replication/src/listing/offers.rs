@@ -6,7 +6,7 @@ use roadstead_upstream::PullError;
 use roadstead_util::system_clock;
 
 use super::evidence::{Arrivals, Evidence};
-use super::{ListedImage, Listing, PRODUCT};
+use super::{ListedImage, ListedRepository, Listing, PRODUCT};
 use crate::inbox::{Inbox, Offer, Offered};
 use crate::record::{Key, Record};
 use crate::rules::Selection;
@@ -39,12 +39,7 @@ pub(crate) async fn list(inbox: &Inbox) {
             continue;
         };
         inbox.wait_for_room().await;
-        let comparison = Comparison {
-            listing: &listing,
-            selection: &selection,
-            inbox,
-            arrivals: Arrivals::new(inbox, &selection.local),
-        };
+        let comparison = Comparison::new(&listing, &selection, inbox);
         let failures = Box::pin(comparison.run(&mut losses)).await;
         if failures.is_empty() && inbox.refusal.lock().is_none() {
             inbox.set_offered(&selection.local, true);
@@ -81,14 +76,47 @@ pub(crate) async fn list(inbox: &Inbox) {
 }
 
 /// Of one repository with its records.
-struct Comparison<'a> {
+pub(crate) struct Comparison<'a> {
     listing: &'a Listing<'a>,
     selection: &'a Selection<'a>,
     inbox: &'a Inbox,
     arrivals: Arrivals,
 }
 
-impl Comparison<'_> {
+impl<'a> Comparison<'a> {
+    pub(crate) fn new(
+        listing: &'a Listing<'a>,
+        selection: &'a Selection<'a>,
+        inbox: &'a Inbox,
+    ) -> Self {
+        Self {
+            listing,
+            selection,
+            inbox,
+            arrivals: Arrivals::new(&inbox.site.records, &inbox.peer, &selection.local),
+        }
+    }
+
+    /// Offers one tag with the signatures and referrers of its image, between two listings. Only a listing follows a deletion.
+    pub(crate) async fn one_tag(
+        &self,
+        listed: &ListedRepository<'_>,
+        tag: &Tag,
+    ) -> Result<(), String> {
+        let moved_back = Mutex::new(Vec::new());
+        let found = |image| self.offer_unless_moved_back(image, &moved_back);
+        let visited = listed.visit_tag(tag.clone(), &found).await;
+
+        for (tag, former) in moved_back.into_inner() {
+            let examined = self
+                .examine_move(&tag, former, &mut Losses::default())
+                .await;
+            let name = &self.selection.remote;
+            examined.map_err(|error| format!("could not look up {name}:{tag}: {error}"))?;
+        }
+        visited
+    }
+
     /// Returns the failures.
     async fn run(&self, losses: &mut Losses) -> Vec<String> {
         let listed = match self.listing.repository(self.selection).await {
@@ -96,15 +124,12 @@ impl Comparison<'_> {
             Err(failure) => return vec![failure],
         };
         let moved_back = Mutex::new(Vec::new());
-        let found = |ListedImage { tag, digest, image }: ListedImage| match tag {
-            Some(tag) if self.moves_back(&tag, &digest) => {
-                moved_back.lock().push((tag, Some(digest)));
-            }
-            Some(tag) => self.offer(Key::Tag(tag), Offered::Listed(digest)),
-            None => self.offer(Key::Manifest(digest), Offered::Referrer(image)),
-        };
+        let found = |image| self.offer_unless_moved_back(image, &moved_back);
         let mut failures = listed.visit(&found).await;
-        let mut changed = moved_back.into_inner();
+        let moved_back = moved_back.into_inner().into_iter();
+        let mut changed: Vec<_> = moved_back
+            .map(|(tag, former)| (tag, Some(former)))
+            .collect();
         // A repository without any tag proves nothing: the peer may have lost its storage.
         if listed.tags.is_empty() {
             losses.empty.push(self.selection.remote.clone());
@@ -125,6 +150,15 @@ impl Comparison<'_> {
             }
         }
         failures
+    }
+
+    fn offer_unless_moved_back(&self, listed: ListedImage, moved_back: &Mutex<Vec<(Tag, Digest)>>) {
+        let ListedImage { tag, digest, image } = listed;
+        match tag {
+            Some(tag) if self.moves_back(&tag, &digest) => moved_back.lock().push((tag, digest)),
+            Some(tag) => self.offer(Key::Tag(tag), Offered::Listed(digest)),
+            None => self.offer(Key::Manifest(digest), Offered::Referrer(image)),
+        }
     }
 
     fn offer(&self, key: Key, change: Offered) {

@@ -1,17 +1,18 @@
-//! Offers the images that clients have read through by digest, or that are wanted again, until they are stored with their signatures and referrers.
+//! Offers the images that clients have read through, or that are wanted again, until they are stored with their signatures and referrers.
 
 use std::collections::{HashMap, HashSet};
 use std::error::Error;
 use std::time::Duration;
 
 use roadstead_content::{ActivityWatch, RegistryError};
-use roadstead_oci::{Digest, Reference};
+use roadstead_oci::{Digest, Reference, Tag};
 use roadstead_storage_driver::StorePath;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::inbox::{Inbox, Offer, Offered};
+use crate::listing::offers::Comparison;
 use crate::listing::{ListedImage, ListedRepository, Listing};
-use crate::record::ImageKey;
+use crate::record::{ImageKey, Key};
 use crate::rules::Selection;
 use crate::status::SourceKind;
 use crate::version::Target;
@@ -67,23 +68,27 @@ async fn examine(
     paths.retain(|it| !waits.contains_key(it));
     let mut settled: HashSet<StorePath> = paths.iter().cloned().collect();
     let listing = Listing::new(peer, store);
-    for (name, digests) in wanted::read(&**store, paths).await? {
+    for (name, files) in wanted::read(&**store, paths).await? {
         let Some(selection) = peer.rules.of_local(&name) else {
             continue;
         };
         let listed = listing.repository(&selection).await;
-        for (path, digest) in digests {
+        for (path, key) in files {
             let copy = WantedCopy {
                 writer,
                 inbox,
                 listing: &listing,
                 selection: &selection,
             };
-            let wait = match Box::pin(copy.offer_all(&listed, &digest)).await {
+            let offered = match &key {
+                Key::Manifest(digest) => Box::pin(copy.offer_all(&listed, digest)).await,
+                Key::Tag(tag) => Box::pin(copy.offer_tag(&listed, tag)).await,
+            };
+            let wait = match offered {
                 Ok(missing) if missing.is_empty() => continue,
                 Ok(missing) => Wait::Copies(missing),
                 Err(error) => {
-                    tracing::warn!(peer = %peer.name, repository = %name, %digest, %error, "replication: could not look up an image that was read through, and keeps trying");
+                    tracing::warn!(peer = %peer.name, repository = %name, reference = %key, %error, "replication: could not look up an image that was read through, and keeps trying");
                     Wait::Retry(Instant::now() + RETRY_PAUSE)
                 }
             };
@@ -105,6 +110,26 @@ struct WantedCopy<'a> {
 }
 
 impl WantedCopy<'_> {
+    /// Offers the tag as a listing would. Returns it if it is being copied.
+    async fn offer_tag(
+        &self,
+        listed: &Result<ListedRepository<'_>, String>,
+        tag: &Tag,
+    ) -> Result<Vec<ImageKey>, Box<dyn Error + Send + Sync>> {
+        // A feed has every tag, with its version.
+        if self.inbox.source() == SourceKind::Feed {
+            return Ok(Vec::new());
+        }
+
+        let listed = listed.as_ref().map_err(String::clone)?;
+        let comparison = Comparison::new(self.listing, self.selection, self.inbox);
+        comparison.one_tag(listed, tag).await?;
+
+        let image = (self.selection.local.clone(), Key::Tag(tag.clone()));
+        let is_copying = self.inbox.queue.lock().is_copying(&image);
+        Ok(Vec::from_iter(is_copying.then_some(image)))
+    }
+
     /// Offers the image, or its attachments once it is here. Returns what is missing.
     async fn offer_all(
         &self,

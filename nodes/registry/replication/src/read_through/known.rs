@@ -47,7 +47,7 @@ impl LackingTags {
 
 impl ReadThrough {
     /// Calls `look` with the site's status. A command's process has no status, and gets the default value.
-    async fn in_status<T: Default>(&self, look: impl FnOnce(&SiteStatus) -> T) -> T {
+    pub(super) async fn in_status<T: Default>(&self, look: impl FnOnce(&SiteStatus) -> T) -> T {
         match &self.status {
             Some(view) => view.look(look).await,
             None => T::default(),
@@ -73,7 +73,7 @@ impl ReadThrough {
         is_rate_limit(error) || (!error.is_answer() && self.in_status(is_known).await)
     }
 
-    /// The new image of a tag that is known to have moved at a peer. `None` if the stored state of the tag counts.
+    /// The new image of a tag that has moved at a peer. `None` if the stored state of the tag counts.
     pub async fn moved_tag(
         &self,
         name: &Name,
@@ -83,12 +83,18 @@ impl ReadThrough {
         let key = Key::Tag(tag.clone());
         for Source { from, slots } in self.sources(name, Some(&key.reference())) {
             let peer = &from.peer.name;
-            let awaited = self.in_status(|status| status.backlog(peer).image(name, &key).cloned());
-            let Some(image) = awaited.await.filter(AwaitedImage::is_move) else {
+            let unlisted = Box::pin(self.unlisted_move(&from, tag)).await;
+            let awaited = self
+                .in_status(|status| status.backlog(peer).image(name, &key).cloned())
+                .await;
+            let Some(image) = unlisted.or_else(|| awaited.clone()) else {
                 continue;
             };
-            if !Box::pin(self.is_due(name, tag, &image)).await {
+            if !image.is_move() || !Box::pin(self.is_due(name, tag, &image)).await {
                 continue;
+            }
+            if awaited.as_ref() != Some(&image) {
+                Box::pin(self.queue_tag(&from, tag)).await;
             }
 
             // After a rollback, the image is here already.
@@ -174,8 +180,8 @@ impl ReadThrough {
         Ok(page)
     }
 
-    /// The tags that are still to come from a peer, which is asked only if the backlog does not name them all. Some may be
-    /// stored already.
+    /// The tags that are still to come from a peer, which is asked if it is listed, or if the backlog does not name them
+    /// all. Some may be stored already.
     async fn lacking_tags(
         &self,
         from: &PeerRepository,
@@ -192,7 +198,7 @@ impl ReadThrough {
         // Apply the rules again: the backlog may be from a former leader that had other rules.
         let mut tags = self.still_awaited(name, known.awaited).await?;
         tags.retain(|tag| selection.tag(tag) != TagChoice::Skip);
-        if !known.is_partial {
+        if !known.is_partial && !self.is_listed(from).await {
             return Ok(tags);
         }
 
@@ -203,6 +209,7 @@ impl ReadThrough {
         };
         let mut listed = match ask(from, listing).await {
             Ok(listed) => listed,
+            Err(_backlog_names_all) if !known.is_partial => return Ok(tags),
             Err(error)
                 if is_rate_limit(&error) || (known.is_known_incomplete && !error.is_answer()) =>
             {
