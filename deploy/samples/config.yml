@@ -110,17 +110,14 @@ health:
 #-   untagged: false
 #-   requests: 200
 
-# Tags that are kept; all others of these repositories are removed (docs/retention.md). List them first: `roadstead
-# retention preview`.
+# Removes the tags that a rule matches and no rule keeps (docs/retention.md). List them first: `roadstead retention
+# preview`.
 #- retention:
 #-   undo: 72h
 #-   rules:
 #-     - repositories: ["ci/**"]
 #-       tags: ["pr-*"]
 #-       keep: {newest: 5, pushedwithin: 168h}
-#-     - repositories: ["ci/**"]
-#-       tags: ["latest", "v*"]
-#-       keep: {always: true}
 
 # Limits for the space of namespaces (docs/quotas.md).
 #- quotas:

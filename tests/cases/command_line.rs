@@ -11,7 +11,7 @@ use roadstead_tests::{Image, MockUpstream, Options, Registry, Run, scratch};
 
 /// Garbage goes within seconds, and only `v3` is retained.
 const SETTINGS: &str = "gc: {grace: 0s, window: 1s}
-retention: {interval: 0, rules: [{repositories: [team/**], tags: [v3], keep: {always: true}}]}
+retention: {interval: 0, rules: [{repositories: [team/**], tags: [v3], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}
 ";
 
 #[test]

@@ -11,7 +11,7 @@ use crate::operations::observed;
 
 const DEADLINE: Duration = Duration::from_mins(2);
 
-const RULES: &str = "rules: [{repositories: [team/**], tags: [v2], keep: {always: true}}]";
+const RULES: &str = "rules: [{repositories: [team/**], tags: [v2], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]";
 
 fn roadstead(arguments: &[&str], config: &Path) -> Run {
     command().args(arguments).arg(config).deadline(DEADLINE)
@@ -204,8 +204,8 @@ fn a_node_with_doubtful_settings_cancels_the_open_collection() {
 /// `nightly.*` is meant with its dot; `v.*`, `release.*` and `te.*` are meant as regular expressions.
 const DOTTED: &str = "retention: {interval: 0, undo: , inuse: 604800000000000, rules: [
   {repositories: [team/**], tags: ['nightly.*', 'v.*'], keep: {always: true}},
-  {repositories: ['te.*'], tags: [stable], keep: {always: true}}]}
-immutable: [{repositories: [team/**], tags: ['release.*']}]
+  {repositories: ['te.*'], tags: [stable], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}
+immutable: [{repositories: [team/**], tags: ['release.*'], deletable: false}]
 ";
 
 fn assert_keeps_both_readings(client: &Client, config: &Path) {

@@ -276,7 +276,7 @@ fn the_present_undo_decides() {
     let root = scratch();
     let start = |history: &str, undo: &str| {
         let yaml = format!(
-            "history: {{undo: {history}}}\nretention: {{interval: 0, {undo} rules: [{{repositories: [app], tags: [v3], keep: {{always: true}}}}]}}\n"
+            "history: {{undo: {history}}}\nretention: {{interval: 0, {undo} rules: [{{repositories: [app], tags: [v3], keep: {{always: true}}}}, {{repositories: [app], tags: ['*'], keep: {{pushedwithin: 1ms}}}}]}}\n"
         );
         Registry::roadstead(Options::default().root(root.path()).yaml(&yaml))
     };

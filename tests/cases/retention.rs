@@ -10,4 +10,5 @@ pub(crate) mod runs;
 mod settings;
 mod signature_repository;
 mod times;
+mod unmatched;
 pub(crate) mod untagged;

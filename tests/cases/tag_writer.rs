@@ -107,7 +107,7 @@ fn overwrites_and_deletions_of_clients_name_the_former_digest() {
 
 #[test]
 fn commands_name_the_former_digest() {
-    let rules = "retention: {interval: 0, rules: [{repositories: [team/**], tags: [kept], keep: {always: true}}]}\n";
+    let rules = "retention: {interval: 0, rules: [{repositories: [team/**], tags: [kept], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}\n";
     let (watched, directory) = (Watched::start(rules, &[]), scratch());
     watched.push("kept", 1);
     watched.push("spare", 2);

@@ -1,4 +1,4 @@
-//! `roadstead retention`: lists the tags that no rule keeps, removes them, and restores them.
+//! `roadstead retention`: lists the tags that are due for removal, removes them, and restores them.
 //!
 //! A preview reads the storage by itself. The registry or cluster that serves the storage removes and restores tags;
 //! without one, this process does.
@@ -34,7 +34,7 @@ pub(crate) enum Action {
     ///
     /// Lists the repositories that a rule names. Removes nothing; the registry may be running.
     Preview,
-    /// Remove all tags that no rule keeps, now.
+    /// Remove the tags that the rules match and do not keep, now.
     ///
     /// A scheduled run removes nothing if the rules are new, or if unusually many tags would be removed. This command removes them
     /// anyway, which confirms the rules. If a registry serves the storage, it does the work; it refuses if its settings differ from

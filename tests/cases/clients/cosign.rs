@@ -305,7 +305,7 @@ fn the_web_ui_counts_the_report_of_the_documented_scanning_job() {
 #[test]
 fn retention_and_collections_remove_only_the_signatures_of_removed_images() {
     let signer = Signer::new();
-    let rule = "{repositories: ['team/**'], tags: ['kept-*'], keep: {always: true}}";
+    let rule = "{repositories: ['team/**'], tags: ['kept-*'], keep: {always: true}}, {repositories: ['team/**'], tags: ['*'], keep: {pushedwithin: 1ms}}";
     let keys = format!(
         "gc: {{window: 0s}}\nretention: {{interval: 0, undo: 0s, inuse: 0s, rules: [{rule}]}}"
     );

@@ -20,7 +20,7 @@ const HTTP: &str = "http: {addr: '127.0.0.1:0'}\n";
 fn keys(upstream: &MockUpstream) -> String {
     format!(
         "gc: {{grace: 0s, window: 1h}}
-retention: {{interval: 0, rules: [{{repositories: [team/**], tags: [v3], keep: {{always: true}}}}]}}
+retention: {{interval: 0, rules: [{{repositories: [team/**], tags: [v3], keep: {{always: true}}}}, {{repositories: [team/**], tags: ['*'], keep: {{pushedwithin: 1ms}}}}]}}
 mirrors: {{hub: {{remoteurl: '{}'}}}}
 ",
         upstream.url()

@@ -114,7 +114,7 @@ fn move_under_load(nodes: &[Repository], images: &[Content]) {
 fn a_hot_tag_that_is_moved_or_removed_is_seen_at_once_at_every_node() {
     let (bucket, images) = (Bucket::start(), images(5));
     let mut cluster = bucket.cluster(0);
-    let rules = "retention:\n  interval: 0\n  rules:\n    - {repositories: [hot], tags: [kept], keep: {always: true}}\n";
+    let rules = "retention:\n  interval: 0\n  rules:\n    - {repositories: [hot], tags: [kept], keep: {always: true}}\n    - {repositories: [hot], tags: ['*'], keep: {pushedwithin: 1ms}}\n";
     let keys = format!("http:\n  addr: 127.0.0.1:0\n{rules}");
     (0..2).for_each(|_| cluster.add_with(&keys, None));
     let nodes: [_; 2] = repositories(&cluster);

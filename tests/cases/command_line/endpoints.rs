@@ -53,7 +53,7 @@ const COMMANDS: [(&str, i32, &str, Expect); 34] = [
     (
         "retention run",
         0,
-        "no rule matches the tag\n1 tag removed; it can be restored for 1h",
+        " after the push\n1 tag removed; it can be restored for 1h",
         Expect::SameEffect,
     ),
     (
@@ -221,7 +221,7 @@ impl Setup {
 access: {{rules: [{{anonymous: true, repositories: ['**'], actions: [pull, push]}}]}}
 gc: {{grace: 0s, window: 1s}}
 history: {{undo: 1h}}
-retention: {{interval: 0, rules: [{{repositories: [team/app], tags: [latest], keep: {{always: true}}}}]}}
+retention: {{interval: 0, rules: [{{repositories: [team/app], tags: [latest], keep: {{always: true}}}}, {{repositories: [team/app], tags: ['*'], keep: {{pushedwithin: 1ms}}}}]}}
 mirrors: {{hub: {{remoteurl: '{}'}}}}
 {}replication:\n  site: eu\n  peers:\n{}",
             home.path().display(),

@@ -7,7 +7,7 @@ use super::shell::{Shell, compare_with_releases};
 /// Garbage goes within seconds, and retention keeps only `latest`.
 const SETTINGS: &str = "gc: {grace: 0s, window: 1s}
 history: {undo: 1h}
-retention: {interval: 0, rules: [{repositories: [team/**], tags: [latest], keep: {always: true}}]}
+retention: {interval: 0, rules: [{repositories: [team/**], tags: [latest], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}
 quotas: [{prefix: team, limit: 1GB}]
 access:
   rules:

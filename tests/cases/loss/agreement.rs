@@ -14,7 +14,8 @@ use crate::retention::runs::retention;
 use crate::web::Visitor;
 
 const RULES: &str = "gc: {window: 1s}\nretention: {interval: 0, undo: 1s, rules: \
-    [{repositories: ['team/**'], tags: ['v*'], keep: {newest: 1}, removeuntagged: true}]}\n";
+    [{repositories: ['team/**'], tags: ['v*'], keep: {newest: 1}, removeuntagged: true}, \
+    {repositories: ['team/**'], tags: [old], keep: {pushedwithin: 1ms}}]}\n";
 
 /// Checks a copy of a stopped registry's storage.
 pub(super) fn check(root: &Path, settings: &str) {

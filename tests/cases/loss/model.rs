@@ -293,10 +293,13 @@ impl Model {
         if !repository.starts_with("team/") || (rules.keeps_latest && tag == "latest") {
             return true;
         }
+        if !tag.starts_with('v') {
+            return !rules.removes_others;
+        }
         let newer = self.tags.iter().filter(|((other, tag), it)| {
             other == repository && tag.starts_with('v') && it.pushed > tagged.pushed
         });
-        tag.starts_with('v') && !tagged.is_restored && newer.count() < rules.newest
+        !tagged.is_restored && newer.count() < rules.newest
     }
 }
 

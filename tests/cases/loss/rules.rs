@@ -11,11 +11,13 @@ const MISTAKES: [&str; 5] = [
     "Rules:",
 ];
 
-/// One rule for the releases `v*` of all repositories below `team`, and maybe one for `latest`.
+/// One rule for the releases `v*` of all repositories below `team`, maybe one that keeps `latest`, and maybe one that removes
+/// all other tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) newest: usize,
     pub(super) keeps_latest: bool,
+    pub(super) removes_others: bool,
     pub(super) is_scheduled: bool,
     pub(super) mistake: Option<Mistake>,
 }
@@ -33,6 +35,7 @@ impl Rules {
     pub(super) const ON_REQUEST: Self = Self {
         newest: 1,
         keeps_latest: true,
+        removes_others: true,
         is_scheduled: false,
         mistake: None,
     };
@@ -47,6 +50,7 @@ impl Rules {
         Self {
             newest: rng.size(1, 4),
             keeps_latest: rng.below(3) > 0,
+            removes_others: rng.below(2) == 0,
             is_scheduled: rng.below(3) == 0,
             mistake,
         }
@@ -62,14 +66,19 @@ impl Rules {
             Some(Mistake::NoUnit) => ("", "v*", "1209600"),
         };
         let latest = if self.keeps_latest {
-            "{repositories: ['team/**'], tags: [latest], keep: {always: true}}"
+            "{repositories: ['team/**'], tags: [latest], keep: {always: true}},"
+        } else {
+            ""
+        };
+        let others = if self.removes_others {
+            "{repositories: ['team/**'], tags: ['*'], keep: {pushedwithin: 1ms}}"
         } else {
             ""
         };
         let newest = self.newest;
         format!(
             "retention:\n  interval: {interval}\n  undo: {undo}\n  inuse: 1s\n  {line}\n  \
-             rules: [{{repositories: ['team/**'], tags: ['{tags}'], keep: {{newest: {newest}}}}}, {latest}]\n"
+             rules: [{{repositories: ['team/**'], tags: ['{tags}'], keep: {{newest: {newest}}}}}, {latest} {others}]\n"
         )
     }
 }

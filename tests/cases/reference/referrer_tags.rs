@@ -155,7 +155,7 @@ fn a_listed_signature_can_be_deleted() {
 
 #[test]
 fn retention_removes_the_tag_of_referrers_with_its_image() {
-    let rule = "{repositories: ['**'], tags: [kept], keep: {always: true}}";
+    let rule = "{repositories: ['**'], tags: [kept], keep: {always: true}}, {repositories: ['**'], tags: ['*'], keep: {pushedwithin: 1ms}}";
     let keys = format!("retention: {{interval: 0, undo: 0s, rules: [{rule}]}}");
     let mut registry = Registry::roadstead(Options::default().yaml(&keys));
     let app = registry.repository(APP);

@@ -9,7 +9,7 @@ use super::runs::{DEADLINE, has_any, retention};
 use super::untagged::{collect, digest, image, referrer};
 use crate::cluster::nodes::Cluster;
 
-const LATEST: &str = "{repositories: [team/**], tags: [latest], keep: {always: true}}";
+const LATEST: &str = "{repositories: [team/**], tags: [latest], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}";
 
 fn rules(settings: &str) -> String {
     format!("retention: {{interval: 0, {settings} rules: [{LATEST}]}}\n")

@@ -47,7 +47,7 @@ fn an_immutable_tag_is_written_once() {
 #[test]
 fn all_tags_except_some_are_immutable() {
     let keys = "immutable: [{repositories: ['**'], tags: ['*'], except: [latest, '*SNAPSHOT*'], deletable: false}]
-retention: {interval: 0, rules: [{repositories: ['**'], tags: [none], keep: {always: true}}]}";
+retention: {interval: 0, rules: [{repositories: ['**'], tags: [none], keep: {always: true}}, {repositories: ['**'], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let registry = Registry::roadstead(Options::default().yaml(keys));
     let images = push(&registry.client(), &["v1", "latest", "1-SNAPSHOT", "v2"]);
     let app = registry.repository("team/app");

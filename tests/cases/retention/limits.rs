@@ -7,7 +7,7 @@ use super::runs::{DEADLINE, retention};
 use super::untagged::{digest, image};
 
 fn serve(stopped: &Registry, interval: &str) -> Registry {
-    let rule = "{repositories: ['**'], tags: [latest], keep: {always: true}, removeuntagged: true}";
+    let rule = "{repositories: ['**'], tags: [latest], keep: {always: true}, removeuntagged: true}, {repositories: ['**'], tags: ['*'], keep: {pushedwithin: 1ms}}";
     let keys = format!("gc: {{window: 0s}}\nretention: {{interval: {interval}, rules: [{rule}]}}");
     Registry::roadstead(Options::default().root(stopped.root()).yaml(&keys))
 }

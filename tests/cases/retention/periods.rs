@@ -8,7 +8,7 @@ use super::untagged::{collect, digest, image};
 
 fn section(period: &str) -> String {
     format!(
-        "retention: {{interval: 0, {period}, rules: [{{repositories: ['**'], tags: [latest], keep: {{always: true}}}}]}}\n"
+        "retention: {{interval: 0, {period}, rules: [{{repositories: ['**'], tags: [latest], keep: {{always: true}}}}, {{repositories: ['**'], tags: ['*'], keep: {{pushedwithin: 1ms}}}}]}}\n"
     )
 }
 

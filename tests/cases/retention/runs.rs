@@ -34,7 +34,7 @@ fn rules(settings: &str) -> String {
 }
 
 /// Push times do not matter: some stores tell them in whole seconds.
-pub(super) const ONLY_V3: &str = "retention: {interval: 0, rules: [{repositories: [team/**], tags: [v3], keep: {always: true}}]}\n";
+pub(super) const ONLY_V3: &str = "retention: {interval: 0, rules: [{repositories: [team/**], tags: [v3], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}\n";
 
 /// The output of a command, in another directory than the registry's.
 pub(crate) fn retention(config: &Path, arguments: &[&str]) -> String {
@@ -122,12 +122,9 @@ fn a_preview_has_the_reason_for_each_tag() {
             .collect()
     };
     assert_eq!(field("tag"), ["test", "v1", "v2"]);
-    assert_eq!(field("decision"), ["remove", "remove", "keep"]);
+    assert_eq!(field("decision"), ["keep", "remove", "keep"]);
     let reasons = field("reason");
-    assert!(
-        reasons[0].ends_with("no rule matches the tag"),
-        "{reasons:?}"
-    );
+    assert_eq!(reasons[0], "no rule matches the tag");
     assert!(reasons[1].contains("this is number 2"), "{reasons:?}");
     assert_eq!(reasons[2], "rule 1: among the newest 1");
 }

@@ -121,7 +121,7 @@ fn referrers_stay_if_the_repository_of_their_image_is_damaged() {
 
 #[test]
 fn retention_and_reports_keep_referrers_while_any_repository_has_their_image() {
-    let rule = "{repositories: ['**'], tags: [v1], keep: {always: true}, removeuntagged: true}";
+    let rule = "{repositories: ['**'], tags: [v1], keep: {always: true}, removeuntagged: true}, {repositories: ['**'], tags: ['*'], keep: {pushedwithin: 1ms}}";
     let keys = format!("{FAST}retention: {{interval: 0, undo: 0s, inuse: 0s, rules: [{rule}]}}");
     let mut registry = Registry::roadstead(Options::default().yaml(&keys));
     let signed = Signed::push(&registry.client(), "v1", 10);

@@ -35,7 +35,7 @@ pub(crate) fn collect(registry: &Registry, flags: &[&str]) -> String {
         .text()
 }
 
-const LATEST: &str = "retention: {interval: 0, rules: [{repositories: [team/**], tags: [latest], keep: {always: true}}]}\n";
+const LATEST: &str = "retention: {interval: 0, rules: [{repositories: [team/**], tags: [latest], keep: {always: true}}, {repositories: [team/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}\n";
 
 /// Overwrites a signed index of which one platform was pulled by digest, and an image that was not pulled.
 fn overwrite(registry: &Registry, name: &str) -> [Content; 3] {

@@ -230,7 +230,7 @@ fn tags_and_manifests_are_served_from_memory_while_the_bucket_fails_or_hangs() {
 #[test]
 fn the_disk_cache_serves_layers_after_a_crash_but_no_deleted_content_and_no_old_tag() {
     let seaweed = Seaweed::start();
-    let rules = "retention: {rules: [{repositories: [ci], tags: [kept], keep: {always: true}}]}";
+    let rules = "retention: {rules: [{repositories: [ci], tags: [kept], keep: {always: true}}, {repositories: [ci], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let mut site = Site::start(&seaweed, Some(""), rules);
     let [image, deleted, built] =
         [1, 2, 3].map(|seed| Image::new(seed).layer_size(100_000).build());

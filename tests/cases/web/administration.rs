@@ -22,7 +22,7 @@ pub(crate) fn decisions(visitor: &Visitor) -> Answer {
 
 #[test]
 fn retention_is_previewed_confirmed_and_undone() {
-    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}";
+    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}, {repositories: [shop/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let registry = Registry::roadstead(Options::default().yaml(rules));
     let (repository, image) = (registry.repository("shop/api"), Image::new(1).build());
     repository.push("old", &image);
@@ -86,7 +86,7 @@ fn assert_audit_names_the_client(log: impl Fn() -> String, audit: &str) {
 #[test]
 fn in_a_cluster_the_leader_runs_retention_also_during_a_collection() {
     let keys = "http:\n  addr: 127.0.0.1:0\ngc: {grace: 0s, window: 1h}\n\
-        retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}\n";
+        retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}, {repositories: [shop/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}\n";
     let mut cluster = Cluster::start(0);
     cluster.add_with(keys, None);
     cluster.add_with(keys, None);
@@ -132,7 +132,7 @@ fn in_a_cluster_the_leader_runs_retention_also_during_a_collection() {
 
 #[test]
 fn a_run_refuses_a_preview_of_other_rules() {
-    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*, prod], keep: {always: true}}]}";
+    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*, prod], keep: {always: true}}, {repositories: [shop/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let mut registry = Registry::roadstead(Options::default().yaml(rules));
     for tag in ["prod", "old"] {
         registry
@@ -200,7 +200,7 @@ fn only_administrators_see_retention_and_usage() {
 
 #[test]
 fn a_restoration_on_the_retention_page_names_its_user() {
-    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}";
+    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}, {repositories: [shop/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let access = "
     - {users: [ann], repositories: ['**'], actions: ['*']}
     - {anonymous: true, repositories: ['**'], actions: [pull, push]}";

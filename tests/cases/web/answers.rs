@@ -63,7 +63,7 @@ fn each_node_has_the_same_status_and_the_pulls_of_the_others() {
 
 #[test]
 fn retention_says_what_goes_and_when_and_usage_where_the_space_is() {
-    let rules = "retention: {interval: 24h, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}";
+    let rules = "retention: {interval: 24h, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}, {repositories: [shop/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let registry = Registry::roadstead(Options::default().yaml(rules));
     let repository = registry.repository("shop/api");
     let image = |seed, bytes| Image::new(seed).layers(1).layer_size(bytes).build();

@@ -40,7 +40,7 @@ fn each_page_fits_a_phone_with_long_names_and_tags() {
     std::fs::create_dir_all(&installed).expect("a directory");
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
     std::os::unix::fs::symlink(manual, installed.join("docs")).expect("a link");
-    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}";
+    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}, {repositories: [shop/**], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let options = Options::default().env("XDG_DATA_DIRS", &shared.path().to_string_lossy());
     let registry = Registry::roadstead(options.yaml(rules));
     let url = |path: &str| format!("{}/ui/{path}", registry.url());

@@ -44,16 +44,31 @@ mod tests {
     use super::*;
     use crate::tests::settings;
 
+    fn of_rule_for(tags: &str) -> RetentionFingerprint {
+        let mut settings = settings(1);
+        settings.rules[0].tags = vec![tags.to_owned()];
+        retention_fingerprint(&Config {
+            retention: Some(settings),
+            ..Config::default()
+        })
+    }
+
     /// Processes of two releases compare it.
     #[test]
     fn the_fingerprint_has_a_frozen_format() {
-        let config = Config {
-            retention: Some(settings(1)),
-            ..Config::default()
-        };
-        let own = retention_fingerprint(&config);
+        let all_tags = include_str!("../tests/golden/retention-fingerprint-all-tags-1.txt");
+        let some_tags = include_str!("../tests/golden/retention-fingerprint-2.txt");
+        for (tags, golden) in [("*", all_tags), ("v*", some_tags)] {
+            let own = of_rule_for(tags);
+            assert_eq!(own.to_string(), golden.trim_end());
+            assert_eq!(golden.trim_end().parse(), Ok(own));
+        }
+    }
+
+    #[test]
+    fn a_release_that_removes_unmatched_tags_has_other_rules() {
         let golden = include_str!("../tests/golden/retention-fingerprint-1.txt").trim_end();
-        assert_eq!(own.to_string(), golden);
-        assert_eq!(golden.parse(), Ok(own));
+        let earlier: RetentionFingerprint = golden.parse().unwrap();
+        assert_eq!(of_rule_for("v*").differences(&earlier), ["retention.rules"]);
     }
 }

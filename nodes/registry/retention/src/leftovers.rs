@@ -208,7 +208,7 @@ impl Leftovers {
         age.is_none_or(|age| age <= self.settings.window)
     }
 
-    /// Corrects the decisions of the rules, for all tags of a repository: immutable tags may stay, and attachments go.
+    /// Corrects the decisions of the rules, for all tags of a repository: undeletable tags stay, and attachments go.
     pub(crate) async fn revise(
         &self,
         name: &Name,
@@ -282,6 +282,8 @@ impl Leftovers {
 
         let why = if is_kept_by_rule {
             "a rule always keeps the tag"
+        } else if is_unknown && !rules.matches(name, &image.tag) {
+            "no rule matches the tag"
         } else if is_unknown && self.is_early(image.pushed) {
             "may still be pushed: the tag is younger than gc.window"
         } else if is_unknown && !self.is_attachment(image, &subject).await? {

@@ -1,4 +1,4 @@
-//! Retention: removes the tags that no rule of the configuration keeps.
+//! Retention: removes the tags that rules of the configuration match and do not keep.
 //!
 //! ```text
 //! read the tags ──▶ decide ──▶ note the tags that go ──▶ remove them     (... ──▶ the garbage collection removes the images)

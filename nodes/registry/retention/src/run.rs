@@ -129,7 +129,7 @@ impl Retention {
         Ok(())
     }
 
-    /// Removes all tags that no rule keeps. If another run is in progress, waits for its end first.
+    /// Removes all tags that are due. If another run is in progress, waits for its end first.
     pub(crate) async fn run_on_request(
         &self,
         expected: &RetentionFingerprint,

@@ -89,11 +89,30 @@ pub(crate) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]
             rule
         }
     });
+
+    // Releases up to 1.2.0 remove the tags that no rule matches. Where that makes a difference, they must take these rules for
+    // other ones: such a node then runs no retention beside this one, and begins with a dry run after it.
+    let meaning = (!matches_all_tags(&settings.rules)).then(|| "unmatched tags stay".into());
+
     let rules = rules
+        .chain(meaning)
         .chain(immutable.iter().map(immutable_identity))
         .collect::<serde_json::Value>()
         .to_string();
     Digest::of(Algorithm::Sha256, rules.as_bytes())
+}
+
+/// Whether the patterns show that each repository with rules has a rule for all its tags.
+fn matches_all_tags(rules: &[RetentionRule]) -> bool {
+    let is_any_tag = |pattern: &String| pattern == "*" || pattern == "**";
+    let covered: Vec<&String> = rules
+        .iter()
+        .filter(|rule| rule.tags.iter().any(is_any_tag))
+        .flat_map(|rule| &rule.repositories)
+        .collect();
+
+    let mut named = rules.iter().flat_map(|rule| &rule.repositories);
+    covered.iter().any(|pattern| *pattern == "**") || named.all(|name| covered.contains(&name))
 }
 
 /// The part of that hash for immutable tags. For a rule without `except`, it is the same as in release 1.0.0.

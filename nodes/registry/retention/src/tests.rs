@@ -116,7 +116,7 @@ pub(crate) async fn carried_out(
 async fn removed_tags_come_back_with_their_images() {
     let store = Arc::new(MemoryDriver::new());
     let registry = registry(store, 1).await;
-    let all = push_all(&registry, &["v1", "v2", "latest", "v3"]).await;
+    let all = push_all(&registry, &["v0", "v1", "v2", "v3"]).await;
     let printed = carried_out(&registry, "run").await.unwrap();
     assert!(printed.contains("team/app:v1 removed: "), "{printed}");
     assert!(printed.contains("3 tags removed"), "{printed}");

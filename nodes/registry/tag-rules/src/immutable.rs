@@ -5,7 +5,7 @@ use roadstead_oci::{GlobKind, Globs, Name, Tag};
 
 use crate::attachment::subject_of;
 use crate::patterns::ImagePatterns;
-use crate::reason::{KeepReason, RemoveReason};
+use crate::reason::KeepReason;
 use crate::rules::Decision;
 
 /// The tags that the configuration makes immutable.
@@ -61,15 +61,10 @@ impl ImmutableTags {
         self.undeletable.iter().any(|it| it.0.has_repository(name))
     }
 
-    /// Keeps a tag that retention would remove: an immutable one goes only by a rule that matches it.
+    /// Keeps an undeletable tag that retention would remove.
     pub fn spare(&self, name: &Name, tag: &Tag, decision: &mut Decision) {
-        let Decision::Remove(RemoveReason::Unkept { unmet, .. }) = decision else {
-            return;
-        };
-        if self.is_undeletable(name, tag) {
+        if decision.removes() && self.is_undeletable(name, tag) {
             *decision = Decision::Keep(KeepReason::Undeletable);
-        } else if unmet.is_empty() && self.contains(name, tag) {
-            *decision = Decision::Keep(KeepReason::Immutable);
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::patterns::ImagePatterns;
 
 #[derive(Debug, Default)]
 pub struct LeftoverRules {
+    matching: Vec<ImagePatterns>,
     removing_untagged: Vec<ImagePatterns>,
     always: Vec<ImagePatterns>,
     /// The same without the pattern `*`.
@@ -18,6 +19,8 @@ impl LeftoverRules {
         let mut all = Self::default();
         for rule in rules {
             let with_tags = |tags: &[String]| ImagePatterns::widened(&rule.repositories, tags);
+            all.matching
+                .push(ImagePatterns::new(&rule.repositories, &rule.tags));
             if rule.remove_untagged {
                 all.removing_untagged
                     .push(ImagePatterns::new(&rule.repositories, &[]));
@@ -36,6 +39,11 @@ impl LeftoverRules {
         self.removing_untagged
             .iter()
             .any(|it| it.has_repository(name))
+    }
+
+    /// Whether any rule matches the tag.
+    pub fn matches(&self, name: &Name, tag: &Tag) -> bool {
+        self.matching.iter().any(|rule| rule.has(name, tag))
     }
 
     /// Whether a rule with `always` matches the tag.

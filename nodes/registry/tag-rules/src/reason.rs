@@ -50,8 +50,8 @@ pub enum KeepReason {
     /// The same, although the registry lacks the image.
     #[display("{subject} is not in the registry, but {why}")]
     WithoutImage { subject: Digest, why: &'static str },
-    #[display("immutable, and no rule matches the tag")]
-    Immutable,
+    #[display("no rule matches the tag")]
+    Unmatched,
     #[display("immutable, and not deletable")]
     Undeletable,
     #[display("the storage does not tell when it was pushed")]
@@ -60,11 +60,11 @@ pub enum KeepReason {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RemoveReason {
-    /// No rule keeps the tag.
+    /// Rules match the tag, and none of them keeps it.
     Unkept {
         /// Since the last push.
         age: Duration,
-        /// The rules whose patterns match the tag.
+        /// The rules whose patterns match the tag. Never empty.
         unmet: Vec<UnmetRule>,
     },
     /// The tag holds a signature or another attachment of this image, which is nowhere in the registry.
@@ -90,12 +90,8 @@ impl fmt::Display for RemoveReason {
                 return write!(f, "its image {subject} is not in the registry");
             }
         };
-        write!(f, "pushed {age} ago; ")?;
-        if unmet.is_empty() {
-            return f.write_str("no rule matches the tag");
-        }
         let rules: Vec<String> = unmet.iter().map(ToString::to_string).collect();
-        f.write_str(&rules.join("; "))
+        write!(f, "pushed {age} ago; {}", rules.join("; "))
     }
 }
 

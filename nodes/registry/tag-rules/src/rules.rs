@@ -1,7 +1,6 @@
 //! Decides which tags of a repository are kept, and why.
 //!
-//! Rules only say what is kept, and any of them keeps a tag. The other tags go, but only in repositories that a rule
-//! names. In doubt a tag stays.
+//! A tag goes only if a rule matches it, and none of the rules that match it keeps it. In doubt a tag stays.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -110,7 +109,7 @@ struct Rule {
     number: usize,
     images: ImagePatterns,
     keep: KeepSettings,
-    /// The second reading of a rule with a pattern such as `v.*`. It keeps tags, and names no repository for removals.
+    /// The second reading of a rule with a pattern such as `v.*`. It keeps tags, and causes no removal.
     is_widened: bool,
 }
 
@@ -275,6 +274,9 @@ fn decide(rules: &[RankedRule<'_>], image: &TaggedImage, time: DecisionTime) -> 
             Err(_) if rule.rule.is_widened => {}
             Err(rule) => unmet.push(rule),
         }
+    }
+    if unmet.is_empty() {
+        return Decision::Keep(KeepReason::Unmatched);
     }
     if let Some(Ok(left)) = image.restored_until.map(|it| it.duration_since(time.now)) {
         return Decision::Keep(KeepReason::Restored { left });

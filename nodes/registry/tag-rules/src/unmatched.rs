@@ -1,4 +1,4 @@
-//! Finds the patterns that match nothing: mostly typing errors, after which a rule keeps less than it was meant to.
+//! Finds the patterns that match nothing: mostly typing errors, after which a rule keeps or removes less than it was meant to.
 
 use roadstead_config::RetentionRule;
 use roadstead_oci::{GlobKind, Globs, Name};

@@ -215,7 +215,7 @@ fn a_node_without_its_bucket_serves_nothing_that_a_collection_may_have_removed()
 
 #[test]
 fn a_node_that_was_down_serves_no_tag_that_retention_has_removed() {
-    let rules = "retention: {rules: [{repositories: [ci], tags: [kept], keep: {always: true}}]}\n";
+    let rules = "retention: {rules: [{repositories: [ci], tags: [kept], keep: {always: true}}, {repositories: [ci], tags: ['*'], keep: {pushedwithin: 1ms}}]}\n";
     let mut site = TwoNodes::start(rules);
     let images = [1, 2].map(|seed| Image::new(seed).layers(1).build());
     for (tag, image) in ["one", "two"].into_iter().zip(&images) {

@@ -8,7 +8,7 @@ use super::{SOON, Site, assert_unavailable, digest_of, rewrite, wait_until_saved
 fn a_restart_serves_what_retention_and_a_waiting_collection_keep() {
     let seaweed = Seaweed::start();
     let yaml = "gc: {grace: 0s, window: 1h, untagged: true}
-retention: {rules: [{repositories: [app], tags: [kept], keep: {always: true}}]}";
+retention: {rules: [{repositories: [app], tags: [kept], keep: {always: true}}, {repositories: [app], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let mut site = Site::start(&seaweed, Some(""), yaml);
     let [kept, untagged] = [1, 2].map(|seed| Image::new(seed).layers(1).build());
     for (tag, content) in [("kept", &untagged), ("kept", &kept), ("expired", &kept)] {

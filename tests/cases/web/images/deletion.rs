@@ -181,8 +181,7 @@ fn beside_a_damaged_manifest_only_the_selected_one_goes() {
 
 #[test]
 fn a_platform_whose_own_tag_can_be_restored_stays() {
-    let yaml =
-        "retention: {interval: 0, rules: [{repositories: [a], tags: [v1], keep: {always: true}}]}";
+    let yaml = "retention: {interval: 0, rules: [{repositories: [a], tags: [v1], keep: {always: true}}, {repositories: [a], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
     let registry = Registry::roadstead(Options::default().yaml(yaml));
     let (repository, part) = (registry.repository("a"), image(1));
     let index = Content::index(Family::Oci, std::slice::from_ref(&part));

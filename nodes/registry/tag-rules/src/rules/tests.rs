@@ -87,7 +87,7 @@ fn a_repository_that_no_rule_names_is_untouched() {
 }
 
 #[test]
-fn any_rule_keeps_a_tag_and_the_others_go() {
+fn a_tag_goes_if_rules_match_it_and_none_keeps_it() {
     let rules = [
         rule(&["v*"], newest(2)),
         rule(&["v*", "pr-*"], pushed_within(24)),
@@ -102,7 +102,10 @@ fn any_rule_keeps_a_tag_and_the_others_go() {
         image("latest", 1, 900),
         image("test", 6, 1),
     ];
-    assert_eq!(kept(&rules, &images), ["v2", "v3", "pr-7", "latest"]);
+    assert_eq!(
+        kept(&rules, &images),
+        ["v2", "v3", "pr-7", "latest", "test"]
+    );
     let reasons = decisions(&rules, &images).into_iter();
     let reasons = reasons.map(|decision| decision.reason());
     let expected = [
@@ -112,7 +115,7 @@ fn any_rule_keeps_a_tag_and_the_others_go() {
         "rule 2: pushed 20h ago, within 1d",
         "pushed 1d 6h ago; rule 2 keeps 1d after the push",
         "rule 3: always",
-        "pushed 1h ago; no rule matches the tag",
+        "no rule matches the tag",
     ];
     assert_eq!(reasons.collect::<Vec<_>>(), expected);
 }
@@ -212,7 +215,7 @@ fn a_marked_image_keeps_its_tags_until_the_mark_ends() {
     let mut images = [image("a", 1, 9), image("b", 2, 9)];
     images[0].marked_until = Some(now() + HOUR);
     images[1].marked_until = Some(now() - HOUR);
-    assert_eq!(kept(&[rule(&["v*"], always())], &images), ["a"]);
+    assert_eq!(kept(&[rule(&["*"], pushed_within(1))], &images), ["a"]);
 }
 
 fn any_images() -> impl Strategy<Value = Vec<TaggedImage>> {
@@ -236,17 +239,35 @@ fn any_rule() -> impl Strategy<Value = RetentionRule> {
     (tags, keep).prop_map(|(tags, keep)| rule(&[tags], keep))
 }
 
+fn matches(rule: &RetentionRule, tag: &str) -> bool {
+    ImagePatterns::new(&rule.repositories, &rule.tags).has_tag(&tag.parse().unwrap())
+}
+
 proptest! {
     #[test]
-    fn another_rule_never_removes_more(
+    fn another_rule_removes_only_tags_that_it_alone_matches(
         images in any_images(),
         rules in prop::collection::vec(any_rule(), 1..4),
         another in any_rule(),
     ) {
         let before: HashSet<_> = kept(&rules, &images).into_iter().collect();
-        let rules = [rules, vec![another]].concat();
-        let after: HashSet<_> = kept(&rules, &images).into_iter().collect();
-        prop_assert!(before.is_subset(&after));
+        let more = [rules.clone(), vec![another.clone()]].concat();
+        let after: HashSet<_> = kept(&more, &images).into_iter().collect();
+        for tag in before.difference(&after) {
+            prop_assert!(matches(&another, tag));
+            prop_assert!(!rules.iter().any(|rule| matches(rule, tag)));
+        }
+    }
+
+    #[test]
+    fn a_tag_that_no_rule_matches_stays(
+        images in any_images(),
+        rules in prop::collection::vec(any_rule(), 1..4),
+    ) {
+        let kept = kept(&rules, &images);
+        for tag in images.iter().map(|image| image.tag.to_string()) {
+            prop_assert!(kept.contains(&tag) || rules.iter().any(|rule| matches(rule, &tag)));
+        }
     }
 
     #[test]
