@@ -11,6 +11,8 @@ x-machine: &machine
   env_file: cluster.env
   environment:
     REGISTRY_CLUSTER_MACHINES: "[reg-1:7000, reg-2:7000, reg-3:7000]"
+    # Every visitor is an administrator, so the ports are published on loopback only.
+    REGISTRY_UI_ENABLED: "true"
   # Longer than http.lameduck and http.draintimeout together.
   stop_grace_period: 75s
 

@@ -1,5 +1,5 @@
 # The image's default: the configuration of the CNCF registry's image, version 2, without its cache. It listens on all addresses,
-# without TLS and authentication, with deletion off.
+# without TLS and authentication, with deletion and the web UI off.
 #
 # To replace it, mount a file at /etc/docker/registry/config.yml or /etc/distribution/config.yml. To change single settings, use
 # variables: storage.delete.enabled is REGISTRY_STORAGE_DELETE_ENABLED.

@@ -13,9 +13,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
 use roadstead_admission::{Client, Credential, Permit};
 use roadstead_http_server::body::{Body as Incoming, BodyError};
-use roadstead_http_server::{
-    ClientOrigin, ConnectionInfo, RequestHandle, has_passed_proxy, is_trusted_peer,
-};
+use roadstead_http_server::{ClientOrigin, ConnectionInfo, RequestHandle, is_trusted_peer};
 use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
@@ -128,14 +126,7 @@ impl GatewayCall {
         let length = length(&parts.headers, &body);
         let expects_continue = expects_continue(&parts.headers);
 
-        // Nodes without `auth` refuse the web UI behind other proxies. The others get the usual headers, which all releases read.
-        let is_direct_visit = is_web_ui(path, &config.http.prefix)
-            && !has_passed_proxy(&parts.headers, parts.version)
-            && gateway.pool.expects_open_nodes();
         let id = headers::for_node(&mut parts.headers, host.as_ref(), &origin, id);
-        if is_direct_visit {
-            headers::mark_as_direct(&mut parts.headers);
-        }
 
         let target = parts.uri.into_parts().path_and_query;
         let call = Self {
@@ -218,11 +209,6 @@ impl GatewayCall {
             (_, None) => {}
         }
     }
-}
-
-fn is_web_ui(path: &str, prefix: &str) -> bool {
-    let below = path.strip_prefix(prefix);
-    below.is_some_and(|below| below == "ui" || below.starts_with("ui/"))
 }
 
 /// The request id that a proxy has sent, if it is valid.

@@ -8,9 +8,7 @@ use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, FORWARDED, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue};
 pub(crate) use roadstead_http_server::responses::{DEGRADED, REQUEST_ID};
-use roadstead_http_server::{
-    ClientOrigin, DIRECT_VISITOR, GATEWAY_REPORT, NEW_SECRET_RECEIPT, RECEIPT,
-};
+use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, NEW_SECRET_RECEIPT, RECEIPT};
 
 /// In the answer to `/readyz` of a node that serves pulls, and probably fails pushes.
 pub(crate) const NO_PUSHES: HeaderName = HeaderName::from_static("roadstead-no-pushes");
@@ -135,16 +133,6 @@ pub(crate) fn for_node(
     let id = value(0..id.len()).unwrap_or_else(|| HeaderValue::from_static("-"));
     headers.insert(REQUEST_ID, id.clone());
     id
-}
-
-/// Moves the client's origin into a header that is no sign of a proxy. Call it after [`for_node`].
-pub(crate) fn mark_as_direct(headers: &mut HeaderMap) {
-    if let Some(origin) = headers.remove(FORWARDED) {
-        headers.insert(DIRECT_VISITOR, origin);
-    }
-    for name in [FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, REAL_IP] {
-        headers.remove(name);
-    }
 }
 
 /// As `Display`, whose machinery costs several times as much.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use http::HeaderValue;
 use parking_lot::{Mutex, RwLock};
-use roadstead_config::ExpectedStatus;
 use roadstead_http_server::GatewayReport;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use sha2::{Digest as _, Sha256};
@@ -128,15 +127,6 @@ impl NodePool {
 
     pub(crate) fn all(&self) -> Arc<[Arc<UpstreamNode>]> {
         Arc::clone(&self.nodes.read())
-    }
-
-    /// Whether the nodes are meant to have no `auth`.
-    pub(crate) fn expects_open_nodes(&self) -> bool {
-        let configured = self.options.settings.health.expect;
-        let is_open = |node: &Arc<UpstreamNode>| {
-            configured.or_else(|| node.expected()) == Some(ExpectedStatus::Ok)
-        };
-        self.all().iter().any(is_open)
     }
 
     /// The state of this gateway for the nodes, if it shares a secret with them.

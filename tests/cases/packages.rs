@@ -212,6 +212,7 @@ fn the_archive_installs_in_usr_local() {
     host.follow("installing", "archive");
     host.serves(5000);
     host.run("grep -qx '  addr: localhost:5000' /etc/roadstead/config.yml");
+    host.run("curl --silent --fail http://localhost:5000/ui/");
     host.push();
     host.run(&format!("{install}; systemctl restart roadstead"));
     host.pull();

@@ -161,32 +161,3 @@ fn an_upload_stays_on_https_behind_a_proxy_that_is_not_trusted() {
     gateway.wait_until(registry.addr(), "up");
     assert_pushes_and_pulls(&Proxy::nginx(gateway.addr(), TUTORIAL), &[]);
 }
-
-#[test]
-fn without_a_login_the_web_ui_is_closed_behind_a_proxy_until_it_is_enabled() {
-    for (yaml, status) in [
-        ("proxies: {trusted: []}\n", 403),
-        ("", 403),
-        ("ui: {enabled: true}\n", 200),
-    ] {
-        let registry = Registry::roadstead(Options::default().yaml(yaml));
-        let gateway = Gateway::open(&[registry.addr()], "");
-        gateway.wait_until(registry.addr(), "up");
-        registry.client().get("/ui/").expect_status(200);
-        gateway.client().get("/ui/").expect_status(200);
-
-        for server in [registry.addr(), gateway.addr()] {
-            for location in [TUTORIAL, STREAMING, "proxy_pass http://UPSTREAM;"] {
-                let proxy = Proxy::nginx(server, location);
-                let as_gateway = "Roadstead-Visitor: for=127.0.0.1";
-                let page = through(
-                    &proxy,
-                    &["-H", as_gateway, &format!("{}/ui/-/status", proxy.url())],
-                )
-                .answer;
-                let text = page.expect_status(status).text();
-                assert_eq!(text.contains("ui.enabled: true"), status == 403, "{text}");
-            }
-        }
-    }
-}

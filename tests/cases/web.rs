@@ -21,6 +21,7 @@ mod reload;
 mod search;
 mod space;
 mod tokens;
+mod without_login;
 
 use roadstead_tests::{Answer, Client, Options, Registry};
 use tempfile::TempDir;

@@ -97,6 +97,7 @@ impl Machines {
             .current_dir(self.dir(n));
         command
             .env_clear()
+            .env("REGISTRY_UI_ENABLED", "true")
             .env("REGISTRY_CLUSTER_SELF", &self.entries[n])
             .env("REGISTRY_HTTP_ADDR", self.addrs[n].to_string())
             .env("REGISTRY_METADATA_DIR", self.dir(n))

@@ -45,7 +45,7 @@ impl Kind {
     }
 }
 
-/// The settings of a registry. By default it has its own directory, and deletion is enabled.
+/// The settings of a registry. By default it has its own directory, and deletion and the web UI are enabled.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     program: Option<PathBuf>,
@@ -55,6 +55,7 @@ pub struct Options {
     env: Vec<(String, String)>,
     open_files: Option<u32>,
     starts_within: Option<Duration>,
+    has_default_web_ui: bool,
 }
 
 impl Options {
@@ -85,6 +86,19 @@ impl Options {
         self.yaml.push_str(keys);
         self.yaml.push('\n');
         self
+    }
+
+    /// Leaves `ui.enabled` to the program's default.
+    #[must_use]
+    pub fn default_web_ui(mut self) -> Self {
+        self.has_default_web_ui = true;
+        self
+    }
+
+    /// Whether the web UI would be off only because the registry has no `auth`.
+    fn needs_web_ui_enabled(&self) -> bool {
+        let decides = |line: &str| line.starts_with("ui:") || line.starts_with("auth:");
+        !self.has_default_web_ui && !self.yaml.lines().any(decides)
     }
 
     /// Limits the number of open files, like `ulimit -n`.
@@ -150,7 +164,13 @@ impl Registry {
 
     /// Starts a registry and waits until it listens.
     #[track_caller]
-    pub fn start(kind: Kind, options: Options) -> Self {
+    pub fn start(kind: Kind, mut options: Options) -> Self {
+        if kind == Kind::Roadstead && options.needs_web_ui_enabled() {
+            // First, so that a variable of the test replaces it.
+            let enabled = ("REGISTRY_UI_ENABLED".to_owned(), "true".to_owned());
+            options.env.insert(0, enabled);
+        }
+
         let home = crate::scratch();
         let root = options.root.unwrap_or_else(|| home.path().join("root"));
         let storage = options.storage.unwrap_or_else(|| in_directory(&root));

@@ -125,8 +125,7 @@ use suspect::StrictSection;
 const VERSION: &str = "0.1";
 
 /// Without a file, only clients on this machine may connect, and deletion is allowed, since there is one user.
-const WITHOUT_FILE: &str =
-    "{storage: {filesystem: ~, delete: {enabled: true}}, http: {addr: 'localhost:5000'}}";
+const WITHOUT_FILE: &str = "{storage: {filesystem: ~, delete: {enabled: true}}, http: {addr: 'localhost:5000'}, ui: {enabled: true}}";
 
 /// The configuration, by sections.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -365,6 +364,7 @@ impl Config {
             reader.warning("redis", text);
         }
         let history = HistorySettings::read(reader);
+        let ui = UiSettings::read(reader, &auth);
         Self {
             log,
             redirects: RedirectSettings::read(reader, &storage),
@@ -392,7 +392,7 @@ impl Config {
             history,
             gc: GcSettings::read(reader),
             verify: VerifySettings::read(reader),
-            ui: UiSettings::read(reader),
+            ui,
             cluster: ClusterSettings::read(reader),
             metadata: MetadataMember::read(reader),
             gateway: GatewaySettings::read(reader),

@@ -6,7 +6,7 @@ use crate::reader::SettingReader;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "one for each setting")]
 pub struct OmittedSettings {
-    /// The default opens no web UI behind a proxy, unless the registry has a login.
+    /// A web UI that is off by default tells its visitors how to turn it on.
     pub ui_enabled: bool,
     /// The default shortens the undo of no earlier removal.
     pub retention_undo: bool,

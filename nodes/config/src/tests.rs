@@ -21,6 +21,8 @@ fn default_for(root: PathBuf) -> Config {
     };
     config.storage.delete_enabled = true;
     config.http.addr = crate::ListenAddr::Tcp("localhost:5000".parse().unwrap());
+    config.ui.enabled = true;
+    config.omitted.ui_enabled = false;
     config
 }
 

@@ -119,6 +119,7 @@ fn a_directory_that_takes_no_push_is_reported_until_it_does() {
     let mut command = Command::new("setpriv");
     command.args(UNPRIVILEGED).arg(program());
     command.arg("serve").arg(&file).env_clear();
+    command.env("REGISTRY_UI_ENABLED", "true");
     let mut process = Process::start(command, &home.path().join("log"));
     let addr = process.wait_for_log("the registry listens", SOON, announced);
     let client = Client::new(&format!("http://{addr}"));

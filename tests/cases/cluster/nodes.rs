@@ -215,6 +215,7 @@ impl Cluster {
         let mut command = Command::new(&self.program);
         command
             .env_clear()
+            .env("REGISTRY_UI_ENABLED", "true")
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
             .arg("registry")
             .arg(config)

@@ -258,7 +258,8 @@ fn a_site_does_not_show_its_login_at_a_peer() {
     command
         .args(["serve", "config.yml"])
         .current_dir(home.path())
-        .env_clear();
+        .env_clear()
+        .env("REGISTRY_UI_ENABLED", "true");
     let mut process = Process::start(command, &home.path().join("log"));
     let addr = process.wait_for_log("the server listens", SOON, announced);
     let client = Client::new(&format!("http://{addr}"));

@@ -10,7 +10,6 @@ use std::net::{IpAddr, SocketAddr};
 use http::{HeaderMap, Request, Version, header};
 use ipnet::IpNet;
 
-pub use forwarded_headers::DIRECT_VISITOR;
 use forwarded_headers::ForwardedHeaders;
 use host::is_host;
 
@@ -68,13 +67,6 @@ impl ClientOrigin {
 pub fn is_trusted_peer(address: Option<SocketAddr>, trusted: &[IpNet]) -> bool {
     let address = address.map(|address| address.ip().to_canonical());
     address.is_none_or(|address| trusted.iter().any(|range| range.contains(&address)))
-}
-
-/// Whether a request shows that it has passed a proxy, trusted or not. A client cannot remove these signs, since the proxy
-/// adds them.
-pub fn has_passed_proxy(headers: &HeaderMap, version: Version) -> bool {
-    // Unless it is told otherwise, nginx adds no header, but speaks HTTP/1.0. No browser does.
-    version < Version::HTTP_11 || forwarded_headers::has_header_of_proxy(headers)
 }
 
 /// The path that a trusted proxy has removed from the request's `path`, by `X-Forwarded-Prefix`; without a last slash.

@@ -29,8 +29,7 @@ pub use attempt_budget::{
 };
 pub use axum::Router;
 pub use client_origin::{
-    ClientOrigin, ConnectionInfo, DIRECT_VISITOR, client_network, forwarded_prefix,
-    has_passed_proxy, is_trusted_peer, names_its_host,
+    ClientOrigin, ConnectionInfo, client_network, forwarded_prefix, is_trusted_peer, names_its_host,
 };
 pub use readiness::{GATEWAY_AGENT, Readiness};
 pub use receipt::node_proof::{NODE_CHALLENGE, NODE_PROOF, NodeChallenge, NodeIdentity};

@@ -33,11 +33,13 @@ pub(crate) fn refuses_as_superseded(api: &Api, path: &PathMatch) -> bool {
 pub(crate) fn root(api: &Api, request: &ApiRequest) -> Response<Body> {
     let config = api.registry.config();
     let reports_health = config.probes.root == ProbeMode::Health;
+    // A web UI that is off by default says how to turn it on.
+    let answers_browsers = config.ui.enabled || config.omitted.ui_enabled;
     uncached(if reports_health && !api.options.health.is_healthy() {
         unhealthy()
     } else if superseded_for(api).is_some() {
         superseded()
-    } else if config.ui.enabled && is_browser(&request.headers) {
+    } else if answers_browsers && is_browser(&request.headers) {
         let (path, trusted) = (request.uri.path(), &config.proxies.trusted);
         let removed = forwarded_prefix(&request.headers, path, request.other_end, trusted);
         to_web_ui(&[removed.unwrap_or_default(), request.prefix()].concat())

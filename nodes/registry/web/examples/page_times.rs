@@ -111,7 +111,9 @@ fn write(root: &Path, path: &StorePath, content: &str) -> Outcome<()> {
 async fn serve(root: &Path) -> Outcome<ApiService> {
     let store = Arc::new(FilesystemDriver::open(root)?);
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock())?);
-    let content = Content::open(store, metadata, Config::default()).await?;
+    let mut config = Config::default();
+    config.ui.enabled = true;
+    let content = Content::open(store, metadata, config).await?;
     let registry = Registry::new(
         content,
         &Upstreams::default(),

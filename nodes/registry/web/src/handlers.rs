@@ -9,7 +9,6 @@ mod form;
 mod images;
 mod manual;
 mod oidc;
-mod proxied;
 mod replication;
 mod restore;
 mod retention;
@@ -46,6 +45,12 @@ use session::NoVisitor;
 use visit::Visit;
 
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
+
+const OFF_BY_DEFAULT: &str = "The web UI is off, because the registry has no login of its own: every visitor would be an administrator.
+
+To turn it on, write ui.enabled: true in the registry's configuration, or set REGISTRY_UI_ENABLED=true.
+If a proxy asks for the passwords, first make it protect /ui/ too.
+";
 
 /// Why there is no view. Each becomes a page, or leads to one.
 #[derive(Debug, derive_more::From)]
@@ -124,15 +129,18 @@ async fn answer(
     path: &str,
     body: Incoming,
 ) -> Response<Body> {
-    if !api.registry.config().ui.enabled {
+    let config = api.registry.config();
+    if !config.ui.enabled && !config.omitted.ui_enabled {
         return roadstead_api::page_not_found();
     }
     if let ("/-/command", Some(commands)) = (path, &web.commands) {
         let answered = Box::pin(commands.answer(api, request, body)).await;
         return answered.unwrap_or_else(ErrorResponse::into_response);
     }
-    if let Some(refusal) = proxied::refusal(api.registry.config(), &request) {
-        return refusal;
+    // After the commands, which need `auth.htpasswd` and say so: `ui.enabled` would not help them.
+    if !config.ui.enabled {
+        let uncached = [(header::CACHE_CONTROL, "no-store")];
+        return (StatusCode::FORBIDDEN, uncached, OFF_BY_DEFAULT).into_response();
     }
 
     let path = PagePath::parse(path);

@@ -27,6 +27,10 @@ fn log_summary(config: &Config, listeners: &[Listener]) {
     if config.ui.enabled {
         let (origin, prefix) = (origin(config, listeners), &config.http.prefix);
         tracing::info!("web UI at {origin}{prefix}ui/");
+    } else if config.omitted.ui_enabled {
+        tracing::info!(
+            "the web UI is off, since there is no `auth`; to turn it on, write ui.enabled: true, or set REGISTRY_UI_ENABLED=true"
+        );
     }
     for mirror in config.proxy.iter().chain(&config.mirrors) {
         let prefix = mirror.prefix.as_ref().map(ToString::to_string);

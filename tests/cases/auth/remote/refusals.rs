@@ -164,7 +164,7 @@ fn browsers_and_strangers_run_no_command() {
 #[test]
 fn settings_that_close_the_web_ui_close_commands() {
     for yaml in ["", "auth: {silly: {realm: r, service: s}}\n"] {
-        let registry = Registry::roadstead(Options::default().yaml(yaml));
+        let registry = Registry::roadstead(Options::default().default_web_ui().yaml(yaml));
         assert_fails(
             Laptop::of("root", &registry.url()).run("usage"),
             "no auth.htpasswd",

@@ -12,30 +12,6 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// Has the content of `Forwarded`. A gateway sends it instead of all others if its visitor has passed no proxy, so that the node
-/// sees no sign of one. A header that said "direct" would not do: a client could send it through any proxy.
-pub const DIRECT_VISITOR: HeaderName = HeaderName::from_static("roadstead-visitor");
-
-pub(super) fn has_header_of_proxy(headers: &HeaderMap) -> bool {
-    const BEGINNINGS: [&str; 9] = [
-        "forwarded",
-        "via",
-        "x-forwarded-",
-        "x-real-ip",
-        "x-client-ip",
-        "x-original-",
-        "x-envoy-",
-        "cf-connecting-",
-        "true-client-ip",
-    ];
-    let is_of_proxy = |name: &HeaderName| {
-        BEGINNINGS
-            .iter()
-            .any(|beginning| name.as_str().starts_with(beginning))
-    };
-    headers.keys().any(is_of_proxy)
-}
-
 /// What the forwarding headers of a request say. Each request to a node of a cluster has all five.
 #[derive(Debug, Default)]
 pub(super) struct ForwardedHeaders {
@@ -70,15 +46,14 @@ impl Hops {
 }
 
 impl ForwardedHeaders {
-    /// Whether a request has any of them: one pass over its few names costs less than six look-ups.
+    /// Whether a request has any of them: one pass over its few names costs less than five look-ups.
     pub(super) fn are_in(headers: &HeaderMap) -> bool {
-        static ALL: [HeaderName; 6] = [
+        static ALL: [HeaderName; 5] = [
             header::FORWARDED,
             FORWARDED_PROTO,
             FORWARDED_HOST,
             FORWARDED_FOR,
             REAL_IP,
-            DIRECT_VISITOR,
         ];
         headers.keys().any(|name| ALL.contains(name))
     }
@@ -89,11 +64,7 @@ impl ForwardedHeaders {
         peer: Option<IpAddr>,
         is_trusted: impl Fn(&IpAddr) -> bool + Copy,
     ) -> Self {
-        let mut elements = joined_values(headers, &header::FORWARDED);
-        // Other proxies do not know the gateway's header, and pass on a client's.
-        if elements.is_empty() && !has_header_of_proxy(headers) {
-            elements = joined_values(headers, &DIRECT_VISITOR);
-        }
+        let elements = joined_values(headers, &header::FORWARDED);
         let (mut parsed, forwarded) = Self::parse_forwarded(&elements, is_trusted);
 
         // Of two proxies, the outer one may end TLS, and the inner one write only `Forwarded`.

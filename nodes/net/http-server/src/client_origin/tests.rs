@@ -59,20 +59,6 @@ fn an_untrusted_peer_cannot_leave_https() {
 }
 
 #[test]
-fn the_header_for_direct_visitors_counts_only_alone() {
-    let visitor = ("roadstead-visitor", "for=192.0.2.7;proto=https;host=a");
-    expect(&origin("10.0.0.1:9", &[visitor]), "https", "a", "192.0.2.7");
-
-    let passed_on = [visitor, ("x-forwarded-for", "192.0.2.8")];
-    expect(
-        &origin("10.0.0.1:9", &passed_on),
-        "http",
-        "asked:5000",
-        "192.0.2.8",
-    );
-}
-
-#[test]
 fn headers_of_a_trusted_proxy_count() {
     let forwarded_headers = [
         ("x-forwarded-proto", "https"),
