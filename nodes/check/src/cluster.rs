@@ -7,10 +7,11 @@ use roadstead_config::{Config, ExpectedStatus, GatewaySettings};
 use roadstead_gateway::{ClusterNodes, ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
 use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUTH};
 use roadstead_server::cluster::storage_id;
+use roadstead_server::machine;
 use roadstead_server::wiring::metadata::{self, is_cluster};
-use roadstead_server::{machine, storage};
 
 use crate::finding::{Checked, Finding, failed, skipped, warning};
+use crate::storage::stored_id;
 use crate::within;
 
 const MACHINE: &str = "this machine";
@@ -35,19 +36,9 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
     findings
 }
 
-/// A finding if a node would refuse this storage. Other checks report an unreadable storage.
+/// A finding if a node would refuse this storage.
 async fn other_storage(config: &Config, view: &ClusterView, limit: Duration) -> Option<Finding> {
-    // On a thread of its own, since opening a directory blocks while its mount hangs.
-    let settings = config.clone();
-    let runtime = tokio::runtime::Handle::current();
-    let reading = tokio::task::spawn_blocking(move || {
-        if storage::is_unused_directory(&settings) {
-            return Some(None);
-        }
-        let store = runtime.block_on(storage::open_to_read(&settings)).ok()??;
-        runtime.block_on(storage_id::read(&*store)).ok()
-    });
-    let found = within(limit, reading).await.ok()??;
+    let found = stored_id(config, limit).await.ok()?;
 
     let refusal = storage_id::check(config, view, found.as_deref()).err()?;
     let remedy = "give this node the cluster's storage; it would not start with this one";

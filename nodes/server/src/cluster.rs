@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::storage::identity::MARK_BYTES;
 use super::storage::{self, OpenStorage};
 use crate::Platform;
 use crate::wiring::metadata;
@@ -48,9 +49,6 @@ mod storage_proof;
 
 /// A cluster claims its storage under this word and its id, in place of a host name.
 pub const CLAIM_PREFIX: &str = "cluster ";
-
-/// The limit for the ids of the storage and of the cluster.
-const MARK_BYTES: usize = 64;
 
 /// The interval of attempts while the metadata service is not available. It may start after its nodes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -20,12 +20,14 @@ use crate::wiring::bucket::{self, Writers};
 pub use crate::wiring::bucket::{BucketLocation, NO_DRIVER};
 use crate::{Platform, ThisMachine};
 pub(crate) use bucket_start::{BucketStart, LastStart, store_error};
+use identity::RememberedStorage;
 pub use root_lock::RootLock;
 use session_directory::SessionDirectory;
 
 mod bucket_start;
 pub(crate) mod event_file;
 pub mod full;
+pub mod identity;
 pub mod local_directory;
 pub mod log_copy;
 mod root_lock;
@@ -106,6 +108,7 @@ pub async fn open_for_dry_run(config: &Config, instance: &str) -> Result<OpenSto
         return open(config, instance).await;
     }
 
+    refuse_other_storage(config).await?;
     let driver = open_unclaimed(config).await?;
     let mut lock = None;
     let mut directory = None;
@@ -146,6 +149,7 @@ async fn open_for(
     match &storage.driver {
         DriverKind::InMemory => with_sessions_in_memory(Arc::new(MemoryDriver::new())),
         DriverKind::Filesystem { root, .. } if storage.read_only => {
+            refuse_other_storage(config).await?;
             let driver = FilesystemDriver::open_read_only(root)?;
             with_sessions_in_memory(Arc::new(driver))
         }
@@ -155,6 +159,16 @@ async fn open_for(
         }
         DriverKind::Unnamed => bail!(NO_DRIVER),
     }
+}
+
+/// Fails if this service has served another storage than the configured one. Writes nothing. Blocks.
+async fn refuse_other_storage(config: &Config) -> Result<RememberedStorage> {
+    let remembered = RememberedStorage::load(config)?;
+    if !remembered.is_empty() {
+        let found = Box::pin(identity::read_configured(config)).await?;
+        remembered.check(found.as_deref())?;
+    }
+    Ok(remembered)
 }
 
 impl OpenStorage {
@@ -273,6 +287,7 @@ async fn in_directory(
     root: &Path,
     instance: &str,
 ) -> Result<OpenStorage> {
+    let remembered = refuse_other_storage(config).await?;
     let (driver, refusal) = match writers {
         Writers::Command => (FilesystemDriver::open(root)?, None),
         Writers::One | Writers::Several => unwritable::open_to_serve(root)?,
@@ -293,6 +308,10 @@ async fn in_directory(
         Some(claim) => Arc::new(ClaimedDriver::new(driver, claim.lease())),
         None => driver,
     };
+
+    if writers != Writers::Command {
+        remembered.adopt(&*driver).await;
+    }
 
     let events = Some(home.join(EVENTS));
     Ok(OpenStorage {
@@ -472,6 +491,7 @@ async fn claim_unless_refused(
     };
 
     if !claimant.is_command && full::is_being_freed(&**driver).await {
+        start.remembered.check_store(&**driver).await?;
         // A claim would wait for the removals of another process now, and delay the pulls.
         tracing::warn!("{}", full::WAS_FULL);
     } else {
@@ -503,10 +523,17 @@ async fn claim_bucket(
     lease: ClaimLease,
 ) -> Result<Option<Claim>> {
     let take = || async {
-        anyhow::Ok(match claimant.clone() {
-            Some(claimant) => Some(Claim::take_or_resume(Arc::clone(driver), claimant).await?),
-            None => None,
-        })
+        start.remembered.check_store(&**driver).await?;
+        let Some(claimant) = claimant.clone() else {
+            return anyhow::Ok(None);
+        };
+
+        let is_server = !claimant.is_command;
+        let claim = Claim::take_or_resume(Arc::clone(driver), claimant).await?;
+        if is_server {
+            start.remembered.adopt(&**driver).await;
+        }
+        Ok(Some(claim))
     };
     let claim = start.claim(take).await.map_err(|error| {
         let Some(bucket) = BucketLocation::of(&start.kind) else {
@@ -519,7 +546,7 @@ async fn claim_bucket(
     })?;
 
     let claim = claim.map(|claim| claim.with_lease(lease));
-    // A single registry has no ids of a cluster and of its storage.
+    // Only a node joins under the ids of its last start.
     start.complete("", "");
     Ok(claim)
 }

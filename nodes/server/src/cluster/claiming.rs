@@ -23,6 +23,7 @@ use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
 use super::{CLAIM_PREFIX, JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_id, storage_marks};
 use crate::Platform;
+use crate::storage::identity::{self, RememberedStorage};
 use crate::storage::{BucketLocation, BucketStart, LastStart, full, store_error};
 
 /// Time for a probe of a bucket that has refused a write.
@@ -100,7 +101,7 @@ impl StorageClaiming {
         // Reads are refused until a probe has shown that only writes fail.
         let _or_refused = timeout(PROBED_WITHIN, self.driver.health().until_working()).await;
         let found = self.driver.get(&own::CLUSTER_ID, MARK_BYTES).await.ok()?;
-        let mark = storage_id::read(&*self.driver).await.ok()??;
+        let mark = identity::read(&*self.driver).await.ok()??;
         (found == cluster.to_string()).then(|| self.store_id(&mark))
     }
 
@@ -155,6 +156,7 @@ impl StorageClaiming {
         let store = self.store_id(&mark);
         let claim = claim.with_lease(self.lease.clone());
         let _node_stops = claimed.take().map(|it| it.send(claim).is_ok());
+        RememberedStorage::load(&self.config)?.remember(&mark);
         if matches!(self.config.storage.driver, DriverKind::Filesystem { .. }) {
             storage_marks::keep(self.claimed_driver(), mark, cluster.to_string());
         }
@@ -182,7 +184,7 @@ impl StorageClaiming {
         };
 
         let view = storage_id::cluster_view(&self.remote).await?;
-        let found = storage_id::read(&*driver).await.context(setting.clone())?;
+        let found = identity::read(&*driver).await.context(setting.clone())?;
         storage_id::check(&self.config, &view, found.as_deref())?;
 
         let mut proof = self.proof();
@@ -208,7 +210,7 @@ impl StorageClaiming {
             let proposed = storage_id::proposal(kind, cluster);
             let marked = read_or_create(&*driver, &own::STORE_ID, &proposed).await;
             marked
-                .map(|id| storage_id::parse(&id))
+                .map(|id| identity::parse(&id))
                 .context("could not write the id of the storage")
         };
         let (mark, ()) = tokio::try_join!(marked, check_cluster(&*driver, &name))?;

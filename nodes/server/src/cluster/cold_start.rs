@@ -25,7 +25,8 @@ use super::recovery::RECOVERY;
 use super::start_records::{
     AUTH, NO_AUTH, RecordKey, RecordName, SECRETS, SecretsCopy, TOKENS, decode_secrets,
 };
-use super::{MARK_BYTES, RETRY_INTERVAL, storage_id};
+use super::{MARK_BYTES, RETRY_INTERVAL};
+use crate::storage::identity;
 
 /// Longer than an election, or the timeouts for two members that hang; short enough to serve within 5 s of the start.
 const QUORUM_WITHIN: Duration = Duration::from_secs(3);
@@ -151,7 +152,7 @@ impl ColdNode {
     async fn load(&mut self) -> Result<()> {
         let (store, id_path) = (&*self.store, own::CLUSTER_ID);
         let (storage, cluster, names) = tokio::try_join!(
-            storage_id::read(store),
+            identity::read(store),
             store.get_optional(&id_path, MARK_BYTES),
             RecordName::list(store)
         )?;

@@ -1,33 +1,19 @@
-//! The id of a cluster's storage, in `roadstead/store`.
+//! A cluster's memory of [the id of its storage](crate::storage::identity).
 //!
-//! The first node writes it, and its join enters it in the log. From then on, a node refuses each storage without that id
+//! The first node writes it unless the storage has one, and its join enters it in the log. From then on, a node refuses each storage without that id
 //! before it writes there. Otherwise a machine that starts first, and without its mount, would serve an empty directory.
 
 use anyhow::{Result, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_metadata_client::{BUDGET, ClusterId, ClusterView, Metadata as _, RemoteMetadata};
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::FailureStreak;
 use uuid::Uuid;
 
-use super::{MARK_BYTES, RETRY_INTERVAL};
+use super::RETRY_INTERVAL;
 use crate::serve::storage_location;
 use crate::storage::BucketLocation;
-
-/// The id that this storage has.
-pub async fn read(store: &dyn Driver) -> Result<Option<String>, StoreError> {
-    let found = store.get_optional(&own::STORE_ID, MARK_BYTES).await?;
-    Ok(found.as_deref().map(parse))
-}
-
-/// An operator may have written the file, with a line end or a byte order mark.
-pub(super) fn parse(content: &[u8]) -> String {
-    let text = String::from_utf8_lossy(content);
-    let id = text.trim_start_matches('\u{feff}').trim();
-    id.escape_debug().collect()
-}
+use crate::storage::identity::{self, RememberedStorage};
 
 /// The id that a node of a new cluster writes, unless the storage has one.
 pub(super) fn proposal(driver: &DriverKind, cluster: ClusterId) -> String {
@@ -78,13 +64,12 @@ pub fn check(config: &Config, view: &ClusterView, found: Option<&str>) -> Result
         None if has_served(view) && found.is_none() => {
             "copy the file roadstead/store from the former storage".to_owned()
         }
-        None => return Ok(()),
+        None if has_served(view) => return Ok(()),
+        // A new cluster, or one after a recovery. This machine may have served the storage before.
+        None => return RememberedStorage::load(config)?.check(found),
     };
 
-    let difference = match found {
-        Some(_) => "its file roadstead/store has another id",
-        None => "it has no file roadstead/store",
-    };
+    let difference = identity::difference(found);
     bail!(
         "storage: {} is another storage than this cluster's: {difference}. Mount the shared storage, or correct the setting: \
          storage must be the same on all nodes. If you have restored or replaced the storage on purpose, stop all nodes, and {remedy}",

@@ -8,7 +8,7 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use roadstead_util::{Worker, spawn_worker};
 
-use super::{MARK_BYTES, storage_id};
+use crate::storage::identity::{self, MARK_BYTES};
 
 const EVERY: Duration = Duration::from_secs(5);
 
@@ -30,7 +30,7 @@ pub(super) fn keep(store: Arc<dyn Driver>, store_id: String, cluster_id: String)
 /// All nodes with a lease have the same marks.
 async fn rewrite(store: &dyn Driver, path: &StorePath, mark: &str) -> Result<(), StoreError> {
     let found = store.get_optional(path, MARK_BYTES).await?;
-    if found.is_some_and(|found| storage_id::parse(&found) == mark) {
+    if found.is_some_and(|found| identity::parse(&found) == mark) {
         return Ok(());
     }
     store.put_one(path, mark.to_owned().into()).await?;

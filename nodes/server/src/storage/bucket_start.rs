@@ -21,6 +21,7 @@ use roadstead_util::FailureStreak;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
+use super::identity::RememberedStorage;
 use super::{NO_DRIVER, full};
 use crate::Platform;
 use crate::wiring::bucket::{self, Writers};
@@ -71,6 +72,7 @@ impl LastStart {
 pub(crate) struct BucketStart {
     pub(crate) driver: ObjectDriver,
     pub(super) kind: DriverKind,
+    pub(super) remembered: RememberedStorage,
     platform: Arc<dyn Platform>,
     writers: Writers,
     /// `None` without a disk cache.
@@ -116,6 +118,7 @@ impl BucketStart {
         let start = Self {
             driver: driver.clone(),
             kind: kind.clone(),
+            remembered: RememberedStorage::load(config)?,
             platform: Arc::clone(platform),
             writers,
             file,

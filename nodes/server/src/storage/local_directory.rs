@@ -15,6 +15,12 @@ const OF_IMAGE: &str = "/var/lib/registry/roadstead";
 /// The systemd units create it. A separate member has the same, so it can become a machine with its log.
 const OF_UNITS: &str = "/var/lib/roadstead-metadata";
 
+/// Among the container's own files, which outlast its restart. Any user may write there.
+const OF_CONTAINER: &str = "/var/lib/roadstead-state";
+
+/// The type that `statfs` gives a file system in memory.
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
 /// `metadata.dir`, or its default.
 pub fn of(config: &Config) -> PathBuf {
     match &config.metadata_dir {
@@ -24,6 +30,40 @@ pub fn of(config: &Config) -> PathBuf {
         None if is_cluster(config) => in_working_directory(),
         None => of_single_registry(config),
     }
+}
+
+/// The service's state directory, if it has one outside the storage. A working directory is none: any registry may start there.
+pub(crate) fn outlasting_storage(config: &Config) -> Option<PathBuf> {
+    let is_packaged = config.file.as_deref() == Some(Path::new(PACKAGE_CONFIG));
+    let mut candidates = Vec::from_iter(config.metadata_dir.clone());
+
+    if Path::new(MARK_OF_IMAGE).is_file() {
+        match &config.storage.driver {
+            DriverKind::Filesystem { root, .. } if is_in_memory(root) => {}
+            DriverKind::Filesystem { .. } => candidates.push(OF_CONTAINER.into()),
+            _ => candidates.push(OF_IMAGE.into()),
+        }
+    } else if is_packaged && has_units() && (config.machines().is_some() || !is_cluster(config)) {
+        // Commands lack the variable below.
+        candidates.push(OF_UNITS.into());
+    } else if let Some(of_systemd) = std::env::var_os("STATE_DIRECTORY") {
+        candidates.extend(std::env::split_paths(&of_systemd).filter(|path| path.is_absolute()));
+    }
+
+    match config.storage.driver {
+        DriverKind::InMemory | DriverKind::Unnamed => None,
+        _ => candidates
+            .into_iter()
+            .find(|directory| !is_shared(config, directory)),
+    }
+}
+
+/// Such a mount is meant to be empty after each restart of its container.
+fn is_in_memory(root: &Path) -> bool {
+    let found = root
+        .ancestors()
+        .find_map(|path| rustix::fs::statfs(path).ok());
+    found.is_some_and(|mount| mount.f_type == TMPFS_MAGIC)
 }
 
 /// An installed registry and its commands get the same directory, wherever they are started.

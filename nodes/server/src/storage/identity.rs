@@ -1,0 +1,177 @@
+//! The id of a storage, in `roadstead/store`, and a service's memory of it.
+//!
+//! An empty mount point looks like a new storage. So a server keeps the id in its state directory, and from then on it and its
+//! commands refuse each storage without that id, before they write there. A cluster's members remember it, too.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use roadstead_config::Config;
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, Optional as _, StoreError};
+use uuid::Uuid;
+
+use super::{is_unused_directory, local_directory, open_to_read};
+use crate::serve::storage_location;
+
+/// The limit for the ids of the storage and of the cluster.
+pub(crate) const MARK_BYTES: usize = 64;
+
+/// In the state directory.
+const FILE: &str = "storage-id";
+
+/// The id that this storage has.
+pub async fn read(store: &dyn Driver) -> Result<Option<String>, StoreError> {
+    let found = store.get_optional(&own::STORE_ID, MARK_BYTES).await?;
+    Ok(found.as_deref().map(parse))
+}
+
+/// The id of the configured storage. Creates nothing in a directory, which may be a mount point without its disk. Blocks.
+pub async fn read_configured(config: &Config) -> Result<Option<String>> {
+    if is_unused_directory(config) {
+        return Ok(None);
+    }
+
+    match open_to_read(config).await? {
+        Some(store) => Ok(read(&*store).await?),
+        None => Ok(None),
+    }
+}
+
+/// An operator may have written the file, with a line end or a byte order mark.
+pub(crate) fn parse(content: &[u8]) -> String {
+    let text = String::from_utf8_lossy(content);
+    let id = text.trim_start_matches('\u{feff}').trim();
+    id.escape_debug().collect()
+}
+
+/// Says how a storage with this id differs from the expected one.
+pub(crate) fn difference(found: Option<&str>) -> &'static str {
+    match found {
+        Some(_) => "its file roadstead/store has another id",
+        None => "it has no file roadstead/store",
+    }
+}
+
+/// A service's memory of its storage. It is empty without a state directory.
+#[derive(Debug, Clone)]
+pub struct RememberedStorage {
+    file: Option<PathBuf>,
+    id: Option<String>,
+    /// The configured storage, for messages.
+    location: String,
+}
+
+impl RememberedStorage {
+    pub fn load(config: &Config) -> Result<Self> {
+        let file =
+            local_directory::outlasting_storage(config).map(|directory| directory.join(FILE));
+        let id = match &file {
+            Some(file) => {
+                read_file(file).with_context(|| format!("could not read {}", file.display()))?
+            }
+            None => None,
+        };
+        let location = storage_location(&config.storage);
+        Ok(Self { file, id, location })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.id.is_none()
+    }
+
+    /// Fails if the service has served a storage with another id than `found`.
+    pub fn check(&self, found: Option<&str>) -> Result<()> {
+        let (Some(file), Some(id)) = (&self.file, &self.id) else {
+            return Ok(());
+        };
+        if found == Some(id) {
+            return Ok(());
+        }
+
+        bail!(
+            "storage: {} is another storage than this registry has served: {}, where the id {id} is expected. Mount the disk or \
+             volume, or correct the setting. To use this storage on purpose, also to start anew with an empty one, remove {}",
+            self.location,
+            difference(found),
+            file.display(),
+        )
+    }
+
+    /// As [`check`](Self::check), with the id of this store.
+    pub(super) async fn check_store(&self, store: &dyn Driver) -> Result<()> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        self.check(read(store).await?.as_deref())
+    }
+
+    /// Gives the storage of a single registry an id if it has none, and remembers that. Call it with the lock or the claim.
+    pub(super) async fn adopt(&self, store: &dyn Driver) {
+        // The storage has shown this id already.
+        if !self.is_empty() {
+            return;
+        }
+
+        match read_or_create(store).await.unless_refused() {
+            Ok(Some(id)) => self.remember(&id),
+            // A full storage gets its id at a later start.
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(%error, "could not write the id of the storage; the next start tries again");
+            }
+        }
+    }
+
+    /// A failure stops no server, whose state directory may be read-only.
+    pub(crate) fn remember(&self, id: &str) {
+        if let Some(file) = &self.file
+            && self.id.as_deref() != Some(id)
+            && let Err(error) = write_file(file, id)
+        {
+            tracing::warn!(
+                %error, file = %file.display(),
+                "could not remember the id of the storage, so a start without its disk would go unnoticed; name a writable directory in metadata.dir"
+            );
+        }
+    }
+}
+
+async fn read_or_create(store: &dyn Driver) -> Result<String, StoreError> {
+    if let Some(id) = read(store).await?.filter(|id| !id.is_empty()) {
+        return Ok(id);
+    }
+
+    let id = Uuid::new_v4().simple().to_string();
+    store.put_one(&own::STORE_ID, id.clone().into()).await?;
+    Ok(id)
+}
+
+fn read_file(file: &Path) -> io::Result<Option<String>> {
+    use ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+
+    match std::fs::read(file) {
+        Ok(content) => Ok(Some(parse(&content)).filter(|id| !id.is_empty())),
+        // A command may run as a user who cannot enter the server's directory.
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | PermissionDenied) => {
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Durably and at once: half an id would refuse the right storage, and the power cut that loses the mount must not lose the id.
+fn write_file(file: &Path, id: &str) -> io::Result<()> {
+    let directory = file.parent().unwrap_or(Path::new("."));
+    std::fs::create_dir_all(directory)?;
+
+    let unfinished = file.with_extension("new");
+    let mut writer = File::create(&unfinished)?;
+    writeln!(writer, "{id}")?;
+    writer.sync_all()?;
+
+    std::fs::rename(unfinished, file)?;
+    File::open(directory)?.sync_all()
+}
