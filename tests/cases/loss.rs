@@ -8,10 +8,12 @@ mod backup;
 mod client;
 mod deployment;
 mod files;
+mod missing_tags;
 mod model;
 mod rules;
 mod sites;
 mod steps;
+mod storage_id;
 mod world;
 
 use std::ops::Range;

@@ -22,6 +22,9 @@ use crate::workload::{Action, Workload};
 use crate::world::{self, Address, clock, host, trace};
 use crate::{dump, inspection, operator, status};
 
+/// A deletion that a fault has interrupted before its entry leaves a missing tag, whose image stays this long.
+const MISSING_TAGS_KEPT_FOR: Duration = Duration::from_hours(7 * 24);
+
 /// The requests and faults of a round begin within these milliseconds, while the jobs run that the skip has made due.
 const BEGIN_WITHIN: u64 = 3_000;
 
@@ -342,7 +345,8 @@ impl History {
         };
 
         // A collection has several waits, and each ends only with a skip.
-        let deadline = clock::now() + settings.all_periods() * 2 + step * 16;
+        let deadline =
+            clock::now() + settings.all_periods() * 2 + step * 16 + MISSING_TAGS_KEPT_FOR;
         let mut lingers = [LINGER, LINGER, LINGER, LONG_LINGER].into_iter().cycle();
         while let Some(example) = inspection::garbage(&self.site, keeps_untagged).pop() {
             if clock::now() > deadline {

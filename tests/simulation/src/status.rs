@@ -97,7 +97,8 @@ pub(crate) async fn drill(site: &Site, fault: Fault) {
     check_all_is_well(site).await;
 }
 
-/// The problems, except for a full quota: the workload fills it on purpose.
+/// The problems, except for two that the workload causes on purpose: a full quota, and tags whose deletion a fault has interrupted
+/// before the history had it. The model notices any other tag that is missing.
 pub(crate) async fn ask(site: &Site) -> Vec<String> {
     let settings = &site.cluster.settings;
     let config = settings.config(Address::Client, NodeSettings::default());
@@ -113,6 +114,7 @@ pub(crate) async fn ask(site: &Site) -> Vec<String> {
     let sentences = status.problems.into_iter().map(|problem| problem.sentence);
     let problems: Vec<_> = sentences
         .filter(|sentence| !is_about_quota(sentence))
+        .filter(|sentence| !sentence.contains("missing from the storage without a deletion"))
         .collect();
     trace::record(
         trace::Detail::Clients,

@@ -13,7 +13,7 @@ mod facts;
 mod files;
 pub(crate) mod history;
 pub(crate) mod listing;
-mod missing_tags;
+pub(crate) mod missing_tags;
 mod notes;
 pub(crate) mod page;
 pub(crate) mod rows;
@@ -59,6 +59,7 @@ pub struct Journal {
     pub activity: Activity,
     known: KnownBatches,
     unsaved_notes: Mutex<Vec<ImageNote>>,
+    is_search_requested: AtomicBool,
 }
 
 pub fn now() -> Timestamp {
@@ -78,6 +79,7 @@ impl Journal {
             activity: Activity::default(),
             known: KnownBatches::default(),
             unsaved_notes: Mutex::default(),
+            is_search_requested: AtomicBool::new(false),
         }
     }
 

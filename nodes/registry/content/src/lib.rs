@@ -59,6 +59,7 @@ pub use journal::batches::{Batch, PendingAction, PendingChange, PendingEdit, cha
 pub use journal::entry::JournalEntry;
 pub use journal::history::History;
 pub use journal::listing::JournalListing;
+pub use journal::missing_tags::search::{MissingTags, SearchExtent};
 pub use journal::page::{HistoryPage, HistoryQuery};
 pub use journal::rows::{Fate, HistoryRow, short_digest};
 pub use journal::{Journal, now as journal_time};

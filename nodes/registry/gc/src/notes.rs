@@ -3,6 +3,7 @@
 //! No failure stops the collection. A removal without a note only lacks its date, and a missing tag is noticed again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fmt::Display;
 
 use futures::TryStreamExt as _;
 use roadstead_content::{Journal, JournalListing};
@@ -10,6 +11,8 @@ use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{read_link, side_by_side};
 use roadstead_repository::{ImageNote, Inventory, NoteKind, store_time};
 use roadstead_storage_driver::{Driver, StoreError, layout};
+
+use crate::plan::MarkResult;
 
 #[derive(Clone, Copy)]
 pub(crate) struct NoteWriter<'a> {
@@ -50,7 +53,7 @@ impl NoteWriter<'_> {
                         .insert(history.name.clone());
                 }
             }
-            Ok(())
+            Ok::<_, StoreError>(())
         };
         warn(Box::pin(reading).await);
         deleted
@@ -86,11 +89,19 @@ impl NoteWriter<'_> {
         self.save(notes).await;
     }
 
-    /// Records these missing tags, which starts their undo period. Reads each tag again first: a client may have been pushing
-    /// it during the mark.
-    pub(crate) async fn missing_tags(self, notes: &[ImageNote]) {
+    /// Records the missing tags, which starts their period, and ends that of tags that have returned. Reads each tag again first: a
+    /// client may have been pushing it during the mark.
+    pub(crate) async fn missing_tags(self, marked: &MarkResult) {
+        for name in &marked.returned {
+            warn(Box::pin(Journal::drop_notes_of_returned(self.store, name)).await);
+        }
+
         let mut missing = Vec::new();
-        for note in notes.iter().filter(|note| note.since < note.until) {
+        for note in marked
+            .missing_tags
+            .iter()
+            .filter(|note| note.since < note.until)
+        {
             let Some(tag) = &note.tag else { continue };
             let link = read_link(self.store, &layout::tag_current(&note.repository, tag)).await;
             if link.is_ok_and(|digest| digest.as_ref() != Some(&note.digest)) {
@@ -102,8 +113,11 @@ impl NoteWriter<'_> {
             tracing::warn!(
                 repository = %notes[0].repository,
                 tags = notes.len(),
-                "garbage collection: tags are missing or have moved, and the history does not say why; their images stay for history.undo, and `roadstead history` lists them"
+                "garbage collection: tags are missing or have moved, and the history does not say why; the images of missing tags stay for at least seven days, and `roadstead history` lists them"
             );
+        }
+        if let Some(journal) = self.journal.filter(|_| !missing.is_empty()) {
+            journal.request_search();
         }
         self.save(missing).await;
     }
@@ -117,7 +131,7 @@ impl NoteWriter<'_> {
     }
 }
 
-fn warn(result: Result<(), StoreError>) {
+fn warn(result: Result<(), impl Display>) {
     if let Err(error) = result {
         tracing::warn!(%error, "garbage collection: could not update the history, which may lack the date of a removal");
     }

@@ -239,7 +239,7 @@ impl OfflineCollection<'_> {
             store: self.store,
             journal: self.node.map(|node| &*node.journal),
         };
-        notes.missing_tags(&plan.result.missing_tags).await;
+        notes.missing_tags(&plan.result).await;
 
         let links = plan.layers.iter().chain(&plan.revisions);
         let repositories = links

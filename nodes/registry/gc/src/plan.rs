@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use futures::{FutureExt as _, TryStreamExt as _};
 use roadstead_content::{Journal, JournalListing};
 use roadstead_machine::{GcObject, Timestamp};
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
     CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods,
@@ -71,6 +71,8 @@ pub struct MarkResult {
     pub held: HeldManifests,
     /// Tags that the journal has and the storage lacks, and that no earlier collection has noted.
     pub missing_tags: Vec<ImageNote>,
+    /// The repositories in which such a tag has returned.
+    pub returned: Vec<Name>,
 }
 
 impl MarkResult {
@@ -157,6 +159,11 @@ impl RemovalPlan {
             .iter_mut()
             .flat_map(|view| std::mem::take(&mut view.roots.missing_tags))
             .collect();
+        let returned = views
+            .iter()
+            .filter(|view| view.roots.has_returned_tags)
+            .filter_map(|view| view.name.clone())
+            .collect();
 
         let needed = deleted_indexes(&views, &holds, depth);
         let kept = holds
@@ -170,6 +177,7 @@ impl RemovalPlan {
                 damaged,
                 held,
                 missing_tags,
+                returned,
                 ..MarkResult::default()
             },
             ..Self::default()
@@ -246,7 +254,7 @@ async fn read_views(
     let mut records = HoldRecords::without_pulls(store, policy.periods).await?;
     let journals = JournalListing::read(store, policy.journal).await?;
     let has_undo = !records.undo.history.present().is_zero();
-    if policy.untagged || has_undo || journals.has_notes() || !records.listed.is_empty() {
+    if policy.untagged || has_undo || !journals.is_empty() || !records.listed.is_empty() {
         records.read_pulls(store, policy.periods).await?;
         records.add_unsaved_uses(policy.unsaved_uses, policy.periods);
         journals

@@ -4,6 +4,7 @@
 
 mod compaction;
 mod dispatcher;
+mod missing_tags;
 mod repair;
 mod replication;
 mod tasks;

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::compaction::{Compaction, HistorySweep};
 use crate::dispatcher::{Dispatcher, OfflineStorage};
+use crate::missing_tags::MissingTagSearch;
 use crate::repair::Repairer;
 use crate::replication::ReplicationJob;
 use crate::verification::Verification;
@@ -161,6 +162,10 @@ impl Jobs {
         tasks.spawn_graceful(
             "history cleanup",
             scheduler.clone().run(HistorySweep(Arc::clone(&content))),
+        );
+        tasks.spawn_graceful(
+            "search for missing tags",
+            scheduler.clone().run(MissingTagSearch::new(&content)),
         );
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
         tasks.spawn_graceful("verify", scheduler.clone().run(verification));

@@ -19,6 +19,7 @@ use crate::removed_tags::removed_tags;
 use crate::store_clock::store_time;
 use crate::store_copy::StoreCopy;
 use crate::undo_periods::UndoPeriods;
+use crate::view::RepositoryView;
 
 /// The records that apply to all repositories, at one moment.
 #[derive(Debug, Default)]
@@ -45,7 +46,19 @@ pub struct JournalFacts {
     pub events: Vec<RecordedEvent>,
     /// The tags whose link is gone or has another image, although no entry says so.
     pub unexplained: Vec<RecordedTag>,
+    /// The tags that had vanished when a client pushed them again: each with its former image, and the time of that push.
+    pub replaced: Vec<RecordedTag>,
+    /// The storage is full, so it has refused the entries of deletions.
+    pub may_lack_deletions: bool,
     pub notes: Vec<ImageNote>,
+}
+
+impl JournalFacts {
+    /// Whether the view lacks a tag that no entry has deleted.
+    pub fn has_vanished_tags(&self, view: &RepositoryView) -> bool {
+        let mut unexplained = self.unexplained.iter();
+        unexplained.any(|lost| !view.tags.contains_key(lost.tag.as_str()))
+    }
 }
 
 /// A push, a loss of a tag or a deletion, by the clock of its node.

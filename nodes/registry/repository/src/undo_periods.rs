@@ -15,6 +15,9 @@ use crate::store_clock::store_time;
 
 const RECORD: JsonRecord<StartedPeriods> = JsonRecord::new(own::UNDO_PERIODS, 4096);
 
+/// The least time for which a tag that vanished without a deletion keeps its image: enough to mount a disk, or to repeat a restore.
+pub(crate) const VANISHED_KEPT_FOR: Duration = Duration::from_hours(7 * 24);
+
 /// Each loss is stored with the period of its time. If a server then starts with a longer one, this record keeps that promise,
 /// even if the setting is missing later.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,8 +115,10 @@ impl UndoPeriods {
         for note in notes {
             note.until = match note.kind {
                 _ if ended.get(&note.digest) >= Some(&note.pushed.min(note.at)) => Timestamp(0),
-                NoteKind::Loss | NoteKind::Push | NoteKind::MissingTag => {
-                    self.history.end(note.since, note.until)
+                NoteKind::Loss | NoteKind::Push => self.history.end(note.since, note.until),
+                NoteKind::MissingTag => {
+                    let promised = note.until.min(note.since.plus(VANISHED_KEPT_FOR));
+                    self.history.end(note.since, note.until).max(promised)
                 }
                 NoteKind::Removal => self.retention.end(note.since, note.until),
                 NoteKind::DeletedIndex

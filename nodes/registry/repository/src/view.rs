@@ -90,6 +90,8 @@ pub struct Roots {
     pub last_changes: HashMap<DigestId, Timestamp>,
     /// Notes that the journal does not have yet. Their undo begins once a collection stores them.
     pub missing_tags: Vec<ImageNote>,
+    /// A tag that is noted as missing has its image again.
+    pub has_returned_tags: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use roadstead_config::Config;
-use roadstead_content::{DamageRecords, PushRefusal};
+use roadstead_content::{DamageRecords, Journal, MissingTags, PushRefusal, mirror_scope};
 use roadstead_metadata_client::{CollectionState, Metadata, Timestamp, Unavailable};
 use roadstead_replication::{SiteReport, SiteStatus};
 use roadstead_retention::{Retention, retention_differences};
@@ -64,6 +64,7 @@ impl Status {
             &*backend.metadata,
             is_cluster,
             store,
+            Some(&backend.journal),
             own,
         ))
         .await
@@ -75,7 +76,7 @@ impl Status {
         metadata: &dyn Metadata,
         store: impl Future<Output = Result<Option<Arc<dyn Driver>>, String>>,
     ) -> Self {
-        Box::pin(observe(config, metadata, true, store, async { None })).await
+        Box::pin(observe(config, metadata, true, store, None, async { None })).await
     }
 }
 
@@ -84,6 +85,7 @@ async fn observe(
     metadata: &dyn Metadata,
     is_cluster: bool,
     store: impl Future<Output = Result<Option<Arc<dyn Driver>>, String>>,
+    journal: Option<&Journal>,
     own: impl Future<Output = Option<NodeStatus>>,
 ) -> Status {
     let deadline = Instant::now() + WITHIN;
@@ -108,7 +110,11 @@ async fn observe(
     }
 
     let mut refusal = None;
-    if let Some(store) = stored.store.filter(|_| is_cluster && cluster.has_quorum) {
+    if let Some(store) = stored
+        .store
+        .clone()
+        .filter(|_| is_cluster && cluster.has_quorum)
+    {
         if may_differ_in_retention(&cluster.state.nodes) {
             let comparing = Box::pin(retention_differences(&*store, &cluster.nodes));
             let compared = timeout_at(deadline, comparing).await;
@@ -121,6 +127,11 @@ async fn observe(
         }
     }
 
+    let mut missing = MissingTags::default();
+    if let Some(store) = &stored.store {
+        missing = MissingTags::observe(&**store, journal, &mirror_scope(config), deadline).await;
+    }
+
     let nodes = &cluster.state.nodes;
     let mirrors = MirrorStatus::all(config, nodes);
     let mut problems = if is_cluster {
@@ -130,6 +141,7 @@ async fn observe(
     };
     problems.extend(unreadable_storage(unread.as_deref(), nodes));
     problems.extend(refusal.clone());
+    problems.extend(missing.problem());
     problems.extend(low_space(stored.disk, nodes));
     problems.extend(node_problems::reported(nodes));
     problems.extend(mirrors.iter().filter_map(MirrorStatus::problem));

@@ -80,6 +80,16 @@ fn add_losses(
         before = entry.new.as_ref();
     }
 
+    for (earlier, later) in entries.iter().zip(&entries[1..]) {
+        if later.old.is_none() && later.new != earlier.new && earlier.at < later.began {
+            let replaced = earlier.recorded_tag().map(|lost| RecordedTag {
+                at: later.at,
+                ..lost
+            });
+            facts.replaced.extend(replaced);
+        }
+    }
+
     let link = links.get(tag.as_str());
     if !latest(entries).any(|entry| entry.new.as_ref() == link) {
         facts

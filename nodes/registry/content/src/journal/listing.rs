@@ -21,6 +21,11 @@ use super::segments::Wanted;
 /// Release 1.1.0 stored only the hash of a name. If such a repository is gone, reports show its hash below this prefix.
 const UNNAMED: &str = "unknown-repository";
 
+/// Whether this name stands for a journal without one. A listing knows it only once it has read all names.
+pub(super) fn is_unnamed(name: &Name) -> bool {
+    name.as_str().starts_with(UNNAMED)
+}
+
 #[derive(Debug, Default)]
 pub struct JournalListing {
     /// The entries that are not compacted yet.
@@ -62,8 +67,8 @@ impl JournalListing {
         Ok(listing)
     }
 
-    pub fn has_notes(&self) -> bool {
-        !self.unsaved_notes.is_empty() || self.files.values().any(|files| !files.notes.is_empty())
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.unsaved_notes.is_empty() && self.files.is_empty()
     }
 
     fn files_of(&self, name: &Name) -> Option<&JournalFiles> {
@@ -134,13 +139,14 @@ impl JournalListing {
         Ok(wanted)
     }
 
-    /// Whether the journal may keep an image to which the repository has no link. Otherwise, and if all its manifests have a tag,
-    /// the journal need not be read.
+    /// Whether the journal may keep an image to which the repository has no link: any entry may name a tag that the storage has lost.
     pub fn may_keep_deleted(&self, name: &Name, records: &HoldRecords) -> bool {
-        records.listed.contains_key(name) || has_undo(self.files_of(name), records)
+        records.listed.contains_key(name)
+            || self.pending.contains_key(name)
+            || self.files_of(name).is_some()
     }
 
-    /// The repositories that have a journal, beside the `known` ones. With `records`, only those whose journal may keep an image.
+    /// The repositories that have a journal, beside the `known` ones. With `records`, also those of the undo lists.
     pub async fn other_names(
         &self,
         store: &dyn Driver,
@@ -149,7 +155,6 @@ impl JournalListing {
     ) -> Result<BTreeSet<Name>, CollectError> {
         let mut names: BTreeSet<_> = self.pending.keys().cloned().collect();
         if let Some(records) = records {
-            names.retain(|name| self.may_keep_deleted(name, records));
             names.extend(records.listed.keys().cloned());
         }
 
@@ -157,16 +162,25 @@ impl JournalListing {
         let reads: Vec<_> = self
             .files
             .values()
-            .filter(|files| {
-                !named.contains(&files.directory)
-                    && records.is_none_or(|records| has_undo(Some(files), records))
-            })
+            .filter(|files| !named.contains(&files.directory))
             .map(|files| self.name_of(store, files))
             .collect();
         let read: Vec<_> = side_by_side(reads.into_iter()).try_collect().await?;
 
         names.extend(read.into_iter().flatten());
         Ok(&names - known)
+    }
+
+    /// The repositories that have a journal. It walks the store only if a journal lacks its name.
+    pub(super) async fn journal_names(
+        &self,
+        store: &dyn Driver,
+    ) -> Result<BTreeSet<Name>, CollectError> {
+        let names = self.other_names(store, &BTreeSet::new(), None).await?;
+        if self.unnamed.lock().is_empty() {
+            return Ok(names);
+        }
+        self.all_names(store).await
     }
 
     async fn name_of(
@@ -215,9 +229,11 @@ impl JournalListing {
 
         let mut concerned = Vec::new();
         for view in views.iter_mut() {
-            if let Some(name) = view.name.clone()
-                && (view.without_tag().next().is_some() || self.may_keep_deleted(&name, records))
-            {
+            let Some(name) = view.name.clone() else {
+                continue;
+            };
+            let may_have_lost = !view.is_mirror && self.may_keep_deleted(&name, records);
+            if may_have_lost || view.without_tag().next().is_some() {
                 concerned.push(Box::pin(async move {
                     let history = self.history(store, &name).await?;
                     let facts = history.facts(view, self.notes(store, &name).await?);
@@ -227,7 +243,16 @@ impl JournalListing {
         }
 
         let mut reads = side_by_side(concerned.into_iter());
-        while let Some((view, facts)) = reads.try_next().await? {
+        let mut is_full = None;
+        while let Some((view, mut facts)) = reads.try_next().await? {
+            // A full bucket takes deletions without their entries, and they have to free it. No deletion removes a whole repository.
+            if !view.is_absent && facts.has_vanished_tags(view) {
+                if is_full.is_none() {
+                    let written = store.check_writes().await;
+                    is_full = Some(written.is_err_and(|error| error.is_full()));
+                }
+                facts.may_lack_deletions = is_full == Some(true);
+            }
             records.add_to(view, &mut inventory.digests, facts);
         }
         drop(reads);
@@ -235,14 +260,4 @@ impl JournalListing {
         views.retain(|view| !view.is_absent || !view.roots.undoable.is_empty());
         Ok(())
     }
-}
-
-/// With `history.undo`, any journal may have a tag that the storage has lost. Without it, the names of the files tell.
-fn has_undo(files: Option<&JournalFiles>, records: &HoldRecords) -> bool {
-    let mut notes = files.into_iter().flat_map(|files| &files.notes);
-    !records.undo.history.present().is_zero()
-        || notes.any(|file| {
-            file.until > Some(records.now)
-                || file.written.plus(records.undo.retention.present()) > records.now
-        })
 }

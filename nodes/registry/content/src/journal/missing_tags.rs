@@ -1,5 +1,8 @@
 //! Finds the tags that the journal has and the storage lacks, as after a partial copy.
 
+mod backup;
+pub(crate) mod search;
+
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -9,9 +12,7 @@ use futures::TryStreamExt as _;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Reference};
 use roadstead_repository::walk::{self, side_by_side};
-use roadstead_repository::{
-    CollectError, HoldPeriods, HoldRecords, MirrorScope, RecordedTag, list_tags,
-};
+use roadstead_repository::{CollectError, HoldRecords, MirrorScope, RecordedTag, list_tags};
 use roadstead_storage_driver::layout::{self, own};
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_verify::{DamageKind, Finding, Ownership, VerifyReport};
@@ -142,11 +143,20 @@ async fn missing_in_all(
     store: &dyn Driver,
     mirrors: &MirrorScope,
 ) -> Result<BTreeSet<(Name, RecordedTag)>, CollectError> {
-    let records = &HoldRecords::without_pulls(store, HoldPeriods::default()).await?;
-    let listing = &JournalListing::read(store, None).await?;
+    let listing = JournalListing::read(store, None).await?;
+    let names = listing.all_names(store).await?;
+    missing_in(store, &listing, names, mirrors).await
+}
+
+async fn missing_in(
+    store: &dyn Driver,
+    listing: &JournalListing,
+    mut names: BTreeSet<Name>,
+    mirrors: &MirrorScope,
+) -> Result<BTreeSet<(Name, RecordedTag)>, CollectError> {
+    let records = &HoldRecords::only_lists(store).await?;
     let backups = backup_periods(store).await?;
 
-    let mut names = listing.all_names(store).await?;
     names.retain(|name| !mirrors.contains(name));
     let mut checks = side_by_side(names.into_iter().map(|name| async move {
         let tags = listing.missing_tags(store, records, &name).await?;

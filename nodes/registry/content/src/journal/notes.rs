@@ -78,6 +78,32 @@ impl Journal {
         Ok(notes)
     }
 
+    /// Drops the notes of missing tags that have returned, so that a later loss gets a period of its own.
+    pub async fn drop_notes_of_returned(
+        store: &dyn Driver,
+        name: &Name,
+    ) -> Result<(), CollectError> {
+        let files = JournalFiles::list(store, directory(name)?).await?;
+        let paths = JournalFile::paths(&files.notes);
+        let mut notes = match load(store, &paths).await {
+            // A merge was faster. The next collection or search finds the notes again.
+            Err(CollectError::Store(StoreError::NotFound(_))) => return Ok(()),
+            loaded => loaded?,
+        };
+        if !notes.iter().any(|note| note.kind == NoteKind::MissingTag) {
+            return Ok(());
+        }
+
+        let present = PresentLinks::read(store, name).await?;
+        let count = notes.len();
+        notes.retain(|note| note.kind != NoteKind::MissingTag || !present.has_tag_of(note));
+        if notes.len() < count {
+            write(store, &files.directory, &notes).await?;
+            store.remove_files(&paths).await?;
+        }
+        Ok(())
+    }
+
     /// `entries` are those of the same merge, before it drops any.
     pub(super) async fn merge_notes(
         &self,

@@ -341,7 +341,7 @@ impl Coordinator {
             return Ok(None);
         };
 
-        Box::pin(self.notes().missing_tags(&marked.missing_tags)).await;
+        Box::pin(self.notes().missing_tags(marked)).await;
         self.report.marked(marked);
         self.report.set_backlog(marked.has_more);
         if marked.unneeded.is_empty() {

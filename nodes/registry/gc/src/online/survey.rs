@@ -68,6 +68,8 @@ impl Coordinator {
         self.settings.untagged = collector.settings.untagged || untagged;
         let extent = MarkExtent::Survey { until: at };
         let mut marked = Box::pin(self.mark(None, extent, now)).await?;
+        // A request that finds no garbage begins no run.
+        Box::pin(self.notes().missing_tags(&marked)).await;
         if skips_window {
             marked = Box::pin(self.without_young(marked)).await?;
         }

@@ -1,12 +1,14 @@
 //! Turns the records of one repository into the roots of its view, without I/O.
 
+mod missing_tags;
+
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
 
-use super::{HoldRecords, JournalFacts, RecordedEvent, RecordedTag};
+use super::{HoldRecords, JournalFacts, RecordedEvent};
 use crate::dates::{DatedEvent, ImageEvent, KeptUntil};
 use crate::digest_ids::DigestIds;
 use crate::notes::{ImageNote, NoteKind};
@@ -20,12 +22,17 @@ const CLOCK_ERROR: Duration = Duration::from_hours(1);
 const TIME_STEP: Duration = Duration::from_secs(2);
 
 impl HoldRecords {
-    pub fn add_to(&self, view: &mut RepositoryView, digests: &mut DigestIds, facts: JournalFacts) {
-        let Some(name) = &view.name else { return };
-        let mut notes = self.complete(name, facts.notes);
-        let missing = self.note_missing(name, &facts.unexplained, &notes);
-        notes.extend(missing.iter().cloned());
-        view.roots.missing_tags = missing;
+    pub fn add_to(
+        &self,
+        view: &mut RepositoryView,
+        digests: &mut DigestIds,
+        mut facts: JournalFacts,
+    ) {
+        let Some(name) = &view.name.clone() else {
+            return;
+        };
+        let mut notes = self.complete(name, std::mem::take(&mut facts.notes));
+        self.note_missing(name, view, &facts, &mut notes);
 
         let links = view.revisions.iter().map(|revision| {
             (
@@ -50,59 +57,13 @@ impl HoldRecords {
         for event in &facts.events {
             dating.add_event(event);
         }
+        dating.add_vanished(&facts, &notes);
         if !view.is_mirror {
             dating.add_unrecorded_pushes();
         }
         dating.add_uses(&facts.events, &notes);
         dating.end_pushes_of_removed(&notes);
         dating.drop_doubtful_changes(&facts.events, &notes);
-    }
-
-    /// A loss that no record explains counts from now, until a collection has stored these notes.
-    fn note_missing(
-        &self,
-        name: &Name,
-        unexplained: &[RecordedTag],
-        notes: &[ImageNote],
-    ) -> Vec<ImageNote> {
-        let noticed = notes
-            .iter()
-            .filter(|note| note.kind == NoteKind::MissingTag);
-        let noticed: HashSet<_> = noticed
-            .map(|note| (note.tag.as_ref(), note.pushed))
-            .collect();
-
-        RecordedTag::without_announced(unexplained, notes)
-            .into_iter()
-            .filter(|lost| !noticed.contains(&(Some(&lost.tag), lost.at)))
-            .map(|lost| ImageNote {
-                tag: Some(lost.tag),
-                pushed: lost.at,
-                ..ImageNote::new(NoteKind::MissingTag, name, &lost.digest, self.now)
-                    .with_undo(self.undo.history.present())
-            })
-            .collect()
-    }
-}
-
-impl RecordedTag {
-    /// Leaves out the tags whose loss a note has announced. Their entry is on its way, or was lost in a crash.
-    pub fn without_announced(tags: &[Self], notes: &[ImageNote]) -> Vec<Self> {
-        let mut announced = HashMap::<_, Timestamp>::new();
-        for note in notes
-            .iter()
-            .filter(|note| matches!(note.kind, NoteKind::Loss | NoteKind::Removal))
-        {
-            let last = announced
-                .entry((note.tag.as_ref(), &note.digest))
-                .or_default();
-            *last = note.noted.max(*last);
-        }
-
-        let others = tags
-            .iter()
-            .filter(|lost| announced.get(&(Some(&lost.tag), &lost.digest)) < Some(&lost.at));
-        others.cloned().collect()
     }
 }
 
