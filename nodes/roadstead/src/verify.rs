@@ -1,5 +1,6 @@
 //! `roadstead verify`: checks the storage in this process, whether a registry serves it or not.
 
+mod last_backup;
 mod output;
 
 use std::collections::HashSet;
@@ -47,7 +48,8 @@ pub(crate) struct VerifyArguments {
     /// layers. May be repeated.
     #[arg(long, requires = "repair", value_name = "REPOSITORY")]
     trust: Vec<Name>,
-    /// Check a copy of the storage in this directory, without writing to it. A copy without any image fails.
+    /// Check a copy of the storage in this directory, without writing to it. A copy without any image fails. So does
+    /// DIRECTORY.new if DIRECTORY, which it is to replace, is of another storage, or has tags that vanished without a deletion.
     #[arg(long, conflicts_with = "repair", value_name = "DIRECTORY")]
     pub(crate) backup: Option<PathBuf>,
 }
@@ -119,6 +121,15 @@ async fn verify_and_repair(
     let OpenedStorage { store, may_write } = open(config).await?;
     if options.repair && !may_write {
         bail!("the storage is read-only, so --repair cannot change it");
+    }
+
+    if let Some(directory) = &options.backup {
+        Box::pin(last_backup::protect(
+            directory,
+            &*store,
+            &mirror_scope(config),
+        ))
+        .await?;
     }
 
     let interrupted = crate::interruption::listen()?;

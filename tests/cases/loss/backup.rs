@@ -125,3 +125,65 @@ fn a_backup_replaces_no_directory_that_it_has_not_made() {
     assert!(refused.contains("choose a new path"), "{refused}");
     assert!(foreign.is_dir());
 }
+
+#[track_caller]
+fn assert_backup_refused(registry: &Registry, home: &Path, cause: &str) {
+    let backup = Run::new("sh").args(["-c", &script(registry, home)]);
+    let refusal = backup.deadline(DEADLINE).fails().printed();
+    assert!(refusal.contains(cause), "{refusal}");
+}
+
+#[test]
+fn a_copy_of_another_storage_replaces_no_backup() {
+    let registry = Registry::roadstead(Options::default());
+    let home = scratch();
+    let backup = home.path().join("registry");
+    let image = Image::new(1).build();
+    registry.repository("app").push("v1", &image);
+    assert!(back_up(&registry, home.path(), drop));
+
+    let without_mount = Registry::roadstead(Options::default());
+    without_mount
+        .repository("app")
+        .push("v1", &Image::new(2).build());
+    assert_backup_refused(&without_mount, home.path(), "it is of another storage");
+
+    // As release 1.2.0 has made it.
+    std::fs::remove_file(backup.join("roadstead/store")).expect("the backup has an id");
+    assert_backup_refused(&without_mount, home.path(), "does not explain (app:v1)");
+    assert!(has_any(&backup, image.blobs()));
+    assert!(back_up(&registry, home.path(), drop));
+}
+
+#[test]
+fn a_backup_loses_only_the_tags_whose_removal_the_history_has() {
+    let mut registry = Registry::roadstead(Options::default());
+    let home = scratch();
+    for (seed, name) in (1..).zip(["deleted", "moved", "team/app"]) {
+        registry
+            .repository(name)
+            .push("v1", &Image::new(seed).build());
+    }
+
+    // Tags from the CNCF registry have no history.
+    registry.stop();
+    std::fs::remove_dir_all(registry.root().join("roadstead")).expect("the records");
+    registry.restart();
+    assert!(back_up(&registry, home.path(), drop));
+
+    registry
+        .repository("deleted")
+        .delete_manifest("v1")
+        .expect_status(202);
+    registry
+        .repository("moved")
+        .push("v1", &Image::new(4).build());
+    assert!(back_up(&registry, home.path(), drop));
+
+    let team = registry.root().join("docker/registry/v2/repositories/team");
+    std::fs::remove_dir_all(team).expect("the repositories");
+    assert_backup_refused(&registry, home.path(), "does not explain (team/app:v1)");
+
+    std::fs::rename(home.path().join("registry"), home.path().join("kept")).expect("the remedy");
+    assert!(back_up(&registry, home.path(), drop));
+}
