@@ -80,7 +80,7 @@ impl Visitor {
 
     /// Logs in with the form of the page.
     #[track_caller]
-    fn log_in(client: Client, user: &str, password: &str) -> Self {
+    pub(crate) fn log_in(client: Client, user: &str, password: &str) -> Self {
         let mut visitor = Self::anonymous(client);
         let form = visitor.get("/ui/-/login").expect_status(200);
         let fields = [("user", user), ("password", password), ("then", "/")];

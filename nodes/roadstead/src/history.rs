@@ -73,7 +73,7 @@ impl HistoryArguments {
 /// A remote client sees as much as in the web UI.
 fn hide_details(name: &Name, rows: &mut [HistoryRow]) {
     let shows_actors = caller::has(Right::SeeActors(name));
-    let shows_reasons = caller::has(Right::Administer);
+    let shows_reasons = caller::has(Right::Oversee);
 
     for HistoryRow { change, .. } in rows {
         if !shows_reasons {

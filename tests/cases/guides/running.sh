@@ -9,11 +9,12 @@ printed "^ok +storage: list +the directory /var/lib/registry"
 cannot systemd "this machine has no systemd; the cases of packages follow it"
 
 require_login
+settings+=$'\n'$(yaml administrators)
 configure rate-limits
 trust_in_docker
 follow_typing commands-from-another-machine
 printed "${image:7:12}"
-ROADSTEAD_SERVER=$registry follow administrators
+ROADSTEAD_SERVER=$registry follow administrators.2
 roadstead --server "$registry" token list >/guide/out
 printed "terraform.*admin"
 

@@ -168,11 +168,22 @@ impl Granted {
         matches!(self.permissions, Permissions::Everything)
     }
 
-    /// Whether the client may see and manage the whole registry. A user does if the rules allow everything in every repository, or
-    /// if there are none. A token needs the action `admin`.
-    pub fn administers(&self) -> bool {
+    /// Whether the client may see the whole registry, and run its jobs. Administrators may, and all users if there are no rules.
+    /// A token needs the action `admin`.
+    pub fn oversees(&self) -> bool {
         match &self.permissions {
             Permissions::Everything => true,
+            Permissions::Limited(limited) => limited.oversees(),
+            Permissions::Rules(_) | Permissions::Token(_) => self.administers(),
+        }
+    }
+
+    /// Whether the client may also do what outlasts its own login: create robots, change the tokens of others, and remove content
+    /// for good. A user needs rules that allow everything in every repository. A token needs the action `admin`.
+    pub fn administers(&self) -> bool {
+        match &self.permissions {
+            // A registry without a login has no users to tell apart.
+            Permissions::Everything => self.user.is_none(),
             Permissions::Rules(book) => book.allows_everything(self.subject()),
             Permissions::Limited(limited) => limited.administers(),
             Permissions::Token(_) => false,

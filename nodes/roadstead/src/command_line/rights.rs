@@ -16,30 +16,30 @@ pub(super) fn needed(command: &C) -> Option<Right<'_>> {
         if removes {
             Right::Remove
         } else {
-            Right::Administer
+            Right::Oversee
         }
     };
     Some(match command {
-        C::History(it) => it.shown().map_or(Right::Remove, Right::Pull),
+        C::History(it) => it.shown().map_or(Right::RemoveForGood, Right::Pull),
         C::Restore(arguments) => match &arguments.image {
             Target::Image((image, _)) => Right::Restore(&image.repository),
-            Target::Pattern(_) => Right::Administer,
+            Target::Pattern(_) => Right::Oversee,
         },
         // It would read any directory of the server.
         C::Verify(arguments) if arguments.backup.is_some() => return None,
         C::Token {
             command: TokenCommand::Reviewed | TokenCommand::Logout { .. },
-        }
-        | C::Status
-        | C::Usage(_)
-        | C::Verify(_) => Right::Administer,
+        } => Right::Administer,
+        C::Status | C::Usage(_) | C::Verify(_) => Right::Oversee,
         C::Token { .. } => Right::Tokens,
-        C::GarbageCollect(it) => removing(!it.dry_run && !it.cancel),
+        C::GarbageCollect(it) if it.dry_run || it.cancel => Right::Oversee,
+        // `adopt` gives pushed images up for eviction, which has no undo.
+        C::GarbageCollect(_)
+        | C::Mirror {
+            command: MirrorSubcommand::Adopt { .. },
+        } => Right::RemoveForGood,
         C::Retention { action } => removing(matches!(action, Action::Run { .. })),
-        C::Mirror { command } => removing(matches!(
-            command,
-            MirrorSubcommand::Evict { .. } | MirrorSubcommand::Adopt { .. }
-        )),
+        C::Mirror { command } => removing(matches!(command, MirrorSubcommand::Evict { .. })),
         C::Replication(it) => removing(it.removes()),
         // These read or write files of their machine, or need the cluster's secret.
         C::Serve
@@ -85,7 +85,7 @@ pub(super) fn check(caller: &Caller, command: &C, needed: Right<'_>) -> Result<(
     }
 }
 
-/// `None` if only administrators may run the command.
+/// `None` if no right in single repositories is enough for the command.
 fn check_mirrored(caller: &Caller, command: &MirrorSubcommand) -> Option<Result<(), String>> {
     use MirrorSubcommand as M;
     let check_each = |images: &[ImageName], right: fn(&Name) -> Right<'_>| {

@@ -63,6 +63,7 @@ pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
         .left("LAST USED", |it| day(it.record.last_used, "-"))
         .left("ACTIONS", |it| it.record.token.actions.join(","))
         .left("REPOSITORIES", |it| it.record.token.repositories.join(" "))
+        .left("CREATED BY", |it| &it.record.token.creator)
         .text()
 }
 

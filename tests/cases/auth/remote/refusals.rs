@@ -176,7 +176,7 @@ fn settings_that_close_the_web_ui_close_commands() {
         "ui.enabled",
     );
     let options = Options::default().env("REGISTRY_STORAGE_DELETE_ENABLED", "false");
-    let keeping = guarded_with(&["root"], options);
+    let keeping = guarded_with(&["root"], options.yaml(RULES));
     let root = Laptop::of("root", &keeping.registry.url());
     for words in [
         "gc -m",

@@ -139,7 +139,7 @@ fn a_rule_cannot_name_an_administrator_of_a_part_or_without_a_login() {
 
 #[test]
 fn the_log_tells_a_renewed_token_from_its_predecessor() {
-    let guarded = guarded(&["root"], "");
+    let guarded = guarded(&["root"], RULES);
     let url = guarded.registry.url();
     let root = Laptop::of("root", &url);
 

@@ -49,8 +49,13 @@ impl LimitedPermissions {
         is_public || self.scope.as_ref().is_some_and(is_in_scope) && may_owner()
     }
 
-    /// The scope has to say so explicitly. A user's token administers only while that user does.
+    /// A user's token administers only while that user does, which takes a rule.
     pub(crate) fn administers(&self) -> bool {
+        self.oversees() && (self.owner.is_none() || self.rules.is_some())
+    }
+
+    /// The scope has to say so explicitly. A user's token oversees only while that user does.
+    pub(crate) fn oversees(&self) -> bool {
         let is_in_scope = self.scope.as_ref().is_some_and(|scope| {
             let mut bearers = self.bearers.iter();
             bearers.any(|bearer| scope.names_admin(Some(bearer.as_str()).into()))

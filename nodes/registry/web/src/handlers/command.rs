@@ -13,7 +13,7 @@ use roadstead_admission::RequestKind;
 use roadstead_api::error::ErrorResponse;
 use roadstead_api::status::Status;
 use roadstead_api::{Api, ApiRequest, authorize, enter_admission, read_form};
-use roadstead_auth::RequiredAccess;
+use roadstead_auth::{Granted, RequiredAccess};
 use roadstead_content::{Backend, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_mirror::RepositoryRoute;
@@ -187,9 +187,14 @@ pub enum Right<'a> {
     Delete(&'a Name),
     /// To manage one's own tokens.
     Tokens,
+    /// To see the whole registry, and run its jobs. Without access rules, every user may.
+    Oversee,
+    /// To create robots, and change the tokens and sessions of others.
     Administer,
-    /// To start work that removes content.
+    /// To start work that removes tags or cached images.
     Remove,
+    /// To remove content so that it cannot be restored.
+    RemoveForGood,
 }
 
 /// The client of a remote command.
@@ -252,12 +257,24 @@ impl Caller {
                 "this login may not delete in the repository, or storage.delete.enabled is off",
             ),
             Right::Tokens => self.token_page().map(drop),
-            Right::Administer => require(
+            Right::Oversee => require(
                 visit.frame.shows_status,
                 "this needs a user who may do everything, logged in with the password; a token is not enough, unless it has the action admin, and is a robot's or such a user's",
             ),
-            Right::Remove => {
+            Right::Administer => {
+                self.check(Right::Oversee)?;
+                let granted = visit.request.granted.as_ref();
+                require(
+                    granted.is_some_and(Granted::administers),
+                    "this needs an administrator, and without access rules no user is one; run the command on the server, or write a rule that allows you everything",
+                )
+            }
+            Right::RemoveForGood => {
                 self.check(Right::Administer)?;
+                self.check(Right::Remove)
+            }
+            Right::Remove => {
+                self.check(Right::Oversee)?;
                 require(
                     visit.is_removal_on(),
                     "this registry is read-only, or storage.delete.enabled is off",

@@ -135,7 +135,7 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
         user: request.user().map(labelled),
         has_login,
         shows_tokens: has_login && granted.is_some_and(Granted::manages_tokens),
-        shows_status: granted.is_some_and(Granted::administers),
+        shows_status: granted.is_some_and(Granted::oversees),
         is_deletion_off: !api.registry.config().storage.delete_enabled,
         form_token: form_token(api, request.user()),
         has_history: false,

@@ -31,6 +31,9 @@ const PER_OWNER: usize = 100;
 const USUAL_DAYS: u32 = 90;
 const MAX_DAYS: u32 = 3650;
 
+const ROBOTS_NEED_A_RULE: &str = "only users who may do everything by an access rule create robots; use a personal token, or run \
+    `roadstead token create` on the server";
+
 /// The page for a user who may manage tokens.
 pub(super) struct TokenPage<'a> {
     visit: &'a Visit,
@@ -65,7 +68,7 @@ impl<'a> TokenPage<'a> {
         let user = granted.user().ok_or(PageError::LoginNeeded)?;
         if !granted.manages_tokens() {
             return Err(refused(
-                "A login with a token cannot manage tokens, unless it has the action admin. Log in as a user.",
+                "A login with a token cannot manage tokens, unless the token is an administrator. Log in as a user.",
             ));
         }
 
@@ -135,6 +138,11 @@ impl<'a> TokenPage<'a> {
             Ok(new) => new,
             Err(problem) => return Ok(Err(problem)),
         };
+        if new.administers() && !self.granted.administers() {
+            let problem = "only administrators give a token the action admin";
+            return Ok(Err(problem.to_owned()));
+        }
+
         let admin = self.admin();
         let scope = new
             .owner
@@ -181,7 +189,7 @@ impl<'a> TokenPage<'a> {
             .filter(|(_, record)| self.owns(record) && record.is_valid(now));
         match (is_robot, self.granted.administers()) {
             (true, true) => Ok((None, Vec::new())),
-            (true, false) => Err("only users who may do everything create robots".to_owned()),
+            (true, false) => Err(ROBOTS_NEED_A_RULE.to_owned()),
             // It would outlast this token, and the limit that single sign-on sets.
             (false, _) if self.granted.token_owner().is_none() => {
                 Err("a login with a token creates only robots".to_owned())
@@ -212,9 +220,6 @@ impl<'a> TokenPage<'a> {
             expires: self.expiry(&form.days, form.is_robot)?,
             creator: self.user.to_owned(),
         };
-        if new.administers() && !self.granted.administers() {
-            return Err("only administrators give a token the action admin".to_owned());
-        }
         if new.pushes_without_pull() {
             return Err("a push needs the action pull, too".to_owned());
         }

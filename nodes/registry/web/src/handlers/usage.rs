@@ -8,13 +8,14 @@ use axum::body::Body;
 use futures::channel::mpsc;
 use http::StatusCode;
 use roadstead_admin::{AdminCommand, AdminReply, CollectTiming, CollectTotals, Envelope};
+use roadstead_auth::Granted;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_http_server::responses::set;
 use roadstead_repository::CollectOptions;
 use roadstead_util::format_size;
 
 use super::form::Form;
-use super::{PageResult, Visit, Web, html_response};
+use super::{PageError, PageResult, Visit, Web, html_response};
 use crate::browse::ROWS;
 use crate::remote::UNBUFFERED;
 use crate::render;
@@ -49,13 +50,24 @@ pub(super) async fn usage(visit: &Visit, web: &Web) -> String {
         space,
         quotas,
         disk,
-        may_collect: visit.is_removal_on(),
+        may_collect: visit.is_removal_on() && administers(visit),
+        needs_administrator: !administers(visit),
         collects_untagged: visit.config().gc.untagged,
     })
 }
 
+fn administers(visit: &Visit) -> bool {
+    let granted = visit.request.granted.as_ref();
+    granted.is_some_and(Granted::administers)
+}
+
 /// The button "Free space now". The response grows with the progress, so it needs no script, and no state at any node.
 pub(super) async fn collect(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
+    if !administers(visit) {
+        let text = "A garbage collection removes content for good, so it needs an administrator. Without access rules, no user is one.";
+        return Err(PageError::forbidden("Nothing was removed", text));
+    }
+
     let untagged = Form::read(visit, body).await?.field("untagged") == "yes";
     tracing::warn!(
         untagged,

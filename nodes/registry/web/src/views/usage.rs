@@ -56,6 +56,8 @@ pub(crate) struct UsageView<'a> {
     pub quotas: Vec<QuotaStatus>,
     pub disk: Option<DiskSpace>,
     pub may_collect: bool,
+    /// The visitor is a user of a registry without access rules.
+    pub needs_administrator: bool,
     pub collects_untagged: bool,
 }
 
