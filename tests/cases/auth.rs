@@ -8,6 +8,7 @@ mod identities;
 mod issuers;
 mod lasting_tokens;
 mod leaked_tokens;
+mod mounted_files;
 mod remote;
 mod rules;
 mod token_owners;

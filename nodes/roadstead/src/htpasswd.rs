@@ -176,10 +176,9 @@ impl From<EditError> for HtpasswdError {
             EditError::User => code::USER,
             EditError::Password(_) => code::PASSWORD,
             EditError::NotText(_) => code::NO_PASSWORD_FILE,
-            EditError::File { .. }
-            | EditError::Unreadable(_)
-            | EditError::Changed { .. }
-            | EditError::Owner { .. } => code::FILE,
+            EditError::File { .. } | EditError::Unreadable(_) | EditError::Changed { .. } => {
+                code::FILE
+            }
         };
         Self::new(code, error.to_string())
     }

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
 use crate::wiring::{self, acme, listeners, metadata, side_server};
-use crate::{access_log, host_name, memory, open_files, signals};
+use crate::{access_log, host_name, memory, open_files, replaced_files, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";
 
@@ -60,6 +60,7 @@ pub async fn serve(
     if let Some(client_tls) = connector.tls.clone() {
         workers.spawn("upstream certificates", client_tls.watch(RELOAD_EVERY));
     }
+    replaced_files::watch_gateway(settings, &workers);
     let (access_log, metrics) = (telemetry.access_log.clone(), telemetry.metrics.clone());
     let readiness = signals.readiness(settings.timeouts.lame_duck);
     let gateway = Gateway::build(

@@ -14,6 +14,7 @@ pub mod member;
 pub mod memory;
 mod node;
 pub mod open_files;
+mod replaced_files;
 pub mod restart;
 pub mod serve;
 mod signals;

@@ -157,6 +157,7 @@ impl Front {
         let relay = relay::start(parts, &node.telemetry, &signals.workers).await?;
         let rules = parts.api.authenticator.access_rules();
         access_reload::start(rules, &parts.registry, role, accepts, metrics, &mut signals)?;
+        crate::replaced_files::watch_registry(config, &signals.workers);
 
         let handles = parts.membership.node.as_ref();
         let has_member_port = config

@@ -8,6 +8,7 @@ mod limiter;
 mod limits;
 mod lines;
 mod password;
+mod rewrite;
 mod users;
 mod verifier;
 

@@ -19,6 +19,9 @@ const SETTLED_AFTER: Duration = Duration::from_secs(2);
 /// Bytes of a file at most: a hundred thousand users.
 pub(crate) const MAX_FILE: u64 = 16 << 20;
 
+/// Reads of a file that keeps changing, before it counts as unreadable. One edit changes it ten times at most.
+const READS: usize = 100;
+
 /// Why a file cannot be used: its name, the cause and the remedy, without its contents.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchedFileError {
@@ -182,9 +185,19 @@ pub(crate) fn io_error(path: &Path, source: io::Error) -> WatchedFileError {
 }
 
 /// The file, with its stamp from before the read: a change meanwhile is found the next time.
+///
+/// A read during a write in place may join pieces of two versions, such as one user's name and another's hash. So two reads in a
+/// row have to agree.
 fn read(path: &Path) -> Result<(Contents, FileStamp), WatchedFileError> {
-    let (contents, metadata) = Contents::read_within(path, MAX_FILE)?;
-    Ok((contents, FileStamp::of(&metadata)))
+    let mut previous = None;
+    for _ in 0..READS {
+        let (contents, metadata) = Contents::read_within(path, MAX_FILE)?;
+        if previous.as_ref() == Some(&contents) {
+            return Ok((contents, FileStamp::of(&metadata)));
+        }
+        previous = Some(contents);
+    }
+    Err(io_error(path, io::Error::other("it keeps changing")))
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! Changes an htpasswd file as Apache's `htpasswd` does. Other lines stay as they are, with Unix line ends.
 
-use std::fs;
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -12,6 +11,7 @@ use super::accounts::{parse_removal_note, removal_note, short_digest};
 use super::create::{directory_of, sync_directory};
 use super::lines::{self, fields};
 use super::password::{APACHE_COST, Hash, PasswordError};
+use super::rewrite;
 use crate::watched::MAX_FILE;
 
 /// Bytes of a user name at most, as in Apache's tool.
@@ -40,9 +40,6 @@ pub enum EditError {
     /// The file changed after it was read.
     #[error("{} was changed by another program meanwhile; nothing was written", .0.display())]
     Changed(PathBuf),
-    /// The new file would have another owner, who may not let the registry read it.
-    #[error("{} belongs to another user, and the owner cannot be kept: {}", .0.display(), .1)]
-    Owner(PathBuf, #[source] io::Error),
 }
 
 /// The content of an htpasswd file.
@@ -121,47 +118,46 @@ impl HtpasswdFile {
         Some(Hash::parse(hash).is_ok_and(|hash| hash.fits(password)))
     }
 
-    /// Writes the file atomically and durably, and keeps its mode and owner. A symbolic link stays one. A new file is readable by
-    /// its owner alone.
+    /// Writes the file durably. An existing file is [rewritten in place](rewrite), so it keeps its mode, owner, links and mounts. A
+    /// new file is readable by its owner alone.
     pub fn save(&self, path: &Path) -> Result<(), EditError> {
         let io_error = |source| EditError::File(path.to_owned(), source);
-        let target = match path.canonicalize() {
-            Ok(target) => target,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_owned(),
+        let content: String = self
+            .lines
+            .iter()
+            .flat_map(|line| [line.as_str(), "\n"])
+            .collect();
+
+        let file = match File::options().read(true).write(true).open(path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return create(path, &content).map_err(io_error);
+            }
             Err(error) => return Err(io_error(error)),
         };
-        let directory = directory_of(&target);
-        let mut new = tempfile::NamedTempFile::new_in(directory).map_err(io_error)?;
-        for line in &self.lines {
-            writeln!(new, "{line}").map_err(io_error)?;
-        }
-        match fs::metadata(&target) {
-            Ok(old) => Self::keep(path, &old, new.as_file())?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(io_error(error)),
-        }
-        new.as_file().sync_all().map_err(io_error)?;
-        // Two concurrent changes would lose one of them. This reduces the risk from minutes to a moment.
-        if let Some(original) = &self.original
-            && fs::read(&target).is_ok_and(|now| original.bytes() != now)
+
+        // Another `roadstead htpasswd` waits until this file is closed, and then finds it changed.
+        file.lock().map_err(io_error)?;
+        let (current, _) = Contents::read_within(path, MAX_FILE).map_err(EditError::Unreadable)?;
+        if self
+            .original
+            .as_ref()
+            .is_some_and(|it| it.bytes() != current.bytes())
         {
             return Err(EditError::Changed(path.to_owned()));
         }
-        new.persist(&target)
-            .map_err(|error| io_error(error.error))?;
-        sync_directory(directory).map_err(io_error)
+        rewrite::in_place(&file, current.bytes(), content.as_bytes()).map_err(io_error)
     }
+}
 
-    /// Copies mode and owner of the old file to the new one.
-    fn keep(path: &Path, old: &fs::Metadata, new: &fs::File) -> Result<(), EditError> {
-        let io_error = |source| EditError::File(path.to_owned(), source);
-        let mine = new.metadata().map_err(io_error)?;
-        if (mine.uid(), mine.gid()) != (old.uid(), old.gid()) {
-            fchown(new, Some(old.uid()), Some(old.gid()))
-                .map_err(|source| EditError::Owner(path.to_owned(), source))?;
-        }
-        new.set_permissions(old.permissions()).map_err(io_error)
-    }
+/// The file appears atomically, and replaces none that has appeared meanwhile.
+fn create(path: &Path, content: &str) -> io::Result<()> {
+    let directory = directory_of(path);
+    let mut new = tempfile::NamedTempFile::new_in(directory)?;
+    new.write_all(content.as_bytes())?;
+    new.as_file().sync_all()?;
+    new.persist_noclobber(path)?;
+    sync_directory(directory)
 }
 
 /// Whether a line belongs to a user, by the registry's rules.

@@ -45,9 +45,12 @@ impl UserFile {
                 }
                 // The last line of a user counts, as in the CNCF registry.
                 Entry::User(user, hash) => {
-                    if file.users.insert(user.to_owned(), hash).is_some() {
+                    // While `roadstead htpasswd` writes the file, it has each line twice.
+                    let earlier = file.users.get(user);
+                    if earlier.is_some_and(|it| it.as_str() != hash.as_str()) {
                         tracing::warn!(line, user = %shown(user), "htpasswd: the user has several lines; this one counts");
                     }
+                    file.users.insert(user.to_owned(), hash);
                 }
                 Entry::WithoutHash(user, reason) => {
                     file.users.remove(user);

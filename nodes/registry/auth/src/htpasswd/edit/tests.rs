@@ -1,5 +1,6 @@
 //! htpasswd files before and after a change.
 
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::super::file::UserFile;
