@@ -13,6 +13,7 @@ mod remote;
 mod rules;
 mod token_owners;
 mod tokens;
+mod unfilled_settings;
 
 use std::path::Path;
 

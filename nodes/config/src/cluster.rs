@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use crate::checks::placeholders;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
@@ -88,6 +89,20 @@ pub struct MetadataMember {
 }
 
 impl ClusterSettings {
+    /// If a secret that admits processes is a placeholder: its key, and why it counts as one.
+    pub fn placeholder(&self) -> Option<String> {
+        let Some(ClusterCredentials::Secret(secret)) = &self.credentials else {
+            return None;
+        };
+        let describe = |key: &str, secret: &Secret| {
+            let kind = placeholders::kind_of(secret.expose())?;
+            Some(format!("{key} {kind}"))
+        };
+
+        describe("cluster.secret", secret)
+            .or_else(|| describe("cluster.previoussecret", self.previous_secret.as_ref()?))
+    }
+
     /// A single registry behind a proxy listens on the loopback, and its file often becomes that of the machines.
     pub(crate) fn warn_of_hidden_node(&self, reader: &mut SettingReader<'_>, addr: &ListenAddr) {
         let entries = self

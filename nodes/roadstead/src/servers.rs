@@ -76,6 +76,7 @@ pub(crate) fn member(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<E
             "metadata is missing from the configuration; write id, dir and peers (see docs/configuration.md)",
         )?;
         let import = import.map(|path| read_state(&path)).transpose()?;
-        process::block_on(member::serve(member, identity, import, log))
+        let cluster = config.cluster.as_ref();
+        process::block_on(member::serve(member, cluster, identity, import, log))
     })
 }

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use roadstead_config::{Config, HostPort, ListenAddr, MetadataMember};
+use anyhow::{Context as _, Result, bail};
+use roadstead_config::{ClusterSettings, Config, HostPort, ListenAddr, MetadataMember};
 use roadstead_content::Backend;
 use roadstead_listen::BindError;
 use roadstead_metadata_client::transport::ClusterIdentity;
@@ -38,6 +38,7 @@ const MEASURE_EVERY: Duration = Duration::from_secs(5);
 /// Serves until the drain.
 pub async fn serve(
     member: MetadataMember,
+    cluster: Option<&ClusterSettings>,
     identity: ClusterIdentity,
     import: Option<Vec<u8>>,
     log: LogHandle,
@@ -63,7 +64,14 @@ pub async fn serve(
         clock: system_clock(),
         import,
     };
-    let (server, listener) = open(options, ("metadata.addr", addr), member.debug, &drain).await?;
+    let (server, listener) = open(
+        options,
+        cluster,
+        ("metadata.addr", addr),
+        member.debug,
+        &drain,
+    )
+    .await?;
     tracing::info!(id, "member listening on {}", listener.local_addr()?);
     match server.run(listener, drain).await {
         Err(MemberFailure::Retired) => crate::restart::request(),
@@ -116,14 +124,15 @@ impl Embedded {
             .as_ref()
             .map_or("cluster.machines", |_| "metadata.addr");
         let addr = (setting, machine::member_addr(machines, own));
-        let (server, listener) =
-            match runtime.block_on(open(options, addr, machines.debug.clone(), &drain)) {
-                Err(error) if lacks_room(&error, &state) => {
-                    tracing::error!("{error}; {WITHOUT_MEMBER}");
-                    return Ok(None);
-                }
-                opened => opened?,
-            };
+        let cluster = config.cluster.as_ref();
+        let opening = open(options, cluster, addr, machines.debug.clone(), &drain);
+        let (server, listener) = match runtime.block_on(opening) {
+            Err(error) if lacks_room(&error, &state) => {
+                tracing::error!("{error}; {WITHOUT_MEMBER}");
+                return Ok(None);
+            }
+            opened => opened?,
+        };
         tracing::info!(
             "this machine is {own} of cluster.machines: member, node and gateway, with its log in {state}"
         );
@@ -205,17 +214,40 @@ pub(crate) async fn watch_space(backend: Backend) {
 /// Opens the log, and the ports. `addr` has the name of its setting.
 async fn open(
     options: MemberOptions,
+    cluster: Option<&ClusterSettings>,
     (setting, addr): (&'static str, HostPort),
     debug: Option<HostPort>,
     drain: &CancellationToken,
 ) -> Result<(Server, TcpListener)> {
+    let (list, identity) = (options.list.clone(), options.identity.clone());
     let server = Server::build(options).await?;
+    if let Some(placeholder) = cluster.and_then(ClusterSettings::placeholder)
+        && server.is_blank()
+        && !has_group(list, identity).await?
+    {
+        bail!(
+            "{placeholder}, and no new cluster starts with such a placeholder, since strangers can guess it; give all processes the \
+             output of: openssl rand -base64 32. If this member is to join an existing cluster, start the other members first"
+        );
+    }
+
     let listener = bind(&addr).await;
     let listener = listener.map_err(|error| bind_error(error, setting, addr))?;
     if let Some(addr) = debug {
         debug::serve_member(&addr, server.monitor(), drain.clone()).await?;
     }
     Ok((server, listener))
+}
+
+/// Whether another listed member answers that it belongs to a group.
+async fn has_group(mut list: MemberList, identity: ClusterIdentity) -> Result<bool> {
+    list.all.remove(&list.own);
+    let others = list.all.into_iter().collect();
+    let group = RemoteMetadata::over(Arc::new(identity), others, BUDGET, boot_clock())?;
+
+    let answers = group.status().await;
+    let mut members = answers.into_iter().filter_map(|(_, answer)| answer.ok());
+    Ok(members.any(|member| !member.blank))
 }
 
 /// In the words of the other listeners.

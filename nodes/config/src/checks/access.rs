@@ -131,12 +131,13 @@ pub(crate) fn settle_guards(
         protections::written("", root, findings);
     }
     protections::settle(root, findings);
-    if let Some(empty) = root.get("access").filter(|it| it.is_blank())
-        && matches!(auth, AuthSettings::Htpasswd { .. })
-    {
-        let reason = "is empty, so every user may do everything; write rules, or remove it";
+
+    // To turn a file's login off with `REGISTRY_AUTH=none`, an operator has to empty its rules, too.
+    let is_waived = matches!(auth, AuthSettings::None) && root.at("auth.none").is_some();
+    if let Some(empty) = root.get("access").filter(|it| it.is_blank() && !is_waived) {
+        let reason = format!("is empty, so {NO_RULES}; write rules, or remove it");
         let mistake = Mistake::new("access", empty.origin.clone(), reason);
-        findings.suspects.push((StrictSection::Access, mistake));
+        findings.mistakes.push(mistake);
     }
 }
 
@@ -176,6 +177,41 @@ mod tests {
     }
 
     #[test]
+    fn empty_or_emptied_access_rules_are_a_mistake() {
+        let load = |yaml: &str, variables: &[(&str, &str)]| {
+            let text = format!("version: 0.1\nstorage: inmemory\nauth: {LOGIN}\n{yaml}\n");
+            let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+            Config::load(&text, variables.iter().map(owned))
+        };
+        let rules = format!("access: {{rules: {RULES}}}");
+
+        for empty in [
+            "",
+            "~",
+            "null",
+            "''",
+            "{}",
+            "[]",
+            "{rules: }",
+            "{rules: []}",
+        ] {
+            assert!(load(&format!("access: {empty}"), &[]).is_err(), "{empty}");
+            let emptied = load(&rules, &[("REGISTRY_ACCESS", empty)]);
+            assert!(emptied.is_err(), "{empty}");
+        }
+        assert!(load(&rules, &[("REGISTRY_ACCESS_RULES", "")]).is_err());
+        assert!(load(&rules, &[("REGISTRY_ACCESS", "{blocked: []}")]).is_err());
+        assert!(Config::load("version: 0.1\nstorage: inmemory\naccess:\n", []).is_err());
+
+        load("access: {blocked: []}", &[]).unwrap();
+        load(
+            &rules,
+            &[("REGISTRY_AUTH", "none"), ("REGISTRY_ACCESS", "")],
+        )
+        .unwrap();
+    }
+
+    #[test]
     fn a_lost_login_or_limit_is_doubtful() {
         let identity = "issuer: 'https://a.example', audience: a, claims: {a: b}, repositories: [a], actions: [pull]";
         let with = |more| format!("auth: LOGIN\naccess: {{identities: [{{{identity}, {more}}}]}}");
@@ -186,7 +222,6 @@ mod tests {
             ("auth:\nhtpasswd: {realm: r, path: /p}", "", NO_LOGIN),
             ("---\nauth: LOGIN", "", NO_LOGIN),
             ("", "REGISTRY_AUHT_HTPASSWD_PATH", NO_LOGIN),
-            ("auth: LOGIN\naccess:", "", "every user may do everything"),
             (with("ref: main").as_str(), "", "may allow more"),
             (with("claims: {c: d}").as_str(), "", "may allow more"),
         ] {

@@ -66,7 +66,7 @@ pub(crate) fn check(root: &ConfigNode, findings: &mut Findings) {
     }
 }
 
-fn kind_of(secret: &str) -> Option<&'static str> {
+pub(crate) fn kind_of(secret: &str) -> Option<&'static str> {
     static PATTERNS: LazyLock<[(Regex, &str); 3]> = LazyLock::new(|| {
         KINDS.map(|(pattern, kind)| (Regex::new(pattern).expect("a valid pattern"), kind))
     });

@@ -150,7 +150,7 @@ pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
     });
 }
 
-/// Reports each protection that is not in force as a suspect setting, by its first finding.
+/// Reports each protection that is not in force, by its first finding. Removed access rules are a mistake, the others are doubtful.
 pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
     let find = |key: &str| root.at(key);
     let has_value = |it: &ConfigNode| {
@@ -170,7 +170,12 @@ pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
         }
         let is_waived =
             is_proper && matches!(&*key, "auth" | "access") && find("auth.none").is_some();
-        if is_waived || find(&key).is_some_and(has_value) || !seen.insert(key.clone()) {
+        let is_set = |key: &str| find(key).is_some_and(has_value);
+        let is_in_force = match &*key {
+            "access" => is_set("access.rules") || is_set("access.identities"),
+            other => is_set(other),
+        };
+        if is_waived || is_in_force || !seen.insert(key.clone()) {
             continue;
         }
         let tls = StrictSection::Protection("tls");
@@ -188,7 +193,12 @@ pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
             "{}, so {consequence}; set {key} ({variable}), or remove this",
             mistake.reason
         );
-        findings.suspects.push((section, mistake));
+        if is_proper && section == StrictSection::Access {
+            // The CNCF registry has no access rules, so none of its files has to start without them.
+            findings.mistakes.push(mistake);
+        } else {
+            findings.suspects.push((section, mistake));
+        }
     }
 }
 

@@ -180,6 +180,11 @@ impl Server {
         }
     }
 
+    /// Whether the member belongs to no group yet.
+    pub fn is_blank(&self) -> bool {
+        self.member.store.is_blank()
+    }
+
     /// Metrics and health, also while the member runs.
     pub fn monitor(&self) -> MemberMonitor {
         MemberMonitor(Arc::clone(&self.member))
