@@ -120,7 +120,7 @@ impl UpstreamConnector {
         if must_prove || self.as_node.is_some() || self.tls.is_some() {
             HostKind::Cluster
         } else {
-            HostKind::UnverifiedNode
+            HostKind::Unverified
         }
     }
 
@@ -144,9 +144,7 @@ impl UpstreamConnector {
             }
         }
 
-        let addresses = look_up(&to.host, to.port, kind)
-            .await
-            .map_err(io::Error::other)?;
+        let addresses = addresses_of(to, kind).await?;
         self.open_in_time(&addresses, to, client).await
     }
 
@@ -245,6 +243,20 @@ impl UpstreamConnector {
             is_narrow,
         })
     }
+}
+
+/// A node from `dns://` is listed by its IP address. Unless the node is verified, its name must still have that address.
+async fn addresses_of(node: &NodeInfo, kind: HostKind) -> io::Result<Addresses> {
+    let listed = node.host.parse::<IpAddr>().ok();
+    let Some(listed) = listed.filter(|_| kind == HostKind::Unverified) else {
+        let found = look_up(&node.host, node.port, kind).await;
+        return found.map_err(io::Error::other);
+    };
+
+    let name = &node.server_name;
+    let found = look_up(name, node.port, kind).await;
+    let confirmed = found.map_err(io::Error::other)?.only(listed);
+    confirmed.ok_or_else(|| io::Error::other(format!("DNS no longer has this address for {name}")))
 }
 
 /// Runs a connection until it closes, and holds its memory for so long.

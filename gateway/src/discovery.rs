@@ -17,7 +17,7 @@ pub struct NodeInfo {
     /// A name or an IP address, without brackets.
     pub host: String,
     pub port: u16,
-    /// The name in the node's certificate.
+    /// The name in the node's certificate: `host`, or the name for which DNS gave that address.
     pub server_name: String,
     /// Whether the node accepts writes: in a cluster, whether it holds a lease.
     pub takes_writes: bool,

@@ -4,6 +4,7 @@
 //! The settings come from the configuration format's own table, so that new settings are included automatically.
 
 mod files;
+mod former_addresses;
 mod running;
 mod values;
 

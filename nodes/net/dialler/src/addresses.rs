@@ -1,7 +1,7 @@
 //! Connects to the first address of a host that answers.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -41,6 +41,12 @@ impl Addresses {
             addresses[1..=other].rotate_right(1);
         }
         Self(addresses)
+    }
+
+    /// This address alone, if the host has it.
+    pub fn only(&self, ip: IpAddr) -> Option<Self> {
+        let found = self.0.iter().find(|address| address.ip() == ip);
+        found.copied().map(Self::from)
     }
 
     /// Has no time limit. The connection sends each write at once (`TCP_NODELAY`).

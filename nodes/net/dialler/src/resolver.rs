@@ -15,8 +15,12 @@ use crate::addresses::Addresses;
 /// Enough for two name servers that are down: the C library gives each five seconds. The look-up itself goes on.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Connections within this time share an answer. A restarted pod is found that much later.
+/// Connections to a verified host within this time share an answer. A restarted pod is found that much later.
 const FRESH_FOR: Duration = Duration::from_secs(2);
+
+/// A connection that may take the last known addresses does so after this time: a small part of its caller's timeout.
+const CLUSTER_PATIENCE: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Bounds memory and threads, since other servers choose names by their redirects.
 const MAX_NAMES: usize = 2048;
@@ -35,24 +39,15 @@ pub enum DnsError {
     Silent,
 }
 
-/// Decides how long a connection waits for DNS, and when it may take the last known addresses.
+/// Decides how long a connection waits for DNS, and whether it may take the last known addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostKind {
     /// A member or a node that proves its identity on each connection. Its callers give up after a second.
     Cluster,
-    /// A node that does not. A stranger at its former address would get the clients' requests.
-    UnverifiedNode,
-    /// Any other server. A cloud service changes its addresses often.
-    External,
-}
-
-impl HostKind {
-    fn patience(self) -> Duration {
-        match self {
-            Self::Cluster | Self::UnverifiedNode => Duration::from_millis(200),
-            Self::External => Duration::from_secs(2),
-        }
-    }
+    /// Another server whose certificate is verified. A cloud service changes its addresses often.
+    Verified,
+    /// Only DNS identifies it. A stranger at its former address would get the requests, with their secrets.
+    Unverified,
 }
 
 pub(crate) struct Resolver {
@@ -68,7 +63,10 @@ struct KnownName {
     /// Of the last look-up.
     failure: Option<DnsError>,
     last_ended: Option<Instant>,
+    last_duration: Duration,
     running_since: Option<Instant>,
+    /// A connection to an unverified host has asked for the running look-up.
+    is_awaited: bool,
 }
 
 impl Resolver {
@@ -92,10 +90,11 @@ impl Resolver {
             return Ok(SocketAddr::new(ip, port).into());
         }
 
-        let mut known = self.refresh(host)?;
+        let mut known = self.refresh(host, kind)?;
         let wait = known.borrow().wait(kind);
-        if !wait.is_zero() {
-            let _or_still_running = timeout(wait, known.changed()).await;
+        let is_unanswered = !wait.is_zero() && timeout(wait, known.changed()).await.is_err();
+        if is_unanswered && kind == HostKind::Unverified {
+            return Err(DnsError::Silent);
         }
 
         let known = known.borrow();
@@ -109,24 +108,31 @@ impl Resolver {
         let names = self.names.lock();
         names.get(host).is_some_and(|known| {
             let known = known.borrow();
-            !known.is_resolved() && known.running_since.is_some()
+            known.running_since.is_some() && (known.is_awaited || !known.is_resolved())
         })
     }
 
     /// Starts a look-up if one is due. The receiver learns of its end.
-    fn refresh(&self, host: &str) -> Result<watch::Receiver<KnownName>, DnsError> {
+    fn refresh(&self, host: &str, kind: HostKind) -> Result<watch::Receiver<KnownName>, DnsError> {
         let mut names = self.names.lock();
         if names.len() >= MAX_NAMES && !names.contains_key(host) {
             forget_oldest(&mut names)?;
         }
 
         let known = names.entry(host.to_owned()).or_default();
-        let is_due = known.borrow().is_due();
+        let is_due = known.borrow().is_due(kind);
         if is_due {
             known.send_modify(|known| known.running_since = Some(Instant::now()));
             if let Err(error) = self.start_thread(host.to_owned(), known.clone()) {
                 known.send_modify(|known| known.record(host, Err(error)));
             }
+        }
+        if kind == HostKind::Unverified {
+            // Without a notification, which would read as the end of the look-up.
+            known.send_if_modified(|known| {
+                known.is_awaited = known.running_since.is_some();
+                false
+            });
         }
         Ok(known.subscribe())
     }
@@ -166,28 +172,46 @@ impl KnownName {
     fn has_addresses_for(&self, kind: HostKind) -> bool {
         match kind {
             HostKind::Cluster => !self.addresses.is_empty(),
-            HostKind::UnverifiedNode | HostKind::External => self.is_resolved(),
+            HostKind::Verified => self.is_resolved(),
+            HostKind::Unverified => self.is_resolved() && self.failure.is_none(),
         }
     }
 
-    fn is_due(&self) -> bool {
-        let is_fresh = self.is_resolved()
-            && self
-                .last_ended
-                .is_some_and(|ended| ended.elapsed() < FRESH_FOR);
+    fn is_due(&self, kind: HostKind) -> bool {
+        let is_fresh = match kind {
+            HostKind::Cluster | HostKind::Verified => {
+                self.is_resolved() && self.has_ended_within(FRESH_FOR)
+            }
+            // A container's address can pass to another within a second. Only a slow answer is worth keeping for a moment,
+            // since its callers may have given up.
+            HostKind::Unverified => {
+                let fresh_for = self.last_duration.min(FRESH_FOR);
+                self.has_addresses_for(kind) && self.has_ended_within(fresh_for)
+            }
+        };
         self.running_since.is_none() && !is_fresh
     }
 
+    fn has_ended_within(&self, time: Duration) -> bool {
+        self.last_ended.is_some_and(|ended| ended.elapsed() < time)
+    }
+
     fn wait(&self, kind: HostKind) -> Duration {
-        match self.running_since {
-            None => Duration::ZERO,
-            Some(_) if !self.has_addresses_for(kind) => TIMEOUT,
-            Some(began) => kind.patience().saturating_sub(began.elapsed()),
-        }
+        let Some(began) = self.running_since else {
+            return Duration::ZERO;
+        };
+        let patience = match kind {
+            HostKind::Cluster if self.has_addresses_for(kind) => CLUSTER_PATIENCE,
+            HostKind::Verified if self.has_addresses_for(kind) => PATIENCE,
+            HostKind::Cluster | HostKind::Verified | HostKind::Unverified => return TIMEOUT,
+        };
+        patience.saturating_sub(began.elapsed())
     }
 
     fn record(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>) {
-        self.running_since = None;
+        let began = self.running_since.take();
+        self.last_duration = began.map_or(Duration::ZERO, |began| began.elapsed());
+        self.is_awaited = false;
         self.last_ended = Some(Instant::now());
 
         match found {
@@ -200,7 +224,7 @@ impl KnownName {
                 if !is_temporary(&error) {
                     self.is_denied = true;
                 } else if self.failure.is_none() && !self.addresses.is_empty() {
-                    tracing::warn!(host, %error, "DNS does not resolve a host name; connecting to its last known addresses");
+                    tracing::warn!(host, %error, "DNS does not resolve a host name; only connections that verify the host's identity use its last known addresses");
                 }
                 self.failure = Some(DnsError::Failed(error.to_string()));
             }

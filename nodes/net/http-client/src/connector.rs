@@ -42,6 +42,7 @@ impl Connector {
     pub(crate) fn new(options: &ClientOptions) -> Self {
         let tcp = Tcp {
             timeout: options.connect_timeout,
+            verifies_tls: options.trust.identifies_servers(),
         };
         let options = options.clone();
         Self(ConnectionRoute { tcp, options })

@@ -22,9 +22,19 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_sec
 pub(crate) struct Tcp {
     /// Begins after the look-up of the name.
     pub(crate) timeout: Option<Duration>,
+    /// Whether the caller verifies the certificate of an `https` server.
+    pub(crate) verifies_tls: bool,
 }
 
 impl Tcp {
+    fn host_kind(self, url: &Uri) -> HostKind {
+        if self.verifies_tls && url.scheme() == Some(&Scheme::HTTPS) {
+            HostKind::Verified
+        } else {
+            HostKind::Unverified
+        }
+    }
+
     async fn connect(self, url: Uri) -> io::Result<TokioIo<TcpStream>> {
         let default_port = if url.scheme() == Some(&Scheme::HTTPS) {
             443
@@ -35,7 +45,7 @@ impl Tcp {
         let host = url
             .host()
             .ok_or_else(|| io::Error::other("the URL has no host"))?;
-        let addresses = look_up(host, port, HostKind::External)
+        let addresses = look_up(host, port, self.host_kind(&url))
             .await
             .map_err(io::Error::other)?;
 
@@ -60,5 +70,31 @@ impl Service<Uri> for Tcp {
 
     fn call(&mut self, url: Uri) -> Self::Future {
         Box::pin(self.connect(url))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::TlsTrust;
+
+    #[test]
+    fn only_verified_tls_identifies_a_host() {
+        for (trust, url, kind) in [
+            (TlsTrust::system(), "https://a.test", HostKind::Verified),
+            (TlsTrust::system(), "http://a.test", HostKind::Unverified),
+            (TlsTrust::system(), "socks5://a.test", HostKind::Unverified),
+            (
+                TlsTrust::unverified(),
+                "https://a.test",
+                HostKind::Unverified,
+            ),
+        ] {
+            let tcp = Tcp {
+                timeout: None,
+                verifies_tls: trust.identifies_servers(),
+            };
+            assert_eq!(tcp.host_kind(&Uri::from_static(url)), kind, "{url}");
+        }
     }
 }

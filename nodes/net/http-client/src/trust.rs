@@ -39,6 +39,7 @@ pub struct TlsTrust {
     /// `None` for the machine's authorities.
     fixed: Option<Arc<ClientConfig>>,
     identity: Option<Arc<Identity>>,
+    accepts_any: bool,
 }
 
 /// The machine has no CA certificates.
@@ -50,7 +51,7 @@ impl TlsTrust {
     fn fixed(config: ClientConfig) -> Self {
         Self {
             fixed: Some(Arc::new(config)),
-            identity: None,
+            ..Self::default()
         }
     }
 
@@ -79,7 +80,15 @@ impl TlsTrust {
 
     /// Any certificate, also an expired one or one for another name. The server must still have its key.
     pub fn unverified() -> Self {
-        Self::fixed(trusting(Trusted::Any).with_no_client_auth())
+        Self {
+            accepts_any: true,
+            ..Self::fixed(trusting(Trusted::Any).with_no_client_auth())
+        }
+    }
+
+    /// Whether a handshake proves that the server is the named host.
+    pub(crate) fn identifies_servers(&self) -> bool {
+        !self.accepts_any
     }
 
     /// Shows this certificate to servers that ask for one. Each new connection reads the files again. Blocks.

@@ -38,7 +38,7 @@ impl NameServer {
     /// Ends the running look-up, or a new one.
     async fn answer(&self, answer: io::Result<Vec<SocketAddr>>) {
         self.expire();
-        let mut known = self.resolver.refresh(HOST).unwrap();
+        let mut known = self.resolver.refresh(HOST, HostKind::Cluster).unwrap();
         self.answers.send(answer).unwrap();
         known.changed().await.unwrap();
     }
@@ -85,7 +85,7 @@ async fn an_unknown_name_keeps_its_address_only_for_a_peer_that_proves_its_ident
     server.answer(Ok(vec![address(1)])).await;
     server.answer(unknown()).await;
 
-    for kind in [HostKind::UnverifiedNode, HostKind::External] {
+    for kind in [HostKind::Unverified, HostKind::Verified] {
         server.answers.send(unknown()).unwrap();
         let failure = server.resolver.look_up(HOST, 7000, kind).await.unwrap_err();
         assert_eq!(failure.to_string(), "dns error: Name or service not known");
@@ -95,7 +95,35 @@ async fn an_unknown_name_keeps_its_address_only_for_a_peer_that_proves_its_ident
     server.answer(Ok(vec![address(2)])).await;
     let found = server
         .resolver
-        .look_up(HOST, 7000, HostKind::External)
+        .look_up(HOST, 7000, HostKind::Verified)
         .await;
     assert_eq!(found, Ok(address(2).into()));
+}
+
+#[tokio::test]
+async fn only_a_verified_host_is_reached_at_an_address_that_dns_does_not_confirm() {
+    let failure = || Err(io::Error::other(TEMPORARY_FAILURES[0]));
+    let server = NameServer::new();
+    let look_up = |kind| server.resolver.look_up(HOST, 7000, kind);
+    server.answer(Ok(vec![address(1)])).await;
+    server.answer(failure()).await;
+
+    assert_eq!(look_up(HostKind::Verified).await, Ok(address(1).into()));
+    server.answers.send(failure()).unwrap();
+    let refused = look_up(HostKind::Unverified).await;
+    assert!(matches!(refused, Err(DnsError::Failed(_))), "{refused:?}");
+
+    server.answers.send(Ok(vec![address(2)])).unwrap();
+    assert_eq!(look_up(HostKind::Unverified).await, Ok(address(2).into()));
+}
+
+#[tokio::test]
+async fn an_unverified_host_has_no_address_while_dns_is_silent() {
+    let server = NameServer::new();
+    server.answer(Ok(vec![address(1)])).await;
+    server.expire();
+
+    let found = server.resolver.look_up(HOST, 7000, HostKind::Unverified);
+    assert_eq!(found.await, Err(DnsError::Silent));
+    assert!(server.resolver.is_waiting_for(HOST));
 }
