@@ -1,5 +1,7 @@
 //! Operator functions: logs, metrics, health checks, read-only mode, and notifications.
 
+mod audit;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;

@@ -20,8 +20,9 @@ use std::time::Duration;
 
 use roadstead_config::{LogLevel, LogSettings};
 use roadstead_util::system_clock;
+use tracing::Metadata;
 use tracing::level_filters::LevelFilter;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{FilterFn, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
@@ -39,6 +40,9 @@ pub(crate) const PANIC: &str = "roadstead::panic";
 /// The target of spans, which only traces need.
 pub(crate) const TRACES: &str = "roadstead::traces";
 
+/// The field that makes an event a line of the audit log.
+const AUDIT: &str = "audit";
+
 /// The identity of this process, in each of its log lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProcessIdentity {
@@ -51,7 +55,7 @@ pub struct ProcessIdentity {
 /// The options of the log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// The section `log`. Its level is for Roadstead's own crates; libraries log from `warn`.
+    /// The section `log`. Its level is for Roadstead's own crates; libraries log from `warn`, and audit lines ignore it.
     pub settings: LogSettings,
     /// Standard error is a terminal, which gets a short, coloured format instead of the format `text`.
     pub is_terminal: bool,
@@ -125,7 +129,7 @@ pub fn start(
     let log_layer = LogLayer::new(options, system_clock(), output, Arc::clone(&mailers));
     let spans = traces.map_or(LevelFilter::OFF, |_| LevelFilter::ERROR);
     tracing_subscriber::registry()
-        .with(filter(options.settings.level).with_target(TRACES, spans))
+        .with(filter(options.settings.level, spans))
         .with(log_layer)
         .with(traces.map(Traces::layer))
         .try_init()
@@ -152,9 +156,25 @@ pub fn fatal(why: &dyn fmt::Display) {
     tracing::error!(target: FATAL, "{why}");
 }
 
+/// Passes the events that `level` selects, all audit lines, and the spans of traces up to the level `spans`.
+fn filter(level: LogLevel, spans: LevelFilter) -> FilterFn<impl Fn(&Metadata<'_>) -> bool> {
+    let targets = targets(level).with_target(TRACES, spans);
+    let is_wanted = move |metadata: &Metadata<'_>| {
+        metadata.fields().field(AUDIT).is_some()
+            || targets.would_enable(metadata.target(), metadata.level())
+    };
+
+    // No audit line is below `info`.
+    let most_verbose = match level {
+        LogLevel::Error | LogLevel::Warn | LogLevel::Info => LevelFilter::INFO,
+        LogLevel::Debug => LevelFilter::DEBUG,
+    };
+    FilterFn::new(is_wanted).with_max_level_hint(most_verbose)
+}
+
 /// The names of this project's crates begin alike. Of all others, only warnings and errors matter to an operator.
 /// Openraft warns with each heartbeat that a member is away, which the metadata service logs once.
-fn filter(level: LogLevel) -> Targets {
+fn targets(level: LogLevel) -> Targets {
     let (ours, raft) = match level {
         LogLevel::Error => (LevelFilter::ERROR, LevelFilter::OFF),
         LogLevel::Warn => (LevelFilter::WARN, LevelFilter::OFF),

@@ -49,7 +49,7 @@ fn logged(options: &LogOptions, act: impl FnOnce()) -> String {
         Arc::new(move |line| written.lock().unwrap().extend_from_slice(line.as_bytes()))
     };
     let subscriber = tracing_subscriber::registry()
-        .with(filter(options.settings.level))
+        .with(filter(options.settings.level, LevelFilter::OFF))
         .with(LogLayer::new(options, clock, output, Arc::default()));
     tracing::subscriber::with_default(subscriber, act);
     let written = written.lock().unwrap().clone();
