@@ -155,7 +155,8 @@ fn an_image_in_use_survives_collections_beside_doubtful_retention() {
 
 #[test]
 fn a_doubtful_collection_is_refused_on_every_way() {
-    let (mut registry, debug) = observed("gc: {grace: 2592000, window: 0s}");
+    let mut registry =
+        Registry::roadstead(Options::default().yaml("gc: {grace: 2592000, window: 0s}"));
     let (repository, image) = (registry.repository("app"), Image::new(1).build());
     let digest = image.root().digest.to_string();
     repository.push(&digest, &image);
@@ -165,10 +166,6 @@ fn a_doubtful_collection_is_refused_on_every_way() {
     for file in [&config, &edited(&config, "2592000", "0s")] {
         assert_refused(roadstead(&["garbage-collect", "-m"], file), words);
     }
-    let refused = debug
-        .post("/debug/collect/start?untagged=true")
-        .expect_status(409);
-    assert!(refused.text().contains(words), "{}", refused.text());
     roadstead(&["garbage-collect", "--dry-run"], &config).ok();
     repository.assert_serves(&digest, &image);
     registry.stop();

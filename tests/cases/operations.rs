@@ -1,6 +1,7 @@
 //! Operator functions: logs, metrics, health checks, read-only mode, and notifications.
 
 mod audit;
+mod debug_address;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, mpsc};

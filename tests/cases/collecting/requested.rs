@@ -157,20 +157,19 @@ fn a_requested_collection_can_be_cancelled_and_survives_its_coordinator() {
     assert!(store.files().is_empty(), "{reported}");
 }
 
-/// The debug address starts a run; the command reports the rest of it.
 #[test]
-fn a_collection_can_be_started_watched_and_cancelled_at_the_debug_address() {
+fn a_collection_can_be_watched_and_cancelled_but_not_started_at_the_debug_address() {
     let (registry, debug) = observed("gc: {grace: 0s, window: 1h}\n");
     let store = BlobStore::Directory(registry.root());
     lose(&registry.client(), 77);
     let before = store.files();
     let phase = || debug.get("/debug/collect").expect_status(200).json()["phase"].clone();
     assert_eq!(phase(), "none");
-    let start = "/debug/collect/start?untagged=true";
-    let browser = debug.call("POST", start).header("origin", "http://evil");
-    browser.send().expect_status(403);
-    debug.post(start).expect_status(202);
-    debug.post("/debug/collect/start").expect_status(409);
+    debug
+        .post("/debug/collect/start?untagged=true")
+        .expect_status(404);
+    let config = registry.config();
+    let asking = thread::spawn(move || collect(&config, &["-m"]).output());
     wait_until("the collection waits", DEADLINE, || phase() == "waits");
     let state = debug.get("/debug/collect").json();
     assert!(state["condemned"].as_u64() > Some(0), "{state}");
@@ -178,6 +177,7 @@ fn a_collection_can_be_started_watched_and_cancelled_at_the_debug_address() {
     wait_until("the collection is cancelled", DEADLINE, || {
         phase() == "none"
     });
+    asking.join().expect("the command ends");
     assert_eq!(store.files(), before);
     wait_until("the cancellation is counted", DEADLINE, || {
         let figures = debug.get("/metrics").expect_status(200).text();

@@ -10,7 +10,6 @@ use super::requested::{GC, collect, lose, output_of};
 use super::{BlobStore, CONDEMNED, DEADLINE, LIST_EVERY, node};
 use crate::cluster::nodes::Cluster;
 use crate::failures::session::pause;
-use crate::operations::observed;
 
 /// For the runs of one request in a directory.
 const SOON: Duration = Duration::from_secs(90);
@@ -119,14 +118,6 @@ fn outlasts_a_crash(
 fn a_request_outlasts_a_crash() {
     let registry = Registry::roadstead(Options::default().yaml(GC));
     outlasts_a_crash(registry, None, |config| drop(request(config)));
-}
-
-#[test]
-fn a_request_at_the_debug_address_outlasts_a_crash() {
-    let (registry, debug) = observed("gc: {grace: 0s, window: 1s, untagged: true}\n");
-    outlasts_a_crash(registry, None, |_| {
-        debug.post("/debug/collect/start").expect_status(202);
-    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The debug address (`http.debug.addr`): for operators only, since it needs no login.
+//! The debug address (`http.debug.addr`): it needs no login, so other machines may only read.
 //!
 //! ```text
 //! GET  /debug/health              200 {} or 503 with the failing checks
@@ -7,12 +7,12 @@
 //! GET  /debug/readonly            whether pushes and deletions are refused
 //! POST /debug/readonly/on, /off   refuses them, or accepts them again
 //! GET  /debug/collect             progress of the garbage collection
-//! POST /debug/collect/start       starts one; ?untagged=true
 //! POST /debug/collect/cancel      cancels it
 //! GET  /metrics                   metrics for Prometheus, at the configured path
 //! ```
 
 mod collection;
+mod local;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use axum::middleware::{self, Next};
 use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
 use http::header::ALLOW;
-use http::{Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode};
 use roadstead_http_server::responses::exposition;
 use serde_json::{Value, json};
 
@@ -60,20 +60,21 @@ pub fn debug_router(debug: Debug) -> axum::Router {
         .route("/debug/readonly/on", post(read_only_on))
         .route("/debug/readonly/off", post(read_only_off))
         .route("/debug/collect", get(collection::state))
-        .route("/debug/collect/start", post(collection::start))
-        .route("/debug/collect/cancel", post(collection::end))
+        .route("/debug/collect/cancel", post(collection::cancel))
+        .route_layer(middleware::from_fn(guard_switches))
         .fallback(metrics)
-        .layer(middleware::from_fn(refuse_browsers))
         .with_state(debug)
 }
 
-/// Any web page can make a browser post to a local address. The browser then names the page's origin.
-async fn refuse_browsers(request: Request, next: Next) -> Response<Body> {
-    if request.method().is_safe() || !request.headers().contains_key(header::ORIGIN) {
-        return next.run(request).await;
+/// Lets everyone read, and only programs on this machine change something.
+async fn guard_switches(request: Request, next: Next) -> Response<Body> {
+    if !request.method().is_safe()
+        && let Err(stranger) = local::check(&request)
+    {
+        let error = json!({ "error": stranger.to_string() });
+        return refusal(StatusCode::FORBIDDEN, &error);
     }
-    let reason = "the debug address takes no commands from browsers; use curl";
-    refusal(StatusCode::FORBIDDEN, &json!({ "error": reason }))
+    next.run(request).await
 }
 
 /// `/metrics`, `/livez` and `/readyz` of a process that is not a registry. `problem` returns why it is not ready.

@@ -17,8 +17,6 @@ use super::{
 };
 use crate::cluster::nodes::Cluster;
 
-const COLLECT: &str = "/debug/collect/start?untagged=true";
-
 /// A node on the bucket itself, and a second one behind a proxy. Both pin `prod/**`.
 struct TwoNodes {
     cluster: Cluster,
@@ -27,6 +25,8 @@ struct TwoNodes {
     keys: String,
     debug: Client,
     first_debug: Client,
+    /// Of the first node.
+    config: PathBuf,
     home: TempDir,
     seaweed: Seaweed,
 }
@@ -41,6 +41,7 @@ impl TwoNodes {
         let first = unused_address();
         let http = format!("http: {{addr: '127.0.0.1:0', debug: {{addr: '{first}'}}}}");
         cluster.add_with(&format!("{http}\n{yaml}"), None);
+        let config = cluster.node_with(yaml, None);
         let behind = seaweed::storage(&proxy.addr().to_string(), "known");
         cluster.store_in(behind + &disk_cache(home.path(), pinned));
         let keys = format!(
@@ -53,9 +54,21 @@ impl TwoNodes {
             keys,
             debug: Client::new(&format!("http://{debug}")),
             first_debug: Client::new(&format!("http://{first}")),
+            config,
             home,
             seaweed,
         }
+    }
+
+    /// Requests a collection, and cancels it when it has got this far.
+    fn collect_until(&self, sentence: &str, is_reached: impl FnMut() -> bool) {
+        let collect = roadstead_tests::registry::command().args(["garbage-collect", "-m"]);
+        let collect = collect.arg(&self.config);
+        let asking = std::thread::spawn(move || collect.output());
+        wait_until(sentence, SOON, is_reached);
+
+        self.first_debug.post("/debug/collect/cancel");
+        asking.join().expect("the command ends");
     }
 
     fn at(&self, node: usize, name: &str) -> Repository {
@@ -192,23 +205,19 @@ fn a_node_without_its_bucket_serves_nothing_that_a_collection_may_have_removed()
     site.fail(ProxyFault::Down);
     other.push_manifest("first", kept.root()).expect_status(201);
     app.manifest(&digest_of(&first)).expect_status(200);
-    site.first_debug.post(COLLECT);
-    wait_until("the condemned image is not served", SOON, || {
+    site.collect_until("the condemned image is not served", || {
         app.manifest(&digest_of(&first)).status == 503
     });
     app.manifest("kept").expect_status(200);
-    site.first_debug.post("/debug/collect/cancel");
 
     // A node that is down hears neither of the move nor of the collection.
     site.cluster.stop(1);
     other
         .push_manifest("second", kept.root())
         .expect_status(201);
-    wait_until("another run has condemned the image", SOON, || {
-        site.first_debug.post(COLLECT);
+    site.collect_until("another run has condemned the image", || {
         runs(&site.cluster) > 1
     });
-    site.first_debug.post("/debug/collect/cancel");
     site.cluster.restart_with(1, &site.keys);
     assert_unavailable(&site.at(1, "app"), &["second", &digest_of(&second)]);
 }

@@ -1,5 +1,8 @@
 //! A single registry in outages that are long, or that it starts in.
 
+use std::process::Command;
+
+use roadstead_tests::process::Process;
 use roadstead_tests::{Fault, Image, MockUpstream, ProxyFault, Seaweed, registry, wait_until};
 
 use super::{SOON, Site, assert_unavailable, digest_of, rewrite, wait_until_saved};
@@ -20,11 +23,17 @@ retention: {rules: [{repositories: [app], tags: [kept], keep: {always: true}}, {
     retention.arg(site.registry.config()).ok();
     let saved = std::fs::read_to_string(site.links_file()).expect("a file");
     assert!(!saved.contains("tag expired"));
+    let mut collect = Command::new(registry::program());
+    collect
+        .args(["garbage-collect", "-m"])
+        .arg(site.registry.config());
+    collect.env_clear().current_dir(site.home.path());
+    let mut asking = Process::start(collect, &site.home.path().join("command.log"));
     wait_until("an image is condemned", SOON, || {
-        site.debug.post("/debug/collect/start?untagged=true");
         let log = site.registry.log();
         log.contains("garbage collection: condemned")
     });
+    asking.kill();
     site.registry.kill();
     site.proxy.set(ProxyFault::Down);
     site.registry.restart();
