@@ -1,5 +1,7 @@
 //! Webhooks whose URL is a secret, and webhooks that redirect.
 
+mod pulls;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

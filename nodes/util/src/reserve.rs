@@ -61,6 +61,12 @@ impl Reserve {
         })
     }
 
+    /// Whether so many bytes can be written without the reserve. True if the disk does not say.
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        let free = statvfs(&self.0).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        self.refill().is_ok() && free.unwrap_or(u64::MAX) >= bytes
+    }
+
     /// Runs a write of about so many bytes, and repeats it with borrowed space while the disk is full.
     pub fn lend<T, E>(
         &self,

@@ -1,5 +1,6 @@
 //! Delivers the events of a queue to its endpoint: in order, each until the endpoint accepts it or it is set aside.
 
+mod lane;
 mod lookahead;
 
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use crate::outbox::{Outbox, Position, QueuedEvent};
 use crate::stats::EndpointCounters;
 use lookahead::{Attempts, Lookahead, Verdict};
 
+pub(crate) use lane::Lane;
+
 /// Pauses between rounds of retries. The first is short, for an event that only met a bad moment.
 const ROUNDS: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_hours(1));
 
@@ -37,6 +40,7 @@ pub(crate) struct Deliverer {
     pub(crate) queue: usize,
     /// The queue of the events that are set aside.
     pub(crate) aside: usize,
+    pub(crate) lane: Lane,
     pub(crate) outbox: Outbox,
     pub(crate) endpoint: Arc<dyn DeliveryTarget>,
     pub(crate) tally: Arc<EndpointCounters>,
@@ -73,6 +77,7 @@ impl Deliverer {
                     return;
                 }
                 worker.succeeded();
+                self.lane.first_has_left();
                 position = after;
             }
         }
@@ -93,6 +98,9 @@ impl Deliverer {
         let mut attempts = Attempts::new(event.position);
         loop {
             drain.run_until_cancelled(self.retries.wait()).await?;
+            drain
+                .run_until_cancelled(self.lane.wait_for_turn(&self.outbox))
+                .await?;
             if self.outbox.is_dropped(self.queue, event.position) {
                 return Some(());
             }
@@ -104,6 +112,7 @@ impl Deliverer {
             };
             self.failed(&reason);
             worker.failed(&reason);
+            self.lane.attempt_failed();
             if self.is_ordered {
                 continue;
             }
@@ -116,6 +125,8 @@ impl Deliverer {
                     {
                         self.retries.succeeded();
                         ahead.probe_accepted(&mut attempts, probe.position);
+                    } else {
+                        self.lane.first_is_stuck();
                     }
                 }
                 Verdict::SetAside => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use roadstead_oci::{Descriptor, Digest, Name, Reference, Tag};
 use roadstead_util::parse_time;
 use serde::ser::{Error as _, SerializeMap};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::ser::PrettyFormatter;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -22,10 +22,28 @@ const KEPT_FOR: Duration = Duration::from_hours(7 * 24);
 
 /// Whether the event in this envelope is old enough to be dropped.
 pub(crate) fn is_expired(envelope: &[u8], now: SystemTime) -> bool {
-    let envelope: serde_json::Value = serde_json::from_slice(envelope).unwrap_or_default();
-    let timestamp = envelope["events"][0]["timestamp"].as_str();
-    let then = timestamp.and_then(parse_time);
-    then.is_some_and(|then| now.duration_since(then).unwrap_or_default() > KEPT_FOR)
+    time_of(envelope).is_some_and(|then| now.duration_since(then).unwrap_or_default() > KEPT_FOR)
+}
+
+/// When the event in this envelope happened.
+pub(crate) fn time_of(envelope: &[u8]) -> Option<SystemTime> {
+    let envelope: serde_json::Value = serde_json::from_slice(envelope).ok()?;
+    parse_time(envelope["events"][0]["timestamp"].as_str()?)
+}
+
+/// Whether the event in this envelope is a pull. Whole queues are searched, so only the action is decoded.
+pub(crate) fn is_pull(envelope: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Envelope {
+        events: [Action; 1],
+    }
+    #[derive(Deserialize)]
+    struct Action {
+        action: String,
+    }
+
+    serde_json::from_slice::<Envelope>(envelope)
+        .is_ok_and(|envelope| envelope.events[0].action == EventKind::Pull.as_str())
 }
 
 /// An event in the registry.

@@ -23,7 +23,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::outbox::{Outbox, QueueKey};
+use crate::outbox::{Outbox, QueueKey, is_of_pulls};
+use crate::stats::EndpointCounters;
 use backup::{Backup, Scope};
 use takeover::Takeover;
 
@@ -80,10 +81,13 @@ enum HandoverError {
 /// The backups of all queues, and the search for the events of other nodes.
 pub(crate) struct Handover {
     options: HandoverOptions,
-    /// The names of the configured queues in the storage.
+    /// The configured queues.
+    keys: Vec<QueueKey>,
+    /// Their names in the storage.
     names: Vec<String>,
     /// In the same order. Empty if no endpoint is enabled, and the node has no file.
     backups: Vec<Mutex<Backup>>,
+    tallies: Vec<Arc<EndpointCounters>>,
     /// The last answer of the roster.
     nodes: parking_lot::Mutex<LiveNodes>,
     /// The number of events in the storage whose endpoint this node does not have.
@@ -96,6 +100,7 @@ impl Handover {
         options: HandoverOptions,
         outbox: Option<&Outbox>,
         keys: &[QueueKey],
+        tallies: Vec<Arc<EndpointCounters>>,
         orphaned: Arc<AtomicU64>,
     ) -> Option<Self> {
         let mut backups = Vec::new();
@@ -114,8 +119,10 @@ impl Handover {
         }
         Some(Self {
             options,
+            keys: keys.to_vec(),
             names: keys.iter().map(batch::queue_name).collect(),
             backups,
+            tallies,
             nodes: parking_lot::Mutex::default(),
             orphaned,
         })
@@ -181,6 +188,16 @@ impl Handover {
         } else {
             backup.update(scope).await
         }
+    }
+
+    /// The index of the configured queue with this name in the storage.
+    fn queue_named(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|known| known == name)
+    }
+
+    fn is_of_pulls(&self, name: &str) -> bool {
+        let queue = self.queue_named(name);
+        queue.is_some_and(|queue| is_of_pulls(&self.keys[queue].0))
     }
 
     async fn live_nodes(&self) -> Option<LiveNodes> {

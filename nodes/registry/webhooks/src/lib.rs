@@ -5,6 +5,7 @@
 //! Undelivered events wait in the endpoint's queue, also over restarts, up to a limit. With [`HandoverOptions`] they also
 //! outlive the node's disk.
 
+mod alarms;
 mod delivery;
 mod endpoint;
 mod event;

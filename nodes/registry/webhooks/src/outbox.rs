@@ -1,5 +1,6 @@
 //! The queues of all endpoints, and the thread that owns them. It writes concurrent events in batches, with one sync for each.
 
+mod names;
 mod store;
 mod writer;
 
@@ -7,15 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use roadstead_config::Endpoint;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::options::{EventQueueLimits, QueueLocation};
 use crate::stats::EndpointCounters;
 use store::{QueueChange, QueueStore, SeriesRow};
 use writer::QueueWriter;
 
-pub(crate) use store::{QueueKey, QueueStoreError};
+pub(crate) use names::{
+    QueueKey, QueueLayout, is_of_pulls, is_set_aside, pull_queue_of, shown_name,
+};
+pub(crate) use store::QueueStoreError;
 
 /// Queued messages to the thread at most.
 const WAITING_MESSAGES: usize = 4096;
@@ -25,26 +28,6 @@ const WAITING_BYTES: usize = 64 << 20;
 
 /// Bytes of one envelope at most. Manifests are smaller, and its references come from there.
 pub(crate) const MAX_ENVELOPE: usize = 16 << 20;
-
-/// Ends the name of the queue for the events that an endpoint refuses.
-const SET_ASIDE: &str = " (set aside)";
-
-/// The name of the queue for the events that this endpoint refuses.
-pub(crate) fn set_aside_name(endpoint: &str) -> String {
-    format!("{endpoint}{SET_ASIDE}")
-}
-
-pub(crate) fn is_set_aside(queue: &str) -> bool {
-    queue.ends_with(SET_ASIDE)
-}
-
-/// The name of a queue in logs and metrics.
-pub(crate) fn shown_name(queue: &str) -> String {
-    match queue.strip_suffix(SET_ASIDE) {
-        Some(endpoint) => set_aside_name(&Endpoint::shown_name(endpoint)),
-        None => Endpoint::shown_name(queue),
-    }
-}
 
 /// Why the queues cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -138,6 +121,8 @@ struct PublishedState {
     opening: AtomicU64,
     /// The first position of each queue.
     heads: Vec<AtomicU64>,
+    /// Whether each queue is empty.
+    empty: Vec<watch::Sender<bool>>,
 }
 
 /// A handle to the queues. Cheap to clone.
@@ -167,7 +152,8 @@ impl Outbox {
             home: named.clone(),
             source,
         };
-        let mut store = QueueStore::open(&home, &keys, limits);
+        let mut store =
+            QueueStore::open(&home, &keys, limits).and_then(|store| store.with_pulls_apart(&keys));
         if let Err(error @ QueueStoreError::Full(_)) = &store {
             tracing::warn!(%error, "notifications: events are queued in memory until the next start");
             store = QueueStore::open(&QueueLocation::Memory, &keys, limits);
@@ -186,6 +172,7 @@ impl Outbox {
         let shown = Arc::new(PublishedState {
             opening: AtomicU64::new(0),
             heads: tallies.iter().map(|_| AtomicU64::new(0)).collect(),
+            empty: tallies.iter().map(|_| watch::Sender::new(true)).collect(),
         });
         let writer = QueueWriter::new(store, again, tallies, received, Arc::clone(&shown));
         let thread = std::thread::Builder::new()
@@ -314,6 +301,12 @@ impl Outbox {
     pub(crate) fn is_dropped(&self, queue: usize, position: Position) -> bool {
         self.shown.opening.load(Ordering::Acquire) == position.opening
             && self.shown.heads[queue].load(Ordering::Acquire) > position.sequence
+    }
+
+    /// Returns as soon as no event waits in this queue.
+    pub(crate) async fn until_empty(&self, queue: usize) {
+        let mut empty = self.shown.empty[queue].subscribe();
+        let _sender_is_in_self = empty.wait_for(|is_empty| *is_empty).await;
     }
 
     /// Syncs unsynced events.

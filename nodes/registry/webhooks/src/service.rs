@@ -1,6 +1,5 @@
 //! The notification service: the handle for events, and the task that delivers them.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,13 +14,14 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::delivery::{Deliverer, RetrySchedule};
+use crate::alarms::QueueAlarms;
+use crate::delivery::{Deliverer, Lane, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
 use crate::event::{Event, EventKind};
 use crate::handover::{Handover, HandoverOptions};
 use crate::options::{NotificationOptions, QueueLocation, destination, wants};
 use crate::outbox::{
-    MAX_ENVELOPE, Outbox, QueueKey, QueueOpenError, QueueStoreError, Thread, set_aside_name,
+    MAX_ENVELOPE, Outbox, QueueKey, QueueLayout, QueueOpenError, QueueStoreError, Thread,
     shown_name,
 };
 use crate::stats::{EndpointCounters, EndpointStats};
@@ -50,9 +50,10 @@ pub struct Events(Arc<EndpointQueues>);
 
 #[derive(Default)]
 struct EndpointQueues {
-    /// The index is that of the queue. The queues of disabled endpoints follow, and then one more for each of both, with the
-    /// events that were set aside.
+    /// The enabled endpoints. In the layout, the disabled ones follow.
     endpoints: Vec<Endpoint>,
+    layout: QueueLayout,
+    /// Of each queue.
     tallies: Vec<Arc<EndpointCounters>>,
     /// `None` without endpoints and without a file, so that such a registry starts no thread and opens no database.
     outbox: Option<Outbox>,
@@ -93,10 +94,19 @@ impl Events {
 
     /// The metrics of all enabled endpoints.
     pub fn stats(&self) -> Vec<EndpointStats> {
-        let (tallies, aside) = self.0.tallies.split_at(self.0.tallies.len() / 2);
-        let endpoints = self.0.endpoints.iter().zip(tallies).zip(aside);
+        let EndpointQueues {
+            endpoints,
+            layout,
+            tallies,
+            ..
+        } = &*self.0;
+        let counts = |queue: usize| tallies[queue].snapshot(&tallies[layout.aside(queue)]);
         endpoints
-            .map(|((endpoint, tally), aside)| tally.snapshot(endpoint, aside))
+            .iter()
+            .enumerate()
+            .map(|(index, endpoint)| {
+                EndpointStats::new(endpoint, counts(index), counts(layout.pulls(index)))
+            })
             .collect()
     }
 
@@ -110,7 +120,10 @@ impl Events {
         let endpoints = self.0.endpoints.iter().enumerate();
         let queues: Vec<usize> = endpoints
             .filter(|(_, endpoint)| wants(endpoint, event.action, &event.target.media_type))
-            .map(|(queue, _)| queue)
+            .map(|(index, _)| match event.action {
+                EventKind::Pull => self.0.layout.pulls(index),
+                EventKind::Push | EventKind::Mount | EventKind::Delete => index,
+            })
             .collect();
         if queues.is_empty() {
             return Ok(None);
@@ -159,7 +172,12 @@ impl NotificationOptions {
         if needed.any(|(url, _)| url.is_https()) {
             trust.load()?;
         }
-        let keys = keys(&endpoints, &self.settings.disabled);
+        let enabled = endpoints.iter().map(|endpoint| &endpoint.name);
+        let names: Vec<&str> = enabled
+            .chain(&self.settings.disabled)
+            .map(String::as_str)
+            .collect();
+        let (layout, keys) = QueueLayout::of(&names);
         let mut service = NotificationService {
             keys: keys.clone(),
             ..NotificationService::default()
@@ -172,29 +190,35 @@ impl NotificationOptions {
         let tallies: Vec<Arc<EndpointCounters>> = keys.iter().map(tally).collect();
         let limits = self.limits.at(&home);
         let (outbox, thread) = Outbox::open(home, keys.clone(), limits, tallies.clone())?;
-        for (queue, (url, headers)) in destinations.into_iter().enumerate() {
-            let options = &endpoints[queue];
-            service.deliverers.push(Deliverer {
-                queue,
-                aside: keys.len() / 2 + queue,
-                outbox: outbox.clone(),
-                endpoint: Arc::new(HttpEndpoint {
-                    client: endpoint::client(&trust),
-                    url,
-                    envelope_type: self.envelope_type.into(),
-                    headers,
-                    timeout: options.timeout,
-                    tally: Arc::clone(&tallies[queue]),
-                }),
-                tally: Arc::clone(&tallies[queue]),
-                retries: RetrySchedule::new(options.threshold, options.backoff),
-                is_ordered: options.ordered,
-                grace: GRACE,
-                clock: system_clock(),
+        for (index, (url, headers)) in destinations.into_iter().enumerate() {
+            let options = &endpoints[index];
+            let endpoint = Arc::new(HttpEndpoint {
+                client: endpoint::client(&trust),
+                url,
+                envelope_type: self.envelope_type.into(),
+                headers,
+                timeout: options.timeout,
+                tally: Arc::clone(&tallies[index]),
             });
+            let queues = [index, layout.pulls(index)];
+            for (queue, lane) in queues.into_iter().zip(Lane::pair(index)) {
+                service.deliverers.push(Deliverer {
+                    queue,
+                    aside: layout.aside(queue),
+                    lane,
+                    outbox: outbox.clone(),
+                    endpoint: Arc::<HttpEndpoint>::clone(&endpoint),
+                    tally: Arc::clone(&tallies[queue]),
+                    retries: RetrySchedule::new(options.threshold, options.backoff),
+                    is_ordered: options.ordered,
+                    grace: GRACE,
+                    clock: system_clock(),
+                });
+            }
         }
         let events = Events(Arc::new(EndpointQueues {
             endpoints,
+            layout,
             tallies,
             outbox: Some(outbox),
             orphaned: Arc::default(),
@@ -227,33 +251,21 @@ fn has_file(home: &QueueLocation) -> bool {
     matches!(home, QueueLocation::File(path) if path.try_exists().unwrap_or(true))
 }
 
-/// The queue keys. The CNCF registry allows equal names; a number distinguishes their queues.
-fn keys(endpoints: &[Endpoint], disabled: &[String]) -> Vec<QueueKey> {
-    let names = endpoints.iter().map(|it| &it.name).chain(disabled);
-    let aside = names.clone().map(|name| set_aside_name(name));
-    let mut seen: HashMap<String, u32> = HashMap::new();
-    let named = names.cloned().chain(aside).map(|name| {
-        let which = seen.entry(name.clone()).or_default();
-        *which += 1;
-        (name, *which - 1)
-    });
-    named.collect()
-}
-
 impl NotificationService {
     /// Copies waiting events to the storage, and delivers those that other nodes have left there. To be called before events
     /// are recorded.
     pub async fn hand_over_through(&mut self, options: HandoverOptions) {
         let outbox = self.events.0.outbox.as_ref();
+        let tallies = self.events.0.tallies.clone();
         let orphaned = Arc::clone(&self.events.0.orphaned);
-        self.handover = Handover::new(options, outbox, &self.keys, orphaned).await;
+        self.handover = Handover::new(options, outbox, &self.keys, tallies, orphaned).await;
     }
 
     /// Delivers until the drain. Then no delivery begins, running ones have five seconds, and the rest is handed over or stays
     /// on the disk. Events are accepted and stored until `run` returns: begin the drain after the last request.
     pub async fn run(self, drain: CancellationToken) {
         let outbox = self.events.0.outbox.as_ref();
-        let delivering = deliver(self.deliverers, outbox, &drain);
+        let delivering = deliver(self.deliverers, &self.events.0, &drain);
         if let Some(handover) = &self.handover {
             tokio::select! {
                 () = delivering => {}
@@ -275,12 +287,18 @@ impl NotificationService {
 }
 
 /// Returns after the drain, when the last attempt has ended.
-async fn deliver(deliverers: Vec<Deliverer>, outbox: Option<&Outbox>, drain: &CancellationToken) {
-    let Some(outbox) = outbox else {
+async fn deliver(deliverers: Vec<Deliverer>, queues: &EndpointQueues, drain: &CancellationToken) {
+    let Some(outbox) = &queues.outbox else {
         return drain.cancelled().await;
     };
     let workers = Supervisor::default();
-    let mut running = Vec::new();
+    let alarms = queues.tallies.iter().enumerate().map(|(queue, tally)| {
+        let is_enabled = deliverers.iter().any(|deliverer| deliverer.queue == queue);
+        QueueAlarms::new(Arc::clone(tally), is_enabled)
+    });
+    let watching = workers.spawn_graceful("notifications", watch(alarms.collect(), drain.clone()));
+
+    let mut running = vec![AbortOnDropHandle::new(watching)];
     for deliverer in deliverers {
         let retrying = workers.spawn_graceful(
             "notifications",
@@ -296,6 +314,20 @@ async fn deliver(deliverers: Vec<Deliverer>, outbox: Option<&Outbox>, drain: &Ca
         outbox.tick().await;
     }
     futures::future::join_all(running).await;
+}
+
+/// Has its own timer, since a tick of the outbox waits for the disk.
+async fn watch(mut alarms: Vec<QueueAlarms>, drain: CancellationToken) {
+    let clock = system_clock();
+    while drain
+        .run_until_cancelled(tokio::time::sleep(TICK))
+        .await
+        .is_some()
+    {
+        for queue in &mut alarms {
+            queue.update(clock());
+        }
+    }
 }
 
 /// The reason why notifications cannot start.

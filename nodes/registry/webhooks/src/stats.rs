@@ -1,7 +1,7 @@
 //! Metrics of the endpoints: those of the CNCF registry, for `/debug/vars` and Prometheus, and lost events.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -41,9 +41,9 @@ pub struct DeliveryCounts {
     pub errors: u64,
     /// Responses by status, as in `200 OK`.
     pub statuses: BTreeMap<String, u64>,
-    /// Events dropped from a full queue, or refused for a week. Not in the CNCF registry.
+    /// Events dropped from a full queue or disk, or refused for a week. Not in the CNCF registry.
     pub dropped: u64,
-    /// Events that were never queued: invalid, too large, or because of a disk error. Not in the CNCF registry.
+    /// Events that were never queued: invalid, too large, in a damaged batch, or because of a disk error. Not in the CNCF registry.
     pub lost: u64,
     /// Events that wait beside the queue, since the endpoint refuses them but accepts others. Not in the CNCF registry.
     #[serde(skip_serializing_if = "is_zero")]
@@ -53,11 +53,45 @@ pub struct DeliveryCounts {
     pub unconfirmed: u64,
 }
 
-/// The live counters of an endpoint.
+impl DeliveryCounts {
+    fn add(&mut self, other: Self) {
+        self.pending += other.pending;
+        self.events += other.events;
+        self.successes += other.successes;
+        self.failures += other.failures;
+        self.errors += other.errors;
+        self.dropped += other.dropped;
+        self.lost += other.lost;
+        self.set_aside += other.set_aside;
+        self.unconfirmed += other.unconfirmed;
+        for (status, count) in other.statuses {
+            *self.statuses.entry(status).or_default() += count;
+        }
+    }
+}
+
+impl EndpointStats {
+    pub(crate) fn new(
+        endpoint: &Endpoint,
+        mut changes: DeliveryCounts,
+        pulls: DeliveryCounts,
+    ) -> Self {
+        changes.add(pulls);
+        Self {
+            name: Endpoint::shown_name(&endpoint.name),
+            settings: settings(endpoint),
+            metrics: changes,
+        }
+    }
+}
+
+/// The live counters of a queue.
 #[derive(Debug)]
 pub(crate) struct EndpointCounters {
     pub(crate) name: String,
     metrics: Mutex<DeliveryCounts>,
+    /// When the first event in the queue happened, as of the last tick.
+    pub(crate) oldest: Mutex<Option<SystemTime>>,
 }
 
 impl EndpointCounters {
@@ -65,6 +99,7 @@ impl EndpointCounters {
         Self {
             name,
             metrics: Mutex::default(),
+            oldest: Mutex::default(),
         }
     }
 
@@ -86,17 +121,13 @@ impl EndpointCounters {
     }
 
     /// `aside` counts for the queue of the events that were set aside.
-    pub(crate) fn snapshot(&self, endpoint: &Endpoint, aside: &Self) -> EndpointStats {
+    pub(crate) fn snapshot(&self, aside: &Self) -> DeliveryCounts {
         let mut metrics = self.metrics.lock().clone();
         aside.update(|aside| {
             metrics.set_aside = aside.pending;
             metrics.dropped += aside.dropped;
         });
-        EndpointStats {
-            name: self.name.clone(),
-            settings: settings(endpoint),
-            metrics,
-        }
+        metrics
     }
 }
 

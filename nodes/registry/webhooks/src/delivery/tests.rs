@@ -82,6 +82,7 @@ impl Fixture {
         Deliverer {
             queue: 0,
             aside: 1,
+            lane: Lane::pair(0)[0].clone(),
             clock: Arc::new(|| std::time::UNIX_EPOCH + Duration::from_hours(9 * 24)),
             outbox: self.outbox.clone(),
             endpoint,

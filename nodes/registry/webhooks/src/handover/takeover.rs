@@ -16,6 +16,8 @@ use uuid::Uuid;
 use super::backup::{Backup, Scope};
 use super::batch::{self, Batch, MAX_FILE, Series};
 use super::{Handover, HandoverError, LiveNodes};
+use crate::event::is_pull;
+use crate::outbox::{NotStored, pull_queue_of};
 
 /// The interval of questions to the roster, which cost no request to the store. Also the first pause before a search: a node
 /// that restarts on its disk comes first, and a node that stops writes its last batch.
@@ -29,6 +31,9 @@ const BUSY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Events of an unknown endpoint stay this long: enough to notice the alert, and to configure the name again.
 const ORPHANS_STAY: Duration = Duration::from_hours(7 * 24);
+
+/// A search takes at most so many batches of a queue of pulls, so that the next one soon finds the changes of other nodes.
+const PULL_BATCHES: usize = 32;
 
 /// More than the id of a node.
 const CLAIM_BYTES: usize = 64;
@@ -118,7 +123,7 @@ impl<'a> Takeover<'a> {
             };
             found = Ok(Found::Settled);
             for backlog in backlogs {
-                let queue = handover.names.iter().position(|it| *it == backlog.queue);
+                let queue = handover.queue_named(&backlog.queue);
                 let is_done = match queue.and_then(|queue| handover.backups.get(queue)) {
                     Some(backup) => self.take(backlog, backup, &nodes).await,
                     // The events of a disabled endpoint wait without a limit.
@@ -156,6 +161,8 @@ impl<'a> Takeover<'a> {
             let order = |batch: &Batch| (batch.series, batch.positions.start);
             backlog.batches.sort_by_key(order);
         }
+        // Changes come first.
+        backlogs.sort_by_key(|backlog| self.handover.is_of_pulls(&backlog.queue));
         Ok(backlogs)
     }
 
@@ -188,8 +195,12 @@ impl<'a> Takeover<'a> {
             let key = (backlog.queue.clone(), series);
             self.taken.entry(key).or_insert_with(|| vec![positions]);
         }
+        let is_of_pulls = self.handover.is_of_pulls(&backlog.queue);
         let mut events = 0;
-        for batch in &backlog.batches {
+        for (moved, batch) in backlog.batches.iter().enumerate() {
+            if is_of_pulls && moved == PULL_BATCHES {
+                return Ok(false);
+            }
             // Its node has replaced the batch. The next search finds the new one, in its place in the order.
             let Some(added) = self.move_batch(&backlog.queue, batch, backup).await? else {
                 return Ok(false);
@@ -243,10 +254,12 @@ impl<'a> Takeover<'a> {
         let taken = self.taken.entry((queue.to_owned(), batch.series));
         let taken = taken.or_default();
         let is_new = |position: u64| !taken.iter().any(|range| range.contains(&position));
+        let mut lost = 0;
         if envelopes.len() as u64 == batch.events() {
             let mut positions = batch.positions.clone();
             envelopes.retain(|_| positions.next().is_some_and(is_new));
         } else if is_new(batch.positions.start) || is_new(batch.positions.end - 1) {
+            lost = batch.events().saturating_sub(envelopes.len() as u64);
             tracing::error!(
                 file = %path, expected = batch.events(), readable = envelopes.len(),
                 "notifications: a file with undelivered events is damaged; only the readable ones are delivered"
@@ -256,8 +269,9 @@ impl<'a> Takeover<'a> {
         }
         let mut backup = backup.lock().await;
         let added = envelopes.len();
-        let stored = backup.outbox.add_all(vec![backup.queue], envelopes).await;
+        let stored = add(self.handover, &backup, envelopes).await;
         stored.map_err(|_not_stored| HandoverError::Disk)?;
+        self.handover.tallies[backup.queue].update(|metrics| metrics.lost += lost);
         match taken.last_mut() {
             Some(last) if (last.start..=last.end).contains(&batch.positions.start) => {
                 last.end = last.end.max(batch.positions.end);
@@ -319,4 +333,18 @@ impl<'a> Takeover<'a> {
         self.handover.orphaned.store(total, Ordering::Relaxed);
         self.orphans = orphans;
     }
+}
+
+/// Adds events to the backup's queue. In the batches of releases up to 1.2.0, pulls stand among the changes.
+async fn add(handover: &Handover, backup: &Backup, envelopes: Vec<Bytes>) -> Result<(), NotStored> {
+    let Backup { outbox, queue, .. } = backup;
+    let Some(pull_queue) = pull_queue_of(&handover.keys[*queue], &handover.keys) else {
+        return outbox.add_all(vec![*queue], envelopes).await;
+    };
+
+    let (pulls, changes) = envelopes
+        .into_iter()
+        .partition(|envelope| is_pull(envelope));
+    outbox.add_all(vec![*queue], changes).await?;
+    outbox.add_all(vec![pull_queue], pulls).await
 }

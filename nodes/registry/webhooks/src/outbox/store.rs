@@ -1,5 +1,7 @@
 //! The queues in one file that survives a power cut at any point (redb: copy on write, checksums).
 
+mod pulls;
+
 use std::collections::HashMap;
 
 use bytes::Bytes;
@@ -8,11 +10,11 @@ use redb::{
     Database, Durability, ReadableDatabase as _, ReadableTable as _, Table, TableDefinition,
     WriteTransaction,
 };
-use roadstead_util::{is_disk_full, open_database, system_clock};
+use roadstead_util::{Reserve, is_disk_full, open_database, system_clock};
 
 use crate::event::is_expired;
 use crate::options::{EventQueueLimits, QueueLocation};
-use crate::outbox::{is_set_aside, shown_name};
+use crate::outbox::{QueueKey, is_of_pulls, is_set_aside, shown_name};
 
 /// One row: the version of the format.
 const FORMAT: TableDefinition<'_, (), u32> = TableDefinition::new("format");
@@ -67,9 +69,6 @@ impl<E: Into<redb::Error>> From<E> for QueueStoreError {
     }
 }
 
-/// An endpoint's name, with a number for equal names.
-pub(crate) type QueueKey = (String, u32);
-
 /// A change of the queues.
 #[derive(Debug)]
 pub(crate) enum QueueChange {
@@ -99,6 +98,10 @@ impl Cursor {
 pub(crate) struct QueueStore {
     database: Database,
     limits: EventQueueLimits,
+    /// Of the file's disk; `None` in memory.
+    reserve: Option<Reserve>,
+    /// Whether each queue holds pulls.
+    of_pulls: Vec<bool>,
     pub(crate) cursors: Vec<Cursor>,
 }
 
@@ -111,12 +114,15 @@ impl QueueStore {
     ) -> Result<Self, QueueStoreError> {
         let mut builder = Database::builder();
         builder.set_cache_size(CACHE_BYTES);
-        let database = match home {
-            QueueLocation::Memory => builder.create_with_backend(InMemoryBackend::new())?,
-            // The file is private: events contain user names and repositories.
-            QueueLocation::File(path) => open_database(&builder, path)?,
+        let QueueLocation::File(path) = home else {
+            let database = builder.create_with_backend(InMemoryBackend::new())?;
+            return Self::over(database, keys, limits);
         };
-        Self::over(database, keys, limits)
+
+        // The file is private: events contain user names and repositories.
+        let mut store = Self::over(open_database(&builder, path)?, keys, limits)?;
+        store.reserve = Some(Reserve::beside(path));
+        Ok(store)
     }
 
     pub(crate) fn over(
@@ -131,6 +137,8 @@ impl QueueStore {
         Ok(Self {
             database,
             limits,
+            reserve: None,
+            of_pulls: keys.iter().map(|(name, _)| is_of_pulls(name)).collect(),
             cursors,
         })
     }
@@ -154,8 +162,12 @@ impl QueueStore {
                 match change {
                     QueueChange::Add { queues, envelope } => {
                         for &queue in queues {
-                            dropped[queue] +=
-                                add(&mut events, &mut cursors[queue], envelope, self.limits)?;
+                            let cursor = &mut cursors[queue];
+                            dropped[queue] += if self.refuses_pull(queue, cursor) {
+                                1
+                            } else {
+                                add(&mut events, cursor, envelope, self.limits)?
+                            };
                         }
                     }
                     QueueChange::Delivered { queue, sequence } => {
@@ -166,6 +178,11 @@ impl QueueStore {
                     }
                 }
             }
+        }
+        // Even an empty commit takes pages of a full disk.
+        if !durable && cursors == self.cursors {
+            write.abort()?;
+            return Ok(dropped);
         }
         save(&write, &self.cursors, &cursors)?;
         write.commit()?;
@@ -403,7 +420,7 @@ fn drop_unconfigured(
         }
         events.retain_in(of_the_queue, |_, _| false)?;
         queues.remove((name.as_str(), which))?;
-        if cursor.pending() == 0 && is_set_aside(&name) {
+        if cursor.pending() == 0 && (is_set_aside(&name) || is_of_pulls(&name)) {
             continue;
         }
         tracing::warn!(

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::store::{QueueChange, QueueStore, QueueStoreError};
 use super::{Message, NotStored, Position, PublishedState, QueuedEvent, Visit, queued_events};
+use crate::event::time_of;
 use crate::stats::EndpointCounters;
 
 /// Messages in a batch at most, so that none waits long for a large commit.
@@ -118,6 +119,7 @@ impl QueueWriter {
         drop(rooms);
         if ticked {
             self.log_dropped();
+            self.show_oldest();
         }
         for visit in visits {
             self.visit(visit);
@@ -189,8 +191,21 @@ impl QueueWriter {
         for (queue, cursor) in store.cursors.iter().enumerate() {
             self.shown.heads[queue].store(cursor.head, Ordering::Release);
             self.tallies[queue].update(|metrics| metrics.pending = cursor.pending());
+
+            let is_empty = cursor.pending() == 0;
+            self.shown.empty[queue]
+                .send_if_modified(|shown| std::mem::replace(shown, is_empty) != is_empty);
         }
         self.shown.opening.store(self.opening, Ordering::Release);
+    }
+
+    /// Publishes the time of the first event of each queue. A deliverer's read reports an error of the disk.
+    fn show_oldest(&self) {
+        let Some(store) = &self.store else { return };
+        for (queue, tally) in self.tallies.iter().enumerate() {
+            let first = store.read(queue, 0, 1, 0).unwrap_or_default().pop();
+            *tally.oldest.lock() = first.and_then(|(_, envelope)| time_of(&envelope));
+        }
     }
 
     /// Closes the file. Its state is unknown until it is reopened.
@@ -213,7 +228,7 @@ impl QueueWriter {
                 let endpoint = &self.tallies[queue].name;
                 tracing::warn!(
                     %endpoint, dropped,
-                    "notifications: the endpoint's queue is full; dropped its oldest events"
+                    "notifications: dropped events, since the disk or the endpoint's queue is full"
                 );
             }
         }

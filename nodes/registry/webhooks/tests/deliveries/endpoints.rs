@@ -213,7 +213,9 @@ async fn filters_apply_to_each_endpoint() {
         event.target.media_type = media_type.to_owned();
         running.events.record(&event).await.unwrap();
     }
-    assert_eq!(all.numbers(4).await, [0, 1, 2, 3]);
+    let mut received = all.numbers(4).await;
+    received.sort_unstable();
+    assert_eq!(received, [0, 1, 2, 3]);
     assert_eq!(some.numbers(2).await, [1, 3]);
     let names: Vec<String> = running
         .events

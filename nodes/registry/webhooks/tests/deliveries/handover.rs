@@ -327,3 +327,33 @@ async fn an_idle_node_rarely_asks_the_storage_and_one_without_endpoints_only_at_
         node.service.abort();
     }
 }
+
+#[tokio::test]
+async fn changes_are_taken_over_before_pulls_also_from_a_batch_that_has_both() {
+    for is_mixed in [false, true] {
+        let mut cluster = Cluster::new();
+        let first = cluster.failing(1, QueueLocation::Memory).await;
+        first.events.record_later(&pull(1));
+        first.events.record_later(&pull(2));
+        first.record([0]).await;
+        first.stop().await;
+        cluster.end_lease(1);
+
+        // As a node of 1.2.0 leaves them.
+        if is_mixed {
+            let mut files = cluster.files().await;
+            files.sort_by_key(|file| file.name().ends_with("0-1"));
+            let mut content = Vec::new();
+            for file in &files {
+                content.extend(cluster.store.get(file, 1 << 20).await.unwrap());
+                cluster.store.remove(file).await.unwrap();
+            }
+            let changes = files[1].as_str().strip_suffix("0-1").unwrap();
+            let path: StorePath = format!("{changes}0-3").parse().unwrap();
+            cluster.store.put_one(&path, content.into()).await.unwrap();
+        }
+
+        let next = cluster.delivering(2, "a", QueueLocation::Memory).await;
+        cluster.receives(0..3, &[&next]).await;
+    }
+}

@@ -9,6 +9,7 @@
 mod endpoints;
 mod handover;
 mod killed;
+mod pulls;
 mod receiver;
 mod redirects;
 mod restarts;
@@ -44,6 +45,13 @@ fn event(number: u64) -> Event {
         },
         actor: EventActor::default(),
         source: EventSource::default(),
+    }
+}
+
+fn pull(number: u64) -> Event {
+    Event {
+        action: EventKind::Pull,
+        ..event(number)
     }
 }
 
