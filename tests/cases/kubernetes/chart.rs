@@ -38,7 +38,7 @@ fn without_values_it_installs_one_registry_with_a_volume(chart: &Chart) {
         claim["metadata"]["annotations"]["helm.sh/resource-policy"],
         "keep"
     );
-    // The debug address can make the registry read-only, and has no authentication.
+    // The debug address has no authentication.
     assert!(
         objects
             .configuration(registry)
