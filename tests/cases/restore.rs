@@ -3,6 +3,7 @@
 mod accidents;
 mod dates;
 mod operator;
+mod repetitions;
 mod upgrades;
 
 use std::path::Path;
@@ -80,7 +81,7 @@ fn assert_whole(client: &Client) {
 }
 
 #[test]
-fn an_overwrite_is_undone_and_so_is_its_restoration() {
+fn an_overwrite_is_undone() {
     let registry = Registry::roadstead(Options::default());
     let (app, config) = (registry.repository("app"), &registry.config());
     for seed in 1..=3 {
@@ -88,10 +89,8 @@ fn an_overwrite_is_undone_and_so_is_its_restoration() {
     }
     let planned = succeeds(config, "restore app:v1 --dry-run");
     assert_eq!(planned["restored"][0]["digest"], digest(&image(2)));
-    for seed in [2, 3] {
-        succeeds(config, "restore app:v1");
-        app.assert_serves("v1", &image(seed));
-    }
+    succeeds(config, "restore app:v1");
+    app.assert_serves("v1", &image(2));
     succeeds(
         config,
         &format!("restore app:v1 --digest {}", digest(&image(1))),

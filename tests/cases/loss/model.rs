@@ -64,6 +64,8 @@ pub(super) struct Model {
     changes: BTreeMap<ImageName, Vec<Change>>,
     /// Tags whose history may lack entries, or have others: after damage, lost records and failed requests.
     doubted: BTreeSet<ImageName>,
+    /// The images that a command has restored without a tag.
+    pub(super) restored_by_digest: BTreeSet<String>,
     signatures: Vec<Signature>,
     signature_pushes: BTreeMap<ImageName, usize>,
     pushes: u64,
@@ -183,7 +185,12 @@ impl Model {
             .losses
             .iter()
             .rfind(|it| it.name == *name && !self.has(it))?;
-        (!self.doubted.contains(name)).then(|| last.tagged.digest())
+
+        // A restoration, also one of the present image by its digest, is undone only with `--digest`.
+        let is_restored = self.tags.get(name).is_some_and(|present| {
+            present.is_restored || self.restored_by_digest.contains(present.digest())
+        });
+        (!self.doubted.contains(name) && !is_restored).then(|| last.tagged.digest())
     }
 
     /// The first loss of each tag whose history must be complete.

@@ -45,7 +45,7 @@ fn forgetting_some_repositories_frees_them_and_touches_no_other() {
 }
 
 #[test]
-fn a_restoration_mends_the_present_image_before_it_goes_back() {
+fn a_restoration_mends_the_present_image_and_its_repetition_does_not_go_back() {
     let registry = Registry::roadstead(Options::default());
     let app = registry.repository("app");
     let index = Content::index(Family::Oci, &[1, 2].map(image));
@@ -53,10 +53,9 @@ fn a_restoration_mends_the_present_image_before_it_goes_back() {
     app.push("latest", &index);
     app.delete_manifest(&digest(&image(1))).expect_status(202);
 
-    for expected in [&index, &image(3)] {
-        succeeds(&registry.config(), "restore app:latest");
-        app.assert_serves("latest", expected);
-    }
+    succeeds(&registry.config(), "restore app:latest");
+    fails(&registry.config(), "restore app:latest", "--digest");
+    app.assert_serves("latest", &index);
 }
 
 #[test]

@@ -155,6 +155,10 @@ impl World {
         ));
         for image in restored(&output) {
             assert_eq!(image["repository"], repository);
+            if image["tag"].is_null() {
+                let digest = image["digest"].as_str().expect("a digest");
+                self.model.restored_by_digest.insert(digest.to_owned());
+            }
             if let Some(tag) = image["tag"]
                 .as_str()
                 .filter(|it| !it.starts_with("sha256-"))

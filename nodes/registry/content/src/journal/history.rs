@@ -245,6 +245,15 @@ impl History {
         Some(outside(reference, entries.last(), link, read))
     }
 
+    /// The rows that the history shows for a tag whose link has just been read, the newest first.
+    pub fn changes_of(&self, tag: &Tag, link: Option<&Digest>) -> Vec<JournalEntry> {
+        let mut recorded = self.changes();
+        recorded.retain(|change| change.tag() == Some(tag));
+
+        let unrecorded = self.unexplained(tag, link.cloned(), super::now());
+        unrecorded.into_iter().chain(recorded).collect()
+    }
+
     /// The changes that operators see, the newest first, with those that other programs have made between two entries.
     pub(super) fn changes(&self) -> Vec<JournalEntry> {
         let mut changes = Vec::new();

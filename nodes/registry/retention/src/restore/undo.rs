@@ -1,6 +1,7 @@
 //! `roadstead restore`: it works from the history of a repository.
 
 mod lost_attachments;
+mod previous;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -12,14 +13,16 @@ use roadstead_content::{
     short_digest,
 };
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::HoldRecords;
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
+use tokio::time::Instant;
 
 use super::losses::{self, Loss, first_of_each, tags_of, with_or_after};
 use crate::run::RetentionOutput;
 use crate::{AT_ONCE, Retention};
+use previous::{REPEATED, TagHistory, is_by_restoration, repetition_notice};
 
 pub(super) const NO_MATCH: RegistryError = RegistryError::Unsupported(
     "the history has nothing to undo for this request; `roadstead history` lists the changes",
@@ -78,11 +81,7 @@ impl Retention {
     ) -> Result<(), RegistryError> {
         let reader = self.content.image_reader();
         let records = self.records().await?;
-        // Fix the start of the period now. Otherwise it would move on while the first repositories are restored.
-        let selection = match selection {
-            Selection::Since(age) => &Selection::SinceTime(journal_time().minus(*age)),
-            other => other,
-        };
+        let began = Instant::now();
 
         let names = self
             .unless_interrupted(self.matching_repositories(&reader, patterns))
@@ -92,6 +91,12 @@ impl Retention {
         for name in names {
             let recorded = self.read_losses(&name, &records).await?;
             let origin = Origin::of(Cause::Restore);
+
+            // The start of the period must not move on while the first repositories are restored.
+            let selection = match selection {
+                Selection::Since(age) => &Selection::Since(age.saturating_add(began.elapsed())),
+                other => other,
+            };
             let outcome =
                 Box::pin(self.undo_losses(&recorded, selection, origin, dry_run, print)).await?;
             total.selected += outcome.selected;
@@ -127,9 +132,18 @@ impl Retention {
             Selection::Tag(..) | Selection::Since(_) | Selection::SinceTime(_)
         );
 
-        let mut images = self
-            .unless_interrupted(self.select(&restorer, selection, history, losses))
-            .await??;
+        // The choice of the previous image, and the test for a repetition, must rest on the same read of the tag.
+        let tag_history = match selection {
+            Selection::Tag(tag, _) => Some(self.tag_history(history, tag).await?),
+            _ => None,
+        };
+        let is_restored = match &tag_history {
+            Some(tag_history) => Box::pin(self.is_restored(tag_history)).await?,
+            None => false,
+        };
+
+        let selecting = self.select(&restorer, selection, recorded, tag_history.as_ref());
+        let mut images = self.unless_interrupted(selecting).await??;
 
         // If the tag's present image lacks parts, repair that image instead of moving the tag back.
         if let Selection::Tag(tag, None) = selection {
@@ -143,8 +157,27 @@ impl Retention {
                 Box::pin(self.mend_attachments(&restorer, tag, previous, recorded, print)).await?
             {
                 return Ok(outcome);
+            } else if is_restored {
+                let notice = repetition_notice(&history.name, tag, previous);
+                print(RetentionReply::Warning(notice));
+                return Err(REPEATED);
             }
         }
+
+        // The tag has the named image from an earlier restoration, so the request has what it asks for.
+        if let (Selection::Tag(tag, Some(digest)), [image]) = (selection, &images[..])
+            && is_restored
+            && tag_history.is_some_and(|tag| tag.present.as_ref() == Some(digest))
+            && Box::pin(self.is_whole(&restorer, tag, image, recorded)).await?
+        {
+            let notice = repetition_notice(&history.name, tag, None);
+            print(RetentionReply::Warning(notice));
+            return Ok(Outcome {
+                selected: 1,
+                restored: 1,
+            });
+        }
+
         let Some(first) = images.first().cloned() else {
             return Ok(Outcome::default());
         };
@@ -158,8 +191,7 @@ impl Retention {
             let mut attached = self.still_lost(&restorer, attached).await?;
             self.fill_push_times(history, &mut attached).await?;
 
-            // Restore the signatures even after an interruption. The operator cannot just repeat the command: restoring a
-            // tag a second time would move it back again.
+            // Restore the signatures even after an interruption: a repeated command would find the tag restored, and stop.
             let mut uninterruptible = self.clone();
             uninterruptible.interrupted = tokio_util::sync::CancellationToken::new();
             restored += uninterruptible
@@ -172,6 +204,35 @@ impl Retention {
             selected: images.len(),
             restored,
         })
+    }
+
+    /// Whether the tag's present `image` has all its parts, and the attachments that it had lost.
+    async fn is_whole(
+        &self,
+        restorer: &ImageRestorer<'_>,
+        tag: &Tag,
+        image: &Loss,
+        recorded: &RecordedLosses,
+    ) -> Result<bool, RegistryError> {
+        if self
+            .incomplete_image(restorer, tag, recorded)
+            .await?
+            .is_some()
+        {
+            return Ok(false);
+        }
+
+        let name = restorer.name;
+        for attachment in self.attachments(image, &recorded.losses).await? {
+            let link = match &attachment.tag {
+                Some(tag) => layout::tag_current(name, tag),
+                None => layout::revision_link(name, &attachment.digest),
+            };
+            if self.store().which_exist(&[link]).await? != [true] {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The tag's present image, if it lacks a platform or a layer. The loss has no tag, so that the tag stays as it is.
@@ -236,9 +297,12 @@ impl Retention {
         &self,
         restorer: &ImageRestorer<'_>,
         selection: &Selection,
-        history: &History,
-        losses: &[Loss],
+        recorded: &RecordedLosses,
+        tag_history: Option<&TagHistory<'_>>,
     ) -> Result<Vec<Loss>, RegistryError> {
+        let RecordedLosses {
+            history, losses, ..
+        } = recorded;
         let now = journal_time();
         let last_loss_of = |digest: &Digest| {
             let of_digest = losses.iter().filter(|loss| loss.digest == *digest);
@@ -255,9 +319,8 @@ impl Retention {
                 image.tag = Some(tag.clone());
                 return Ok(vec![image]);
             }
-            Selection::Tag(tag, None) => {
-                let present = self.content.backend.tagged(restorer.name, tag).await?;
-                let previous = previous_image(tag, present.as_ref(), history, losses);
+            Selection::Tag(_, None) => {
+                let previous = tag_history.and_then(|tag| tag.previous_image(losses));
                 return Ok(Vec::from_iter(previous));
             }
             Selection::Digest(digest) => {
@@ -267,7 +330,9 @@ impl Retention {
                 [tags, vec![manifest]].concat()
             }
             Selection::Since(age) => {
-                first_of_each(&mut losses.iter().filter(|loss| loss.at >= now.minus(*age)))
+                // When the command is repeated, the period may have left the mistake behind, but not its restoration.
+                let recent = losses.iter().filter(|loss| loss.at >= now.minus(*age));
+                first_of_each(&mut recent.filter(|loss| !is_by_restoration(history, loss)))
             }
             Selection::SinceTime(time) => {
                 first_of_each(&mut losses.iter().filter(|loss| loss.at >= *time))
@@ -384,29 +449,6 @@ impl Retention {
         }
         Ok(())
     }
-}
-
-/// The last image that the tag had, other than its `present` one.
-fn previous_image(
-    tag: &Tag,
-    present: Option<&Digest>,
-    history: &History,
-    losses: &[Loss],
-) -> Option<Loss> {
-    // Another program may have moved or deleted the tag without a record. Then the last recorded image is lost, too.
-    let last_entry = history.of(&Reference::Tag(tag.clone())).last();
-    let last_recorded = last_entry.and_then(|entry| {
-        let digest = entry.new.as_ref()?;
-        Some(Loss::new(Some(tag.clone()), digest, entry.at))
-    });
-
-    losses
-        .iter()
-        .filter(|loss| loss.tag.as_ref() == Some(tag))
-        .chain(&last_recorded)
-        .filter(|loss| Some(&loss.digest) != present)
-        .max_by_key(|loss| loss.at)
-        .cloned()
 }
 
 fn mending_notice(name: &Name, tag: &Tag, previous: Option<&Loss>) -> String {
