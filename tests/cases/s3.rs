@@ -3,6 +3,7 @@
 mod costs;
 mod credentials;
 mod degraded;
+mod delayed_removals;
 mod disk_cache;
 mod endpoints;
 mod faults;

@@ -63,6 +63,8 @@ pub enum ProxyFault {
     Late(Duration),
     /// The store's responses to requests with this text in their target are held until the fault changes.
     Held(&'static str),
+    /// Each `DELETE` with this text in its target reaches the store only when the fault changes.
+    DeletesDelayed(&'static str),
     /// A response stalls after this many bytes, and from then on the store is [hanging](Self::Hanging).
     HangAfter(u64),
 }
@@ -238,6 +240,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             | ProxyFault::HangAfter(_)
             | ProxyFault::Late(_)
             | ProxyFault::Held(_)
+            | ProxyFault::DeletesDelayed(_)
             | ProxyFault::CutAfter(_) => None,
             ProxyFault::Down => return client.shutdown(Shutdown::Both),
             ProxyFault::WritesHang if !is_put => None,
@@ -278,6 +281,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             }),
         }
     };
+    delay_deletion(shared, method, target);
     if delay_completion(shared, method, target) && is_gone(&client)? {
         return Ok(());
     }
@@ -286,6 +290,13 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     }
     let is_unanswered = is_unanswered(shared, method, target);
     forward(client, shared, (&head, &rest), is_unanswered)
+}
+
+fn delay_deletion(shared: &Shared, method: &str, target: &str) {
+    let is_delayed = || matches!(*lock(&shared.fault), ProxyFault::DeletesDelayed(text) if target.contains(text));
+    if method == "DELETE" {
+        crate::poll(Duration::MAX, || (!is_delayed()).then_some(()));
+    }
 }
 
 /// Returns whether this is a completion that the fault has delayed.

@@ -334,7 +334,10 @@ impl Blobs {
     /// Removes a blob from the repository, whether clients may delete or not. `None` if the repository does not contain
     /// it.
     pub async fn remove(&self, name: &Name, digest: &Digest) -> Result<Option<()>, RegistryError> {
-        let announced = self.backend.announce_removal(layer(name, digest)).await?;
+        let announced = self
+            .backend
+            .announce_removal(vec![layer(name, digest)])
+            .await?;
 
         let key = CacheKey::blob(name, digest);
         let directory = layout::layer(name, digest);

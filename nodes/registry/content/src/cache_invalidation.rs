@@ -9,7 +9,7 @@
 
 mod announced_removal;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,6 @@ use roadstead_metadata_client::{
     InvalidationReader, InvalidationUpdate, Lease, Metadata, Outcome, TagUpdate, Unavailable,
     follow_tags,
 };
-use roadstead_oci::{Digest, Name};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -87,33 +86,13 @@ impl CacheInvalidation {
         last_deletion.is_some_and(|heard| heard.elapsed() < LATE_REMOVAL)
     }
 
-    /// The manifests of a repository whose deletion, or that of a tag, is announced and not yet settled.
-    pub(crate) fn pending_manifests(&self, name: &Name) -> BTreeSet<Digest> {
+    /// Whether the removal of the object is announced, and not yet settled as far as this node knows.
+    pub(crate) fn is_pending(&self, object: &GcObject) -> bool {
         let state = self.applied();
-        let manifests = state
+        state
             .pending
             .values()
-            .flatten()
-            .filter_map(|object| match object {
-                GcObject::Revision { repository, digest } if repository == name => {
-                    Some(digest.clone())
-                }
-                _ => None,
-            });
-        manifests.collect()
-    }
-
-    /// Waits until this node knows of no pending deletion of the object.
-    pub(crate) async fn settled(&self, object: &GcObject) {
-        let is_settled = |state: &Arc<InvalidationUpdate>| {
-            state
-                .pending
-                .values()
-                .all(|pending| !pending.contains(object))
-        };
-
-        let mut applied = self.0.applied.subscribe();
-        let _sender_outlives_this = applied.wait_for(is_settled).await;
+            .any(|pending| pending.contains(object))
     }
 
     fn applied(&self) -> Arc<InvalidationUpdate> {
@@ -165,7 +144,7 @@ impl CacheInvalidation {
     }
 
     /// Waits for a change, and applies it to the cache.
-    async fn refresh(&self, lease: &Lease, wait: Duration) -> Result<(), Unavailable> {
+    pub(crate) async fn refresh(&self, lease: &Lease, wait: Duration) -> Result<(), Unavailable> {
         let lease_count = self.0.progress.lock().await.lease_count;
         let known = Some(self.applied().version);
 

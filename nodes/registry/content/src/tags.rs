@@ -3,6 +3,7 @@
 mod creation_lock;
 pub(crate) mod immutable;
 pub(crate) mod moves;
+pub(crate) mod removal_fence;
 mod repair;
 mod restorable;
 pub(crate) mod writer;
@@ -17,6 +18,7 @@ use crate::changes::{LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
 use crate::missing::Missing;
 use immutable::TagCreations;
+use removal_fence::FencedTags;
 use restorable::RestorableTags;
 use writer::TagEdit;
 
@@ -50,6 +52,7 @@ pub struct Tags {
     backend: Backend,
     creations: TagCreations,
     restorable: RestorableTags,
+    fenced: FencedTags,
 }
 
 impl Tags {
@@ -58,6 +61,7 @@ impl Tags {
             backend,
             creations: TagCreations::default(),
             restorable: RestorableTags::default(),
+            fenced: FencedTags::default(),
         }
     }
 
@@ -119,7 +123,8 @@ impl Tags {
         update.announced = old;
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
-                editor.remove(vec![(change.clone(), seen)]).await?;
+                let fence = self.fence(name, std::slice::from_ref(tag)).await?;
+                editor.remove(&fence, vec![(change.clone(), seen)]).await?;
                 // Reports the deletion even if a push has moved the tag meanwhile: that push counts as the later request.
                 editor.changes = vec![change];
                 Ok(())

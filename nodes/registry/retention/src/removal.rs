@@ -44,7 +44,7 @@ struct UntaggedRemoval<'a> {
 }
 
 impl Retention {
-    /// Removes the tags that no rule keeps, and returns their number. A tag that was pushed since it was read stays.
+    /// Removes the tags that are due, and returns their number. A tag that was pushed since it was read stays.
     pub(crate) async fn remove_tags(
         &self,
         decided: &RepositoryDecisions,
@@ -222,8 +222,16 @@ impl Retention {
         };
 
         let unmarked = self.unmarked(name, to_remove, &marked).await?;
+        let tags: Vec<Tag> = unmarked
+            .iter()
+            .map(|(image, _)| image.tag.clone())
+            .collect();
+        let fence = Box::pin(self.content.tags.fence(name, &tags)).await?;
+
         let unmoved = try_join_all(unmarked.iter().map(|tag| self.unmoved(name, *tag))).await?;
-        let result = editor.remove(unmoved.into_iter().flatten().collect()).await;
+        let result = editor
+            .remove(&fence, unmoved.into_iter().flatten().collect())
+            .await;
 
         for change in editor.changes().iter().filter(|change| change.is_confirmed) {
             self.metrics.removed();

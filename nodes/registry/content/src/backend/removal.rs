@@ -18,20 +18,20 @@ impl Backend {
         ))
     }
 
-    /// Announces the removal of a link to the other nodes of a cluster. Returns `None` in a single registry.
+    /// Announces the removal of links to the other nodes of a cluster. Returns `None` in a single registry.
     ///
     /// A delayed write to this link, or of a tag that points to it, would undo the removal. After the announcement no such
     /// write can take effect, whether the lease of the writing node is valid or has expired.
     pub(crate) async fn announce_removal(
         &self,
-        object: GcObject,
+        objects: Vec<GcObject>,
     ) -> Result<Option<AnnouncedRemoval>, RegistryError> {
         if self.lease.is_single_registry() {
             return Ok(None);
         }
 
         let invalidation = self.collection.invalidation();
-        let mut announced = invalidation.announce_removal(&self.lease, object).await?;
+        let mut announced = invalidation.announce_removal(&self.lease, objects).await?;
 
         // A node whose lease has expired may miss the announcement. Ending its epoch fences its writes in the store.
         self.collection.end_epochs_without_waiting().await?;

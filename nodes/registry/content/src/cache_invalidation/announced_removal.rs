@@ -49,7 +49,7 @@ impl CacheInvalidation {
     pub(crate) async fn announce_removal(
         &self,
         lease: &Lease,
-        object: GcObject,
+        objects: Vec<GcObject>,
     ) -> Result<AnnouncedRemoval, RegistryError> {
         let mut removal = AnnouncedRemoval {
             invalidation: self.clone(),
@@ -57,7 +57,7 @@ impl CacheInvalidation {
             id: [0; 16],
             epoch: 0,
             version: 0,
-            objects: vec![object],
+            objects,
             progress: RemovalProgress::NotStarted,
             is_ended: false,
         };

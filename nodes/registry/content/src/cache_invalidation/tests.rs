@@ -212,7 +212,10 @@ async fn a_late_removal_under_an_expired_lease_is_refused() {
         one.registry.backend.collection.invalidation(),
         &one.registry.backend.lease,
     );
-    let mut removal = invalidation.announce_removal(lease, object).await.unwrap();
+    let mut removal = invalidation
+        .announce_removal(lease, vec![object])
+        .await
+        .unwrap();
     removal.start().unwrap();
     cluster.expire(&one).await;
     let late = one
@@ -237,7 +240,10 @@ async fn a_node_that_lost_its_lease_after_the_announcement_does_not_start_the_re
         one.registry.backend.collection.invalidation(),
         &one.registry.backend.lease,
     );
-    let mut removal = invalidation.announce_removal(lease, object).await.unwrap();
+    let mut removal = invalidation
+        .announce_removal(lease, vec![object])
+        .await
+        .unwrap();
     one.clock.fetch_add(8, Ordering::Relaxed);
     assert!(removal.start().is_err());
     drop(removal);
@@ -292,7 +298,10 @@ async fn a_removal_whose_lease_expired_is_announced_again() {
     let lease = one.registry.backend.lease.clone();
     let object = layer(&name(), &digest("blob"));
     let invalidation = one.registry.backend.collection.invalidation();
-    let mut removal = invalidation.announce_removal(&lease, object).await.unwrap();
+    let mut removal = invalidation
+        .announce_removal(&lease, vec![object])
+        .await
+        .unwrap();
     removal.start().unwrap();
     until("the other node has cleared its cache", async || {
         let requests = cluster.count_requests(other.has("blob")).await;

@@ -15,6 +15,7 @@ use crate::error::RegistryError;
 use crate::journal::Journal;
 use crate::missing::Missing;
 use crate::stripes::StripedLocks;
+use crate::tags::removal_fence::RemovalFence;
 use crate::tags::writer::{TagEdit, TagEditor};
 
 /// Separates the deletion of a manifest from pushes to its repository: the deletion finds its tags by reading them, and
@@ -195,15 +196,19 @@ impl Manifests {
         let Deletion { name, digest, .. } = deletion;
         self.remove_tags(editor, deletion, tags).await?;
         let locked = self.deletions.locks.of(name).write().await;
-        let pushed_since = std::mem::take(&mut *deletion.tagged.lock());
-        self.remove_unmoved(editor, deletion, pushed_since).await?;
+        if self.backend.lease.is_single_registry() {
+            let pushed_since = std::mem::take(&mut *deletion.tagged.lock());
+            let fence = self.tags.fence_in_process(name, &pushed_since);
+            self.remove_unmoved(editor, &fence, deletion, pushed_since)
+                .await?;
+        }
         let key = CacheKey::manifest(name, digest);
         let (directory, announced) = (layout::revision(name, digest), editor.announced.as_ref());
         let removed = self.backend.remove_cached(&key, &directory, announced);
         let removed = removed.await?;
         drop(locked);
         if removed.is_some() && !self.backend.lease.is_single_registry() {
-            // Other nodes may have tagged the manifest since it was listed. A push that comes now finds it deleted.
+            // Any node may have tagged the manifest since it was listed. A push that comes now finds it deleted.
             let tags = read_tags(&*self.backend.store, name).await?;
             self.remove_tags(editor, deletion, tags).await?;
         }
@@ -225,14 +230,16 @@ impl Manifests {
             if tags.len() > STEP {
                 tracing::info!(repository = %name, %digest, tags = tags.len(), done, "deleting an image with many tags");
             }
+            let fence = Box::pin(self.tags.fence(name, batch)).await?;
             let _locked = self.deletions.locks.of(name).write().await;
             for tag in batch {
                 // Checks again: an undeletable tag may have been pushed since the deletion was admitted.
                 self.tags.check_removable(name, tag)?;
             }
             // The tags that this leaves have moved, or their links spell the digest differently.
-            let others = editor.remove_holding(digest, batch).await?;
-            self.remove_unmoved(editor, deletion, others).await?;
+            let others = editor.remove_holding(&fence, digest, batch).await?;
+            self.remove_unmoved(editor, &fence, deletion, others)
+                .await?;
         }
         Ok(())
     }
@@ -241,6 +248,7 @@ impl Manifests {
     async fn remove_unmoved(
         &self,
         editor: &mut TagEditor<'_>,
+        fence: &RemovalFence,
         deletion: &Deletion,
         tags: Vec<Tag>,
     ) -> Result<(), RegistryError> {
@@ -250,7 +258,7 @@ impl Manifests {
             if let Some((seen, old)) = found.filter(|it| it.1.as_ref() == Some(digest)) {
                 self.tags.check_removable(name, &tag)?;
                 let change = LinkChange::new(Reference::Tag(tag), old, None);
-                editor.remove(vec![(change, seen)]).await?;
+                editor.remove(fence, vec![(change, seen)]).await?;
             }
         }
         Ok(())

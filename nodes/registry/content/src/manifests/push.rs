@@ -272,7 +272,7 @@ impl Manifests {
     }
 
     /// Checks the references and the quota, and stores the push under a [`GcGuard`]. Starts over if another node deletes the
-    /// manifest or the image that it replaces, or if the garbage collection selects a reference for removal.
+    /// manifest, if one of its tags is being removed, or if the garbage collection selects a reference for removal.
     async fn store_admitted(
         &self,
         editor: &mut TagEditor<'_>,
@@ -297,7 +297,6 @@ impl Manifests {
             })
         };
         let mut guard = register();
-        let mut has_waited = false;
 
         for attempt in 0..GUARD_ATTEMPTS {
             let being_removed = self.backend.admit(&mut guard).await?;
@@ -321,14 +320,11 @@ impl Manifests {
                 continue;
             }
 
-            if !has_waited
-                && let Some(deleted) =
-                    Box::pin(self.replaced_image_in_deletion(pushed, moves)).await?
-            {
-                // The deletion may itself be waiting for the pushes in flight.
+            if self.tags.is_fenced(name, pushed.tags) {
                 drop(guard);
-                guard = Box::pin(self.wait_for_deletions(pushed, moves, deleted, register)).await?;
-                has_waited = true;
+                guard = Box::pin(self.wait_for_removals(pushed, register)).await?;
+                // The tags may be gone now, so the push has to read them again.
+                moves.old.clear();
                 continue;
             }
 

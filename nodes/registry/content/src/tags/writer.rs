@@ -14,6 +14,7 @@ use roadstead_storage_driver::{
 };
 
 use super::Tags;
+use super::removal_fence::RemovalFence;
 use crate::backend::Backend;
 use crate::backend::gc_guard::{GcGuard, revision};
 use crate::backend::links::link_to;
@@ -61,7 +62,9 @@ impl Tags {
         // 2. The announcement of a removal. From here on no node serves these tags from its cache, so a push that finds
         //    one missing need not wait for other nodes.
         let announced = match &update.announced {
-            Some(digest) => Box::pin(backend.announce_removal(revision(name, digest))).await?,
+            Some(digest) => {
+                Box::pin(backend.announce_removal(vec![revision(name, digest)])).await?
+            }
             None => None,
         };
 
@@ -247,16 +250,17 @@ impl TagEditor<'_> {
         self.backend.write_links(guard, writes).await
     }
 
-    /// Removes the tags that still have these versions, concurrently. A tag that was written since it was read stays: it
-    /// counts as pushed after its removal, even if it points to the same manifest.
+    /// Removes the fenced tags that still have these versions, concurrently. A tag that was written since it was read stays:
+    /// it counts as pushed after its removal.
     pub async fn remove(
         &mut self,
+        fence: &RemovalFence,
         tags: Vec<(LinkChange, FileVersion)>,
     ) -> Result<(), RegistryError> {
         let mut removals = Vec::new();
         for (change, seen) in tags {
             if let Some(tag) = change.tag() {
-                removals.push(self.remove_one(tag, change, seen));
+                removals.push(self.remove_one(fence, tag, change, seen));
             }
         }
         let finished = join_all(removals).await;
@@ -270,8 +274,14 @@ impl TagEditor<'_> {
         Ok(result?)
     }
 
-    async fn remove_one(&self, tag: Tag, mut change: LinkChange, seen: FileVersion) -> TagRemoval {
-        let removed = self.remove_link(&tag, &seen).await;
+    async fn remove_one(
+        &self,
+        fence: &RemovalFence,
+        tag: Tag,
+        mut change: LinkChange,
+        seen: FileVersion,
+    ) -> TagRemoval {
+        let removed = fence.send(self.remove_link(&tag, &seen)).await;
         change.is_confirmed = removed.is_ok();
 
         match removed {
@@ -310,9 +320,10 @@ impl TagEditor<'_> {
         store.prune(&layout::tag(self.name, tag)).await
     }
 
-    /// Removes those of the tags that point to this digest, with one sync for all. Returns the others.
+    /// Removes those of the fenced tags that point to this digest, with one sync for all. Returns the others.
     pub(crate) async fn remove_holding(
         &mut self,
+        fence: &RemovalFence,
         digest: &Digest,
         tags: &[Tag],
     ) -> Result<Vec<Tag>, StoreError> {
@@ -322,15 +333,14 @@ impl TagEditor<'_> {
         let directories: Vec<_> = tags.iter().map(|tag| layout::tag(name, tag)).collect();
         let content = digest.as_str().as_bytes();
         let mut removed = vec![false; tags.len()];
-        let removal = store
-            .remove_each_if(
-                &directories,
-                layout::CURRENT_LINK,
-                content,
-                layout::INDEXES,
-                &mut removed,
-            )
-            .await;
+        let removal = store.remove_each_if(
+            &directories,
+            layout::CURRENT_LINK,
+            content,
+            layout::INDEXES,
+            &mut removed,
+        );
+        let removal = fence.send(removal).await;
 
         // The store may have removed a tag although it reported a failure. If the client retries, that tag is already gone, and
         // would never be reported. So read the links again.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
 
 use roadstead_content::{Cause, LinkChange, RegistryError, TagEdit, TagUpdate};
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
 use roadstead_repository::DigestId;
 
 use super::{ReplicationWriter, Step};
@@ -73,10 +73,19 @@ impl ReplicationWriter {
     /// Deletions in one repository.
     async fn delete(&self, inbox: &Inbox, batch: &[Work]) -> Result<(), RegistryError> {
         let images: Vec<&ImageKey> = batch.iter().map(|it| &it.image).collect();
+        let (name, service) = (&batch[0].image.0, &self.site.content.tags);
+
+        // The fence comes before the decision, which must know of each push: one of the same image changes no link.
+        let offered: Vec<Tag> = images
+            .iter()
+            .filter_map(|image| image.1.tag().cloned())
+            .collect();
+        let fence = Box::pin(service.fence(name, &offered)).await?;
+
         // A push by digest moves no link.
         Box::pin(self.record_pending()).await?;
         let (mut step, links) = self.step_with_links(&images).await?;
-        let (name, time) = (&batch[0].image.0, self.store_time().await?);
+        let time = self.store_time().await?;
         let (mut tags, mut manifests, mut former) = (Vec::new(), BTreeMap::new(), Vec::new());
         for (work, (seen, link)) in batch.iter().zip(links) {
             let record = step.reconcile(&work.image, link.as_ref(), now());
@@ -100,9 +109,10 @@ impl ReplicationWriter {
             .site
             .copier
             .origin(Cause::PeerDeletion, &inbox.peer.name);
-        let (service, mut update) = (&self.site.content.tags, TagUpdate::new(name, &origin));
+        let mut update = TagUpdate::new(name, &origin);
         update.announced = service.any_tags().filter(|_| !tags.is_empty());
-        let edit = TagEdit::new(move |editor| Box::pin(editor.remove(tags)));
+        let edit =
+            TagEdit::new(move |editor| Box::pin(async move { editor.remove(&fence, tags).await }));
         let removed = service.apply(update, vec![edit]).await;
         for (image, link) in images.iter().zip(self.read_links(&images).await?) {
             if !step.has_moved(image, link.as_ref()) {
