@@ -10,6 +10,7 @@ mod copies;
 mod corners;
 mod deletions;
 mod followed;
+mod forgetting;
 mod guides;
 mod idle;
 mod kept;

@@ -2,6 +2,7 @@
 
 mod attachments;
 mod immutable;
+mod in_use;
 mod limits;
 mod periods;
 mod pulls;

@@ -28,10 +28,12 @@ fn make_read_only(config: &Path) {
     std::fs::write(config, text).expect("a configuration");
 }
 
-/// The registry has served the untagged image before, and does not afterwards.
+/// The registry has served the layers of the untagged image before, and does not afterwards. A pull of its manifest would keep it.
 fn collects_beside(client: &Client, config: &Path, (kept, lost): &(Content, Content)) -> String {
     let (repository, digest) = (client.repository("asked"), lost.root().digest.to_string());
-    repository.assert_serves(&digest, lost);
+    for blob in lost.blobs() {
+        repository.blob(&blob.digest).expect_status(200);
+    }
     let reported = output_of(config, &["-m"]);
     repository.manifest(&digest).expect_status(404);
     for blob in lost.blobs() {

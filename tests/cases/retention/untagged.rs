@@ -91,7 +91,7 @@ fn a_platform_in_use_keeps_its_index_and_signature_while_the_registry_collects()
 }
 
 #[test]
-fn without_retention_a_pull_keeps_no_image() {
+fn without_retention_a_pull_under_a_tag_keeps_no_image() {
     let mut registry = Registry::roadstead(Options::default());
     let [index, ..] = overwrite(&registry, "team/app");
     registry.stop();

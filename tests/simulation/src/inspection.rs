@@ -94,7 +94,7 @@ pub(crate) fn garbage(site: &Site, keeps_untagged: bool) -> Vec<String> {
         let has_manifest = image
             .blobs()
             .any(|blob| blob.is_manifest() && has_link(&bucket, image, blob));
-        if keeps_untagged && has_manifest {
+        if has_manifest && (keeps_untagged || model.may_be_in_use(image.id, clock::now())) {
             needed.extend(image.blobs().map(data_key));
         }
     }

@@ -138,6 +138,8 @@ pub(crate) struct Model {
     /// A pull protects its image only once the node has had some quiet seconds to save it.
     pub(crate) new_pulls: Vec<Pull>,
     pub(crate) saved_pulls: Vec<Pull>,
+    /// All requests for a manifest by its digest, also those for platforms and those without an answer.
+    pub(crate) digest_requests: Vec<Pull>,
     pub(crate) faults: Periods,
     /// Orderly stops of nodes.
     pub(crate) restarts: Periods,
@@ -161,6 +163,7 @@ impl Model {
             attempts: Vec::new(),
             new_pulls: Vec::new(),
             saved_pulls: Vec::new(),
+            digest_requests: Vec::new(),
             faults: Periods::default(),
             restarts: Periods::default(),
             rollbacks: Periods::default(),

@@ -42,6 +42,7 @@ impl Content {
         let mut new = ImageReader::new(&backend.store, &self.manifests.reader, &backend.config);
         new.index = Some(Arc::clone(&self.referrers.0));
         new.journal = Arc::clone(&backend.journal);
+        new.pulls = Some(Arc::clone(&self.pulls));
         new
     }
 

@@ -26,6 +26,7 @@ use crate::journal::Journal;
 use crate::journal::listing::JournalListing;
 use crate::manifest_reader::ManifestReader;
 use crate::mirror_scope::{hold_periods, mirror_scope};
+use crate::pull_recorder::PullRecorder;
 use crate::referrers::SubjectIndex;
 
 /// Manifests that are read at a time.
@@ -50,6 +51,8 @@ pub struct ImageReader {
     mirrors: MirrorScope,
     periods: HoldPeriods,
     records: OnceCell<HoldRecords>,
+    /// In a server: its pulls count before they are saved, as they do for its collections.
+    pub(crate) pulls: Option<Arc<PullRecorder>>,
     pub(crate) journal: Arc<Journal>,
     /// Once it is read, it spares each repository its own listings.
     journals: OnceCell<JournalListing>,
@@ -87,6 +90,7 @@ impl ImageReader {
             mirrors: mirror_scope(config),
             periods: hold_periods(config),
             records: OnceCell::new(),
+            pulls: None,
             journal: Arc::new(Journal::new(Arc::clone(store))),
             journals: OnceCell::new(),
         }
@@ -97,7 +101,12 @@ impl ImageReader {
     }
 
     pub(crate) async fn try_records(&self) -> Result<&HoldRecords, CollectError> {
-        let read = || HoldRecords::read(&*self.store, self.periods);
+        let read = || async {
+            let unsaved = self.pulls.as_ref().map(|pulls| pulls.unsaved_uses());
+            let mut records = HoldRecords::read(&*self.store, self.periods).await?;
+            records.add_unsaved_uses(&unsaved.unwrap_or_default(), self.periods);
+            Ok(records)
+        };
         self.records.get_or_try_init(read).boxed().await
     }
 

@@ -1,5 +1,7 @@
 //! The settings that readers of repositories need: which ones are mirrors, and how long records keep images.
 
+use std::time::Duration;
+
 use roadstead_config::Config;
 use roadstead_oci::Name;
 use roadstead_repository::{HoldPeriod, HoldPeriods, MirrorScope};
@@ -35,7 +37,7 @@ pub fn hold_periods(config: &Config) -> HoldPeriods {
             .undo
             .map_or(HoldPeriod::Stored, HoldPeriod::AtLeast);
         return HoldPeriods {
-            in_use: HoldPeriod::Stored,
+            in_use: HoldPeriod::AtLeast(Duration::ZERO),
             undo,
             history,
         };

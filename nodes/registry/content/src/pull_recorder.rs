@@ -1,6 +1,7 @@
 //! Records pulls: in memory at once, in the store now and then.
 
 mod saving;
+mod voidings;
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -20,8 +21,8 @@ use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::{
-    HoldPeriod, ManifestKey, ManifestUse, PullFormat, PullTimes, UnsavedPulls, UnsavedUse,
-    has_had_retention,
+    HoldPeriod, ManifestKey, ManifestUse, MirrorScope, PullFormat, PullTimes, UnsavedPulls,
+    UnsavedUse, has_had_retention,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
@@ -29,9 +30,10 @@ use roadstead_util::{Clock, Worker, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::changes::{ChangeListener, ContentChange};
+use crate::changes::{ChangeListener, ContentChange, LinkChange};
 use crate::journal::activity::Activity;
-use crate::mirror_scope::hold_periods;
+use crate::mirror_scope::{hold_periods, mirror_scope};
+use voidings::Voidings;
 
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
 const SAVE_INTERVAL: Duration = Duration::from_mins(5);
@@ -68,8 +70,12 @@ pub struct PullRecorder {
     rules: Option<RetentionRules>,
     /// `retention.inuse`. A save recomputes from it how long earlier pulls keep their manifests.
     period: HoldPeriod,
-    /// A read-only registry writes only if retention depends on its pulls.
+    /// A read-only registry writes only if its pulls can protect an image.
     is_read_only: bool,
+    /// Other processes change this storage, too.
+    has_other_writers: bool,
+    /// A collection keeps the images of mirrors anyway, so a pull by digest is like any other there.
+    mirrors: MirrorScope,
     ignored: Vec<String>,
     /// Other nodes or sites read the pulls.
     is_shared: bool,
@@ -85,8 +91,7 @@ pub struct PullRecorder {
     /// The period in force by the names of the files, and when they were listed.
     listed_period: Mutex<Option<(HoldPeriod, Instant)>>,
     appended_files: AtomicU64,
-    /// When this process last made earlier pulls void.
-    voided: Mutex<Option<Instant>>,
+    voidings: Voidings,
     /// Held during a merge, which would otherwise undo another one in `saved`. Appending does not wait for it.
     saving: tokio::sync::Mutex<()>,
 }
@@ -99,7 +104,7 @@ struct RecentPull {
 }
 
 impl PullRecorder {
-    pub const UNSAVED_WHILE_READ_ONLY: &str = "this read-only registry cannot save its pulls, so retention may remove images that clients pull only here";
+    pub const UNSAVED_WHILE_READ_ONLY: &str = "this read-only registry cannot save its pulls, so retention or a garbage collection may remove images that clients pull only here";
     pub const READ_ONLY_REMEDY: &str = "let it write below roadstead/ in the storage, or protect these images with `roadstead retention mark`";
 
     pub fn new(store: Arc<dyn Driver>, format: PullFormat, clock: Clock) -> Self {
@@ -110,6 +115,8 @@ impl PullRecorder {
             rules: None,
             period: HoldPeriod::Stored,
             is_read_only: false,
+            has_other_writers: false,
+            mirrors: MirrorScope::None,
             ignored: Vec::new(),
             is_shared: false,
             activity: None,
@@ -119,7 +126,7 @@ impl PullRecorder {
             saved: Mutex::new((Arc::new(PullTimes::new(format)), None)),
             listed_period: Mutex::default(),
             appended_files: AtomicU64::new(0),
-            voided: Mutex::default(),
+            voidings: Voidings::default(),
             saving: tokio::sync::Mutex::default(),
         }
     }
@@ -143,6 +150,8 @@ impl PullRecorder {
             rules: settings.map(|settings| RetentionRules::new(&settings.rules)),
             period,
             is_read_only,
+            has_other_writers: is_node || is_read_only,
+            mirrors: mirror_scope(config),
             ignored: settings.map_or_else(Vec::new, |settings| settings.ignore_pulls.clone()),
             is_shared: replicates || is_node || is_read_only,
             activity: (is_node && replicates).then(Activity::default),
@@ -150,13 +159,8 @@ impl PullRecorder {
         }
     }
 
-    /// Keeps pulls in this directory while the store refuses them, and loads those that are there. Needs retention
-    /// rules.
+    /// Keeps pulls in this directory while the store refuses them, and loads those that are there.
     pub fn keep_unsaved_in(&self, directory: &Path) -> io::Result<()> {
-        if self.rules.is_none() {
-            return Ok(());
-        }
-
         let (local, pulls) = UnsavedPulls::read(directory)?;
         for (key, pins) in pulls {
             self.record_key(key, pins);
@@ -200,7 +204,7 @@ impl PullRecorder {
         let compute_key = || ManifestKey::of(name, digest);
         let key = KEYS.with_borrow_mut(|keys| *keys.get_or_insert(manifest, compute_key));
 
-        let pins = matches!(reference, Reference::Digest(_));
+        let pins = matches!(reference, Reference::Digest(_)) && !self.mirrors.contains(name);
         self.record_key(key, pins);
     }
 
@@ -252,23 +256,24 @@ impl PullRecorder {
 
     /// Saves pulls until cancelled, and then once more. With retention rules, it writes the first record at once.
     pub async fn keep_saving(&self, cancelled: &CancellationToken) {
-        // A read-only registry writes only if retention depends on its pulls.
         if self.is_read_only {
             let waited = cancelled
-                .run_until_cancelled(self.until_retention_is_used())
+                .run_until_cancelled(self.until_pulls_protect())
                 .await;
-            if waited.is_none() {
+            if waited.is_none() && !self.has_unsaved_pins() {
                 return;
             }
         }
 
-        cancelled
-            .run_until_cancelled(self.save_whenever_due())
-            .await;
+        let saving = futures::future::join(self.save_whenever_due(), self.keep_announcing());
+        cancelled.run_until_cancelled(saving).await;
 
-        if self.has_unsaved() {
-            self.save_at_shutdown().await;
-        }
+        let last_save = async {
+            if self.has_unsaved() {
+                self.save_at_shutdown().await;
+            }
+        };
+        tokio::join!(last_save, self.announce_voidings());
     }
 
     /// Never returns.
@@ -280,8 +285,11 @@ impl PullRecorder {
             Some(Instant::now())
         };
         let worker = Worker::new("pull times", "could not save when images were last pulled");
+        let mut is_reported = false;
 
         loop {
+            self.watch_voidings().await;
+
             if last_save.is_none_or(|at| self.is_due(at.elapsed())) {
                 let saved = worker.timed(Box::pin(self.save_recent())).await;
                 if saved.is_err() {
@@ -293,6 +301,12 @@ impl PullRecorder {
                         worker.succeeded();
                         last_save = Some(Instant::now());
                     }
+                    Err(error) if self.may_lack_write_access().await => {
+                        if !std::mem::replace(&mut is_reported, true) {
+                            self.report(&error);
+                        }
+                        sleep(RELOAD_AFTER).await;
+                    }
                     Err(error) if worker.failed(&error) => self.report(&error),
                     Err(_logged_before) => sleep(RELOAD_AFTER).await,
                 }
@@ -302,6 +316,46 @@ impl PullRecorder {
             }
 
             sleep(SAVE_PAUSE).await;
+        }
+    }
+
+    /// A read-only registry may serve a storage that cannot be written. That is a problem only if retention runs on it.
+    async fn may_lack_write_access(&self) -> bool {
+        self.is_read_only && self.rules.is_none() && !Self::is_retention_used(&*self.store).await
+    }
+
+    /// Never returns. One announcement covers all voidings since the last one.
+    async fn keep_announcing(&self) {
+        loop {
+            sleep(SAVE_PAUSE).await;
+            if let Err(error) = self.voidings.announce(&*self.store).await {
+                tracing::debug!(%error, "could not tell other processes to save their pulls");
+                sleep(RELOAD_AFTER).await;
+            }
+        }
+    }
+
+    /// Tells the other processes now. After a failure, a server tries again.
+    async fn announce_voidings(&self) {
+        let announcing = self.voidings.announce(&*self.store).boxed();
+        let _or_later = timeout(LAST_SAVE_WITHIN, announcing).await;
+    }
+
+    /// Costs a request only while repeated pulls by digest wait for their save.
+    async fn watch_voidings(&self) {
+        if !self.has_other_writers {
+            return;
+        }
+
+        let last_repetition = self
+            .unsaved
+            .lock()
+            .iter()
+            .filter(|(key, pull)| pull.pins && self.voidings.is_repetition(**key))
+            .map(|(_, pull)| pull.at)
+            .max();
+        if let Some(pulled) = last_repetition {
+            self.voidings.watch(&*self.store, pulled).boxed().await;
         }
     }
 
@@ -325,24 +379,41 @@ impl PullRecorder {
         has_had_retention(store).await.unwrap_or(false)
     }
 
-    /// Returns once this registry or another one has rules. Without pulls to save, it asks the storage only once.
-    async fn until_retention_is_used(&self) {
+    /// Returns after a pull by digest, or once this registry or another one has rules. Without pulls to save, it asks the storage
+    /// only once.
+    async fn until_pulls_protect(&self) {
         while self.rules.is_none() && !Self::is_retention_used(&*self.store).await {
             let asked = Instant::now();
             let is_due = |pull: &RecentPull| pull.at > asked || asked.elapsed() >= SAVE_INTERVAL;
 
-            sleep(RELOAD_AFTER).await;
-            while !self.unsaved.lock().values().any(is_due) {
-                sleep(RELOAD_AFTER).await;
+            while asked.elapsed() < RELOAD_AFTER || !self.unsaved.lock().values().any(is_due) {
+                if self.has_unsaved_pins() {
+                    return;
+                }
+                sleep(SAVE_PAUSE).await;
             }
         }
     }
 
-    /// The period for which a pull by digest keeps its manifest.
-    fn in_use(&self) -> Duration {
+    /// `retention.inuse`, or else the last one that a server has had. Zero without either.
+    fn set_period(&self) -> Duration {
         let stored = self.saved().period();
         let configured = self.period.duration().unwrap_or_default();
         stored.max(configured)
+    }
+
+    /// Whether a pull keeps its image only if that has no tag.
+    fn has_default_period(&self) -> bool {
+        self.set_period().is_zero() && !matches!(self.period, HoldPeriod::Written(_))
+    }
+
+    /// The period for which a mark or a pull by digest keeps its manifest.
+    pub fn in_use(&self) -> Duration {
+        if self.has_default_period() {
+            PullTimes::DEFAULT_PERIOD
+        } else {
+            self.set_period()
+        }
     }
 
     fn report(&self, error: &dyn std::fmt::Display) {
@@ -353,7 +424,7 @@ impl PullRecorder {
         }
     }
 
-    /// The manifests that are in use by pulls which are not saved yet. Call it before reading the saved pulls.
+    /// The manifests that may be in use by pulls which are not saved yet. Call it before reading the saved pulls.
     pub fn unsaved_uses(&self) -> Vec<UnsavedUse> {
         let in_use = self.in_use();
 
@@ -368,17 +439,24 @@ impl PullRecorder {
             .collect()
     }
 
-    /// The deletion of an index and `history forget` make earlier pulls void. A repeated pull then matters, and is saved at once.
-    pub fn expect_repetitions(&self) {
-        *self.voided.lock() = Some(Instant::now());
+    /// `history forget` has made earlier pulls void. All processes save the next pull of each manifest at once.
+    pub async fn expect_repetitions(&self) {
+        self.voidings.add();
+        self.announce_voidings().await;
     }
 
     /// Saves the pulls by digest now, also repeated ones, so that a collection knows their times.
     pub async fn save_for_collection(&self) {
+        self.announce_voidings().await;
+
         if !self.unsaved_uses().is_empty() {
             let _or_counted_as_unsaved =
                 timeout(LAST_SAVE_WITHIN, self.save_recent().boxed()).await;
         }
+    }
+
+    fn has_unsaved_pins(&self) -> bool {
+        self.unsaved.lock().values().any(|pull| pull.pins)
     }
 
     fn has_unsaved(&self) -> bool {
@@ -390,9 +468,10 @@ impl PullRecorder {
         Arc::clone(&self.saved.lock().0)
     }
 
-    /// Whether to save now. A pull that may affect retention is saved at once: the first after half of a retention period.
+    /// Whether to save now. A pull that may protect an image is saved at once: the first after a voiding, or after half of a period.
     fn is_due(&self, since_last: Duration) -> bool {
-        let in_use = self.in_use();
+        let pins_protect = !self.in_use().is_zero();
+        let in_use = self.set_period();
         let saved = self.saved();
         let unsaved = self.unsaved.lock();
 
@@ -403,13 +482,11 @@ impl PullRecorder {
             return true;
         }
 
-        // After earlier pulls were made void, only a new pull keeps a manifest, however recent the saved one is.
-        let counts_repetitions = !in_use.is_zero()
-            && self
-                .voided
-                .lock()
-                .is_some_and(|voided| voided.elapsed() < SAVE_INTERVAL);
-        if counts_repetitions && unsaved.values().any(|pull| pull.pins) {
+        // After a voiding, only a new pull keeps a manifest, however recent the saved one is.
+        let is_first = |(key, pull): (&ManifestKey, &RecentPull)| {
+            pull.pins && !self.voidings.is_repetition(*key)
+        };
+        if pins_protect && unsaved.iter().any(is_first) {
             return true;
         }
 
@@ -478,12 +555,19 @@ impl PullRecorder {
 
 impl ChangeListener for PullRecorder {
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
-        if let ContentChange::Tags(_, changes) = change {
-            let deletes_index = changes
-                .iter()
-                .any(|change| change.reference.tag().is_none() && !change.parts.is_empty());
-            if deletes_index {
-                self.expect_repetitions();
+        if let ContentChange::Tags(update, changes) = change
+            && !self.mirrors.contains(update.name)
+        {
+            let voids = |change: &LinkChange| match change.reference {
+                Reference::Digest(_) => !change.parts.is_empty(),
+                // The pulls from before the loss of a tag protect an image only with `retention`.
+                Reference::Tag(_) => {
+                    let is_moved = change.old.is_some() && change.old != change.new;
+                    (is_moved || change.new.is_none()) && self.has_default_period()
+                }
+            };
+            if changes.iter().any(voids) {
+                self.voidings.add();
             }
         }
 

@@ -10,10 +10,11 @@ use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
 use roadstead_repository::{
     CollectError, CollectEvent, CollectOptions, Depth, HeldManifests, HoldPeriods, Inventory,
-    ManifestKey, MirrorScope, UnsavedUse,
+    ManifestKey, MirrorScope, PullFiles, UnsavedUse,
 };
 use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 use roadstead_webhooks::{Actor, EventKind, EventTarget};
+use tokio::time::{Instant, sleep_until};
 
 use crate::emptied::remove_emptied;
 use crate::extent::MarkExtent;
@@ -24,6 +25,9 @@ use crate::remove::{ManifestsByRepository, TagIndexEntries, note_collected};
 
 /// Directories that are printed, and then removed, together.
 const REMOVED_TOGETHER: usize = 256;
+
+/// A server looks for pulls to save each second. The rest is for its write.
+const PULLS_SAVED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CollectSummary {
@@ -106,14 +110,18 @@ pub async fn collect(
         journal: node.map(|node| &*node.journal),
         may_be_empty: false,
     };
-    let plan = RemovalPlan::new(
-        store,
-        &mut inventory,
-        &policy,
-        Depth::WholeTrees,
-        MarkExtent::All,
-    )
-    .await?;
+    let began = Instant::now();
+    let pulls = PullFiles::list(store).await?;
+    let mut plan = mark(store, &mut inventory, &policy).await?;
+
+    // Read-only servers go on serving during this collection, and take no part in it.
+    if node.is_some() && !plan.revisions.is_empty() {
+        sleep_until(began + PULLS_SAVED_WITHIN).await;
+        if PullFiles::list(store).await? != pulls {
+            drop(plan);
+            plan = mark(store, &mut inventory, &policy).await?;
+        }
+    }
 
     let collection = OfflineCollection {
         store,
@@ -124,6 +132,22 @@ pub async fn collect(
     };
     collection.print_marked(print);
     collection.sweep(print).await
+}
+
+async fn mark(
+    store: &dyn Driver,
+    inventory: &mut Inventory,
+    policy: &MarkPolicy<'_>,
+) -> Result<RemovalPlan, CollectError> {
+    let extent = MarkExtent::All;
+    Box::pin(RemovalPlan::new(
+        store,
+        inventory,
+        policy,
+        Depth::WholeTrees,
+        extent,
+    ))
+    .await
 }
 
 struct OfflineCollection<'a> {

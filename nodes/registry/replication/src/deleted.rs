@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use roadstead_content::{Backend, Batch, Journal, PendingAction, changes_in};
 use roadstead_oci::{Name, Reference, Tag};
+use roadstead_repository::{CollectError, ImageNote};
 use roadstead_storage_driver::StoreError;
 
 use crate::backlog::AwaitedImage;
@@ -12,7 +13,8 @@ use crate::record::Key;
 use crate::records::Records;
 use crate::version::Target;
 
-/// Knows the tags and manifests that were deleted at this site, and the tags that retention has removed.
+/// Knows the tags and manifests that were deleted at this site, the tags that retention has removed, and the
+/// manifests that were collected after `history forget`.
 #[derive(Debug, Clone)]
 pub(crate) struct Deletions {
     pub(crate) records: Records,
@@ -37,14 +39,41 @@ impl Deletions {
         let files = self.journal.batches(Some(name)).await?;
         self.records.refresh().await?;
 
-        let is_deleted = |reference: &Reference| {
+        let mut answers = Vec::new();
+        let mut notes = None;
+        for reference in references {
             let key = Key::from(reference.clone());
             let record = self.records.get(name, &key).fulfilled(None);
-            has_deletion(&files, name, &key)
-                || record.state.target == Target::Deleted
-                || (record.state.target == Target::Removed && key.tag().is_some())
-        };
-        Ok(references.iter().map(is_deleted).collect())
+
+            let is_deleted = match (&record.state.target, key.digest()) {
+                _ if has_deletion(&files, name, &key) => true,
+                (Target::Deleted, _) | (Target::Removed, None) => true,
+                (Target::Removed, Some(digest)) => {
+                    if notes.is_none() {
+                        notes = Some(self.notes(name).await?);
+                    }
+                    notes.iter().flatten().any(|note| {
+                        note.kind.ends_undo()
+                            && note.digest == *digest
+                            && !record.is_pushed_since(note)
+                    })
+                }
+                (Target::Image(_) | Target::Lost, _) => false,
+            };
+            answers.push(is_deleted);
+        }
+        Ok(answers)
+    }
+
+    async fn notes(&self, name: &Name) -> Result<Vec<ImageNote>, StoreError> {
+        match Box::pin(self.journal.notes(name)).await {
+            Ok(notes) => Ok(notes),
+            Err(CollectError::Store(error)) => Err(error),
+            Err(damaged) => Err(StoreError::other(
+                format!("reading the history of {name}"),
+                damaged,
+            )),
+        }
     }
 
     /// The tags that have not changed here since the leader decided to take their images.

@@ -137,7 +137,13 @@ impl FeedChange {
             .chain(listed_names);
 
         let used = self.used;
-        let times = [self.kept, used.pulled, used.pinned_until, used.marked_until];
+        let times = [
+            self.kept,
+            used.pulled,
+            used.pinned_until,
+            used.marked,
+            used.marked_until,
+        ];
 
         times.into_iter().flatten().all(|time| time.0 < YEAR_9999)
             && state.time < YEAR_9999

@@ -155,7 +155,7 @@ async fn repository(
                         && !here.contains_key(tag)
                         && record.removed.as_ref() == Some(&image.digest)
                 }
-                None => !is_in_use(&image.digest),
+                None => !is_in_use(&image.digest) || record.void_use.is_some(),
             };
             may_go && record.state.target == Target::Removed
         });

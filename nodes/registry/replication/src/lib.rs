@@ -11,6 +11,7 @@ mod inspect;
 mod leader;
 mod listing;
 mod peer;
+mod peer_copies;
 mod pending;
 mod pull;
 mod read_through;
@@ -35,6 +36,7 @@ pub use inspect::{
 };
 pub use listing::PRODUCT;
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};
+pub use peer_copies::PeerCopies;
 pub use pending::request_by_journal;
 pub use read_through::{Purpose, ReadThrough};
 pub use records::{OriginalPush, Records};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, ReferenceError, Tag};
-use roadstead_repository::ManifestUse;
+use roadstead_repository::{ImageNote, ManifestUse};
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
@@ -114,6 +114,9 @@ pub(crate) struct Record {
     /// The pulls and marks of the image, at any site.
     #[serde(default, with = "StoredUse", skip_serializing_if = "is_unused")]
     pub(crate) used: ManifestUse,
+    /// The time of the last use of a removed manifest that was void, so that it did not end the removal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) void_use: Option<Timestamp>,
     /// The peers that keep this tag because of a use, and until when.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) kept: BTreeMap<String, Timestamp>,
@@ -124,6 +127,8 @@ pub(crate) struct Record {
 pub(crate) struct StoredUse {
     pulled: Option<Timestamp>,
     pinned_until: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    marked: Option<Timestamp>,
     marked_until: Option<Timestamp>,
 }
 
@@ -166,6 +171,7 @@ impl Record {
             removed: None,
             parts: Vec::new(),
             used: ManifestUse::default(),
+            void_use: None,
             kept: BTreeMap::new(),
         }
     }
@@ -214,6 +220,11 @@ impl Record {
     /// The record after the link of a removed manifest has returned without a push.
     pub(crate) fn with_link(&self, digest: &Digest) -> Self {
         self.successor(self.state.with(Target::Image(digest.clone())))
+    }
+
+    /// Whether the image was pushed after this note, which then no longer speaks of it.
+    pub(crate) fn is_pushed_since(&self, note: &ImageNote) -> bool {
+        Timestamp(self.state.time) > note.noted
     }
 
     /// Whether a peer's client has deleted it.

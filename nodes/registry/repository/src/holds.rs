@@ -199,9 +199,18 @@ fn images_in_use(view: &RepositoryView, inventory: &Inventory) -> Vec<(Hold, Dig
     let deleted_indexes = view.roots.deleted_indexes.iter();
     let parts_of_deleted: HashSet<_> = deleted_indexes.flat_map(|index| &index.parts).collect();
 
-    // Each pull of a deleted index has pulled a platform. So these pulls count only if they may have been for another index.
     let mut pending = view.roots.in_use.clone();
-    for &(hold, platform) in &view.roots.pulled_before_deletion {
+    let mut pulled_before_deletion = view.roots.pulled_before_deletion.clone();
+    for (hold, pull) in view.roots.untagged_pulls.holds(view, inventory) {
+        if pull.is_before_deletion {
+            pulled_before_deletion.push((hold, pull.manifest));
+        } else {
+            pending.push((hold, pull.manifest));
+        }
+    }
+
+    // Each pull of a deleted index has pulled a platform. So these pulls count only if they may have been for another index.
+    for (hold, platform) in pulled_before_deletion {
         if let Some(indexes) = indexes_above.get(&platform)
             && indexes
                 .iter()

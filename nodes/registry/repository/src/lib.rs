@@ -32,6 +32,7 @@ mod tag_history;
 mod tags;
 mod undo_periods;
 mod unsaved_pulls;
+mod untagged_pulls;
 mod view;
 pub mod walk;
 
@@ -69,4 +70,5 @@ pub use tag_history::{keep_moved_since, read_index};
 pub use tags::{TagEntry, list_tags, read_tags, tag_names, tag_names_of_each};
 pub use undo_periods::{UndoPeriod, UndoPeriods};
 pub use unsaved_pulls::UnsavedPulls;
+pub use untagged_pulls::TaggedPeriod;
 pub use view::{Hold, ImpliedManifests, RepositoryView, Revision, Roots};

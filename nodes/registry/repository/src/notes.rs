@@ -6,6 +6,8 @@ use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use serde::{Deserialize, Serialize};
 
+use crate::dates::{DatedEvent, ImageEvent};
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NoteKind {
@@ -90,6 +92,19 @@ impl ImageNote {
             NoteKind::Removal => &self.parts,
             NoteKind::GivenUp => std::slice::from_ref(&self.digest),
             _ => &[],
+        }
+    }
+
+    /// Whether this pull or mark of a manifest protects nothing, at whichever site it was recorded.
+    pub fn voids(&self, digest: &Digest, used: DatedEvent) -> bool {
+        let is_earlier = used.at <= self.at;
+        match self.kind {
+            NoteKind::Forgotten => self.digest == *digest,
+            NoteKind::GivenUp => self.digest == *digest && is_earlier,
+            NoteKind::DeletedIndex => {
+                used.event == ImageEvent::Pulled && is_earlier && self.parts.contains(digest)
+            }
+            _ => false,
         }
     }
 

@@ -5,6 +5,7 @@
 
 mod cleanup;
 mod files;
+mod uses;
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::files_in;
 pub use files::PullFiles;
 use files::{is_appended, period_of};
+pub use uses::ManifestUse;
 
 const HEADER: &[u8] = b"roadstead pull times 1\n";
 const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
@@ -55,7 +57,8 @@ pub enum PullFormat {
     ///   "roadstead pull times 1\n" <since> <written>
     ///   then for each manifest: <key> <pulled> <pinned until> <marked until>, or 0 for no time
     /// ```
-    /// Release 1.0.0 reads the two `until` times. Subtracting the name's `inuse` gives the times of the pull and the mark.
+    /// Release 1.0.0 reads the two `until` times. Subtracting the name's `inuse` gives the times of this site's pull and mark.
+    /// The time of a mark is the `pulled` of a second entry, with the inverted key, which earlier releases merge like any other.
     #[default]
     Manifests,
     /// For eviction, by the clock of the node. Each node has a file; only the evicting one reads the others.
@@ -82,6 +85,11 @@ impl ManifestKey {
         Self::hash(repository, digest.as_str())
     }
 
+    /// The key of the entry that has the time of this manifest's mark.
+    fn of_mark(self) -> Self {
+        Self(!self.0)
+    }
+
     fn hash(repository: &Name, digest: &str) -> Self {
         let hash = Sha256::new()
             .chain_update(repository.as_str())
@@ -89,37 +97,6 @@ impl ManifestKey {
             .chain_update(digest)
             .finalize();
         Self(hash.first_chunk().copied().map_or(0, u64::from_be_bytes))
-    }
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ManifestUse {
-    pub pulled: Option<Timestamp>,
-    /// After a pull by digest: the manifest stays, with or without a tag.
-    pub pinned_until: Option<Timestamp>,
-    /// After an operator's mark: its tags stay, too.
-    pub marked_until: Option<Timestamp>,
-}
-
-impl ManifestUse {
-    pub fn pulled_at(time: Timestamp) -> Self {
-        Self {
-            pulled: Some(time),
-            ..Self::default()
-        }
-    }
-
-    #[must_use]
-    pub fn merged(self, other: Self) -> Self {
-        Self {
-            pulled: self.pulled.max(other.pulled),
-            pinned_until: self.pinned_until.max(other.pinned_until),
-            marked_until: self.marked_until.max(other.marked_until),
-        }
-    }
-
-    pub fn is_in_use(self, now: Timestamp) -> bool {
-        self.pinned_until.max(self.marked_until) > Some(now)
     }
 }
 
@@ -146,6 +123,9 @@ impl PullTimes {
     /// Manifests at most, in a file of 16 MB. Beyond that, the least recently used ones are forgotten.
     pub const LIMIT: usize = 500_000;
 
+    /// Without `retention`, a mark keeps its image for the default of `inuse`, and so does a pull while the image has no tag.
+    pub const DEFAULT_PERIOD: Duration = Duration::from_hours(720);
+
     pub fn new(format: PullFormat) -> Self {
         Self {
             format,
@@ -162,6 +142,12 @@ impl PullTimes {
     /// The period for which a new pull or mark keeps its manifest.
     pub fn period(&self) -> Duration {
         self.in_use.duration().unwrap_or_default()
+    }
+
+    /// [`DEFAULT_PERIOD`](Self::DEFAULT_PERIOD), unless the operator has set `inuse`, now or earlier.
+    pub fn default_period(&self) -> Option<Duration> {
+        let is_set = matches!(self.in_use, HoldPeriod::Written(_)) || !self.period().is_zero();
+        (!is_set).then_some(Self::DEFAULT_PERIOD)
     }
 
     /// Reads all files in [`PullFormat::Manifests`]. With a period, it recomputes until when each manifest is in use.
@@ -367,6 +353,28 @@ impl PullTimes {
     }
 
     pub fn find(&self, key: ManifestKey) -> ManifestUse {
+        let mut used = self.entry(key);
+        if used.marked_until.is_none() {
+            return used;
+        }
+
+        // A later end stems from an earlier release, which records no time.
+        let mark = self.entry(key.of_mark());
+        if mark.marked_until >= used.marked_until {
+            used.marked = mark.pulled;
+        }
+
+        // Without a period, a mark of this site is stored with its own time as its end.
+        if let Some(marked) = used.marked
+            && used.marked_until == used.marked
+            && let Some(period) = self.default_period()
+        {
+            used.marked_until = Some(marked.plus(period));
+        }
+        used
+    }
+
+    fn entry(&self, key: ManifestKey) -> ManifestUse {
         let Ok(position) = self.uses.binary_search_by_key(&key, |(key, _)| *key) else {
             return ManifestUse::default();
         };
@@ -391,7 +399,17 @@ impl PullTimes {
 
     /// Adds uses. For a key that is already known, the latest time of each field counts.
     pub fn add(&mut self, uses: impl IntoIterator<Item = (ManifestKey, ManifestUse)>) {
-        self.uses.extend(uses);
+        for (key, mut used) in uses {
+            if let Some(marked) = used.marked.take() {
+                let mark = ManifestUse {
+                    marked_until: used.marked_until,
+                    ..ManifestUse::pulled_at(marked)
+                };
+                self.uses.push((key.of_mark(), mark));
+            }
+            self.uses.push((key, used));
+        }
+
         // The stable sort merges ordered parts in linear time.
         self.uses.sort_by_key(|(key, _)| *key);
 
@@ -485,6 +503,7 @@ impl PullTimes {
             let used = ManifestUse {
                 pulled,
                 pinned_until: decode_time(pinned).map(|end| recompute(end, latest_pull)),
+                marked: None,
                 marked_until: decode_time(marked).map(|end| recompute(end, written)),
             };
             (ManifestKey(u64::from_be_bytes(key)), used)

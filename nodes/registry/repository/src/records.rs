@@ -8,6 +8,7 @@ use std::time::Duration;
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::Driver;
+use roadstead_util::system_clock;
 use tokio::time::Instant;
 
 use crate::dates::ImageEvent;
@@ -19,6 +20,7 @@ use crate::removed_tags::removed_tags;
 use crate::store_clock::store_time;
 use crate::store_copy::StoreCopy;
 use crate::undo_periods::UndoPeriods;
+use crate::untagged_pulls::TaggedPeriod;
 use crate::view::RepositoryView;
 
 /// The records that apply to all repositories, at one moment.
@@ -30,6 +32,8 @@ pub struct HoldRecords {
     pub pulls: PullTimes,
     copy: StoreCopy,
     pub now: Timestamp,
+    /// The time by which this machine's clock, and so that of the journal's entries, is ahead of the store's.
+    clock_ahead: Duration,
 }
 
 /// A pull by digest that a process could not save yet.
@@ -44,6 +48,7 @@ pub struct UnsavedUse {
 #[derive(Debug, Default)]
 pub struct JournalFacts {
     pub events: Vec<RecordedEvent>,
+    pub tagged: Vec<TaggedPeriod>,
     /// The tags whose link is gone or has another image, although no entry says so.
     pub unexplained: Vec<RecordedTag>,
     /// The tags that had vanished when a client pushed them again: each with its former image, and the time of that push.
@@ -122,12 +127,16 @@ impl HoldRecords {
     ) -> Result<(), CollectError> {
         self.pulls = PullTimes::load(store, periods.in_use).await?;
         self.copy = StoreCopy::find(store).await?;
+
         // Otherwise a pull that was saved meanwhile would seem to come from the future.
-        self.now = store_time(store).await?.into();
+        let own_time = system_clock()();
+        let now = store_time(store).await?;
+        self.now = now.into();
+        self.clock_ahead = own_time.duration_since(now).unwrap_or_default();
         Ok(())
     }
 
-    /// Adds pulls by digest that are not in the store. Without a period, they keep their manifests for a day.
+    /// Adds pulls by digest that are not in the store. If the period is unknown, they keep their manifests for a day.
     pub fn add_unsaved_uses(&mut self, uses: &[UnsavedUse], periods: HoldPeriods) {
         let period = match self.pulls.period() {
             Duration::ZERO => periods
@@ -144,7 +153,7 @@ impl HoldRecords {
                 unsaved.key,
                 ManifestUse {
                     pinned_until: Some(pulled.plus(period)),
-                    ..ManifestUse::default()
+                    ..ManifestUse::pulled_at(pulled)
                 },
             )
         });

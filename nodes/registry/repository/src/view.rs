@@ -12,6 +12,7 @@ use crate::dates::KeptUntil;
 use crate::digest_ids::DigestId;
 use crate::notes::ImageNote;
 use crate::refusal::DamagedEntry;
+use crate::untagged_pulls::UntaggedPulls;
 
 /// The reason to keep a manifest, from the weakest to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +86,8 @@ pub struct Roots {
     pub(crate) in_use: Vec<(Hold, DigestId)>,
     /// The pulls of platforms from before their index was deleted. They count only if another index has the platform.
     pub(crate) pulled_before_deletion: Vec<(Hold, DigestId)>,
+    /// Without `retention`: the pulls by digest, which count if no tag led to their manifest.
+    pub(crate) untagged_pulls: UntaggedPulls,
     pub(crate) deleted_indexes: Vec<DeletedIndex>,
     /// The last push, loss of a tag or deletion of each manifest, if the journal has one.
     pub last_changes: HashMap<DigestId, Timestamp>,

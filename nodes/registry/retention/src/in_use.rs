@@ -9,7 +9,7 @@ use roadstead_repository::ManifestKey;
 
 use crate::Retention;
 use crate::planner::TagToRemove;
-use crate::run::{NO_RULES, RetentionOutput};
+use crate::run::RetentionOutput;
 
 impl Retention {
     /// Marks the images durably. An unknown one is an error, after the others are marked.
@@ -18,11 +18,8 @@ impl Retention {
         images: &[ImageReference],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let period = self
-            .settings()
-            .ok_or(RegistryError::Unsupported(NO_RULES))?
-            .in_use;
-        if period.is_zero() {
+        let period = self.settings().map(|settings| settings.in_use);
+        if period.is_some_and(|period| period.is_zero()) {
             return Err(RegistryError::Unsupported(
                 "retention.inuse is 0, so a mark would end at once",
             ));
@@ -42,6 +39,7 @@ impl Retention {
         if self.running.try_lock().is_err() {
             marked.extend(&keys);
         }
+        let period = self.content.pulls.in_use();
         print(RetentionReply::Marked(keys.len(), period));
         if keys.len() < images.len() {
             return Err(RegistryError::Unsupported(

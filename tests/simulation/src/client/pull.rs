@@ -82,8 +82,17 @@ impl Client<'_> {
         } else {
             "blobs"
         };
-        self.get(&format!("/v2/{}/{kind}/{}", image.repository, blob.digest))
-            .await
+        let path = format!("/v2/{}/{kind}/{}", image.repository, blob.digest);
+        let answer = self.get(&path).await;
+
+        if blob.is_manifest() {
+            self.site.model.borrow_mut().digest_requests.push(Pull {
+                image: image.id,
+                tag: None,
+                span: answer.span,
+            });
+        }
+        answer
     }
 
     async fn get(mut self, path: &str) -> Answer {

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use super::{Attempt, Model, Span};
+use super::{Attempt, Model, Pull, Span};
 use crate::image::{Blob, ImageId, Repository};
 use crate::world::clock::Time;
 
 /// `garbage-collect --now` spares a push until it pauses for this long.
 const LONGEST_PAUSE: Duration = Duration::from_mins(10);
+
+/// Without `retention`, a pull keeps an image without a tag for this long.
+const DEFAULT_IN_USE: Duration = Duration::from_hours(720);
 
 impl Model {
     /// The reason why a pull by digest must get the whole image, if there is one.
@@ -32,9 +35,63 @@ impl Model {
             }
         }
 
-        let in_use = self.settings.retention?.in_use;
-        self.is_kept_by_pull(image, None, in_use, read)
-            .then_some("it was pulled by digest within retention.inuse")
+        match self.settings.retention {
+            Some(retention) => self
+                .is_kept_by_pull(image, None, retention.in_use, read)
+                .then_some("it was pulled by digest within retention.inuse"),
+            None => self
+                .is_kept_by_untagged_pull(image, read)
+                .then_some("it was pulled while it had no tag"),
+        }
+    }
+
+    fn is_kept_by_untagged_pull(&self, image: ImageId, read: Span) -> bool {
+        let by_digest = |pull: &&Pull| pull.image == image && pull.tag.is_none();
+        self.saved_pulls.iter().filter(by_digest).any(|pull| {
+            let around = self.widened(pull.span);
+            let has_lost_tag = |push: &Attempt| {
+                let may_have = |tag| self.answers_for(tag, around).contains(&Some(image));
+                push.span.precedes(around) && !push.tag().is_some_and(may_have)
+            };
+
+            self.pushes_of(image).all(has_lost_tag)
+                && read.ended < self.end_of(pull.span.began, DEFAULT_IN_USE / 2)
+                && read.ended < self.deleted_from(image, pull.span)
+        })
+    }
+
+    /// Whether the image may stay for the default period, which is longer than a history. That takes a request by digest that the
+    /// registry cannot tell from one without a tag: a fault may cost it a part of its journal, and a second push hides earlier pulls.
+    pub(crate) fn may_be_in_use(&self, image: ImageId, now: Time) -> bool {
+        if self.settings.retention.is_some() {
+            return false;
+        }
+
+        let requests = self.digest_requests.iter();
+        requests.filter(|pull| pull.image == image).any(|pull| {
+            let around = self.widened(pull.span);
+            let is_under_tag = |push: &Attempt| {
+                let since_push = Span {
+                    began: push.span.began,
+                    ended: now,
+                };
+                let keeps = |tag| around.ended < self.untagged_from(push, image, tag);
+
+                push.is_acknowledged_before(around)
+                    && push.tag().is_some_and(keeps)
+                    && around.ended < self.deleted_from(image, push.span)
+                    && !self.faults.overlap(since_push)
+            };
+            !self.pushes_of(image).all(is_under_tag)
+        })
+    }
+
+    /// The span as the clocks of the nodes may have seen it.
+    fn widened(&self, span: Span) -> Span {
+        Span {
+            began: span.began.saturating_sub(self.tolerance()),
+            ended: span.ended.saturating_add(self.tolerance()),
+        }
     }
 
     /// Whether all bytes of the image must be there for a restoration, even if it was deleted.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roadstead_oci::{Digest, Tag};
 use roadstead_repository::{
-    ImageEvent, ImageNote, JournalFacts, RecordedEvent, RecordedTag, RepositoryView,
+    ImageEvent, ImageNote, JournalFacts, RecordedEvent, RecordedTag, RepositoryView, TaggedPeriod,
 };
 
 use super::entry::JournalEntry;
@@ -37,6 +37,7 @@ impl History {
             }
             if let Some(tag) = entries[0].tag() {
                 add_losses(&mut facts, tag, entries, &view.tags);
+                add_tagged_periods(&mut facts, entries);
             } else {
                 let deletions = entries
                     .iter()
@@ -44,7 +45,26 @@ impl History {
                 facts.events.extend(deletions);
             }
         }
+
+        self.add_present_tags(&mut facts, view);
         facts
+    }
+
+    /// A tag without an entry, as after a migration, has had its image from the beginning.
+    fn add_present_tags(&self, facts: &mut JournalFacts, view: &RepositoryView) {
+        let last_entries: BTreeMap<_, _> = self
+            .entries
+            .iter()
+            .filter_map(|entry| Some((entry.tag()?.as_str(), entry)))
+            .collect();
+
+        for (tag, digest) in view.tags.iter() {
+            facts.tagged.push(TaggedPeriod {
+                digest: digest.clone(),
+                from: last_entries.get(tag.as_str()).map(|entry| entry.began),
+                until: None,
+            });
+        }
     }
 
     /// The tags that should exist.
@@ -95,6 +115,27 @@ fn add_losses(
         facts
             .unexplained
             .extend(latest(entries).filter_map(JournalEntry::recorded_tag));
+    }
+}
+
+/// Adds the periods that an entry has ended. An image that lost the tag without an entry gets none, since that time is unknown.
+fn add_tagged_periods(facts: &mut JournalFacts, entries: &[JournalEntry]) {
+    let mut before = None::<&JournalEntry>;
+    for entry in entries {
+        // A deletion, or a simultaneous push, may not have seen the image that it replaced.
+        let is_blind_deletion = entry.old.is_none() && entry.new.is_none();
+        let unseen = before
+            .filter(|before| is_blind_deletion || entry.began <= before.at)
+            .and_then(|before| before.new.as_ref());
+
+        for digest in entry.old.iter().chain(unseen) {
+            facts.tagged.push(TaggedPeriod {
+                digest: digest.clone(),
+                from: before.map(|before| before.began),
+                until: Some(entry.at),
+            });
+        }
+        before = Some(entry);
     }
 }
 

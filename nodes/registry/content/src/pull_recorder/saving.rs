@@ -34,7 +34,7 @@ impl PullsToSave {
             let used = ManifestUse {
                 pulled: Some(pulled),
                 pinned_until: pull.pins.then(|| pulled.plus(in_use)),
-                marked_until: None,
+                ..ManifestUse::default()
             };
             (*key, used)
         });
@@ -123,6 +123,7 @@ impl PullRecorder {
         };
 
         let mark = ManifestUse {
+            marked: Some(pulls.now),
             marked_until: Some(pulls.now.plus(times.period())),
             ..ManifestUse::default()
         };
@@ -145,10 +146,15 @@ impl PullRecorder {
 
         // Taken before the clock is read, so that a pause of the process between the two makes no pull look older.
         let taken = Instant::now();
-        let now = match self.format {
+        let asked = (self.clock)();
+        let told = match self.format {
             PullFormat::Manifests => store_time(&*self.store).await?,
-            PullFormat::Mirror => (self.clock)(),
+            PullFormat::Mirror => asked,
         };
+
+        // A slow answer must not date a pull after the change that followed it.
+        let agrees = (asked..=(self.clock)()).contains(&told);
+        let now = if agrees { asked } else { told };
         Ok(PullsToSave {
             recent,
             at_peers,
@@ -159,6 +165,10 @@ impl PullRecorder {
 
     /// Forgets the saved pulls, except those of manifests that were pulled again meanwhile.
     async fn finish_save(&self, saved: &PullsToSave) {
+        let pins = saved.recent.iter().filter(|(_, pull)| pull.pins);
+        self.voidings
+            .add_saved(pins.map(|(key, pull)| (*key, pull.at)));
+
         self.unsaved
             .lock()
             .retain(|key, pull| saved.recent.get(key) != Some(pull));

@@ -1,12 +1,12 @@
 //! A site has all that is in use at any site. The records carry pulls and marks to the peers, and a removal at this site ends
-//! when its image is in use, or is an attachment of an image that has returned.
+//! when its image is in use, or is an attachment of an image that has returned. A use that this site has made void ends none.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use roadstead_content::{ActivityWatch, RegistryError, hold_periods};
 use roadstead_oci::{Digest, Name};
-use roadstead_repository::{ManifestKey, PullTimes};
+use roadstead_repository::{DatedEvent, ImageNote, ManifestKey, NoteKind, PullTimes};
 use roadstead_tag_rules::subject_of;
 
 use super::{LINES, ReplicationWriter};
@@ -24,6 +24,57 @@ pub(crate) struct Reviewed {
     watch: ActivityWatch,
     pulls: PullTimes,
     serial: u64,
+}
+
+/// A pull or a mark whose period still runs, of a removed manifest or of a manifest in it.
+#[derive(Debug)]
+struct RunningUse {
+    manifest: Digest,
+    used: DatedEvent,
+}
+
+/// A removed manifest with uses that no review has judged yet.
+#[derive(Debug)]
+struct UsedRemoval {
+    digest: Digest,
+    record: Record,
+    uses: Vec<RunningUse>,
+}
+
+impl UsedRemoval {
+    /// `None` without such a use.
+    fn find(name: &Name, digest: &Digest, record: Record, pulls: &PullTimes) -> Option<Self> {
+        let time = now();
+
+        let mut uses = Vec::new();
+        for manifest in record.parts.iter().chain([digest]) {
+            let recorded = pulls.find(ManifestKey::of(name, manifest));
+            for date in recorded.dates(pulls.period(), time) {
+                if date.until > time && Some(date.reason.at) > record.void_use {
+                    uses.push(RunningUse {
+                        manifest: manifest.clone(),
+                        used: date.reason,
+                    });
+                }
+            }
+        }
+
+        (!uses.is_empty()).then(|| Self {
+            digest: digest.clone(),
+            record,
+            uses,
+        })
+    }
+
+    fn is_void(&self, notes: &[ImageNote]) -> bool {
+        let applies = |note: &&ImageNote| {
+            note.kind != NoteKind::Forgotten || !self.record.is_pushed_since(note)
+        };
+        self.uses.iter().all(|RunningUse { manifest, used }| {
+            let mut notes = notes.iter().filter(applies);
+            notes.any(|note| note.voids(manifest, *used) || note.voids(&self.digest, *used))
+        })
+    }
 }
 
 impl ReplicationWriter {
@@ -77,24 +128,65 @@ impl ReplicationWriter {
             }
             step.save().await?;
         }
-        removed.retain(|((_, key), record)| match key {
-            Key::Tag(tag) => {
-                let subject = subject_of(tag).filter(|it| record.removed.as_ref() != Some(it));
-                subject.is_some_and(|it| here.contains(&it))
-                    || record.kept.values().any(|it| time < *it)
+
+        let mut images = Vec::new();
+        let mut used = Vec::new();
+        for (image, record) in removed {
+            match &image.1 {
+                Key::Tag(tag) => {
+                    let subject = subject_of(tag).filter(|it| record.removed.as_ref() != Some(it));
+                    let is_wanted = subject.is_some_and(|it| here.contains(&it))
+                        || record.kept.values().any(|it| time < *it);
+                    images.extend(is_wanted.then_some(image));
+                }
+                Key::Manifest(digest) => {
+                    let subject = record.subject.as_ref();
+                    if here.contains(digest) || subject.is_some_and(|it| here.contains(it)) {
+                        images.push(image);
+                    } else {
+                        used.extend(UsedRemoval::find(name, digest, record, pulls));
+                    }
+                }
             }
-            Key::Manifest(digest) => {
-                let is_in_use = |it| use_of(it).is_in_use(time);
-                let mut images = record.subject.iter().chain([digest]);
-                images.any(|it| here.contains(it))
-                    || record.parts.iter().chain([digest]).any(is_in_use)
-            }
-        });
-        let images: Vec<ImageKey> = removed.into_iter().map(|it| it.0).collect();
+        }
+        images.extend(self.without_void_uses(name, used).await?);
+
         let absent = self
             .want_again(&images, |it| it.state.target == Target::Removed)
             .await?;
         self.ask_peers(name, &absent).await
+    }
+
+    /// The manifests whose use ends their removal. The others get the void use into their record, which outlasts the notes.
+    async fn without_void_uses(
+        &self,
+        name: &Name,
+        removals: Vec<UsedRemoval>,
+    ) -> Result<Vec<ImageKey>, RegistryError> {
+        if removals.is_empty() {
+            return Ok(Vec::new());
+        }
+        let image_of =
+            |removal: &UsedRemoval| (name.clone(), Key::Manifest(removal.digest.clone()));
+
+        let notes = self.site.journal.notes(name).await?;
+        let (void, wanted): (Vec<_>, Vec<_>) = removals
+            .into_iter()
+            .partition(|removal| removal.is_void(&notes));
+
+        for together in void.chunks(LINES) {
+            let mut step = self.step().await;
+            for removal in together {
+                let image = image_of(removal);
+                let record = step.get(&image);
+                if record.state.target == Target::Removed {
+                    let void_use = removal.uses.iter().map(|running| running.used.at).max();
+                    step.set(&image, Record { void_use, ..record });
+                }
+            }
+            step.save().await?;
+        }
+        Ok(wanted.iter().map(image_of).collect())
     }
 
     /// Ends the removal or deletion of these images, if `is_meant`. Returns those that are to be copied.

@@ -28,7 +28,7 @@ const ANY_NODE_MERGES: usize = 400;
 const ANY_NODE_MERGES_AFTER: Duration = Duration::from_hours(24);
 
 /// A listing of the files.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct PullFiles(pub(super) Vec<StorePath>);
 
 impl PullFiles {

@@ -37,6 +37,7 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
     let used = ManifestUse {
         pulled: Some(Timestamp(5)),
         pinned_until: Some(Timestamp(6)),
+        marked: None,
         marked_until: Some(Timestamp(7)),
     };
     times.add([(key, used)]);
@@ -220,6 +221,7 @@ async fn the_ends_follow_the_present_period() {
     let used = |pinned, marked| ManifestUse {
         pulled: Some(at(3)),
         pinned_until: Some(at(pinned)),
+        marked: None,
         marked_until: Some(at(marked)),
     };
     let load = async |hours: Option<u32>| {
@@ -248,4 +250,36 @@ async fn the_ends_follow_the_present_period() {
     // Release 1.0.0 saves without the period.
     load(None).await.save(&store, at(4)).await.unwrap();
     assert_eq!(load(Some(1)).await.find(key), used(4, 5));
+}
+
+#[tokio::test]
+async fn a_mark_keeps_its_time_until_an_earlier_release_marks_again() {
+    let (store, key) = (MemoryDriver::new(), ManifestKey(1));
+    let mut times = PullTimes::default();
+    let dated = ManifestUse {
+        marked: Some(Timestamp(6)),
+        marked_until: Some(Timestamp(7)),
+        ..ManifestUse::default()
+    };
+    times.add([(key, dated)]);
+    times.save(&store, NOW).await.unwrap();
+
+    let stored = store.get(&times.files[0], 1000).await.unwrap();
+    let mut hex = String::new();
+    for byte in &stored {
+        write!(hex, "{byte:02x}").unwrap();
+    }
+    let golden = include_str!("../../tests/golden/pull-times-2.hex");
+    assert_eq!(hex, golden.trim_end());
+
+    let mut times = PullTimes::load(&store, HoldPeriod::Stored).await.unwrap();
+    assert_eq!(times.find(key), dated);
+
+    let undated = ManifestUse {
+        marked_until: Some(Timestamp(9)),
+        ..ManifestUse::default()
+    };
+    times.add([(key, undated)]);
+    assert_eq!(times.find(key), undated);
+    assert_eq!(dated.merged(undated), undated);
 }

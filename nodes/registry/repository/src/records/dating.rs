@@ -13,6 +13,7 @@ use crate::dates::{DatedEvent, ImageEvent, KeptUntil};
 use crate::digest_ids::DigestIds;
 use crate::notes::{ImageNote, NoteKind};
 use crate::pull_times::ManifestKey;
+use crate::untagged_pulls::{DigestPull, UntaggedPulls};
 use crate::view::{DeletedIndex, Hold, RepositoryView, Roots};
 
 /// An entry that is further ahead of the store comes from a wrong clock, and would keep its image for that much longer.
@@ -64,6 +65,9 @@ impl HoldRecords {
         dating.add_uses(&facts.events, &notes);
         dating.end_pushes_of_removed(&notes);
         dating.drop_doubtful_changes(&facts.events, &notes);
+
+        let pulls = &mut view.roots.untagged_pulls;
+        pulls.add_history(&facts.tagged, &notes, self.clock_ahead, digests);
     }
 }
 
@@ -321,18 +325,36 @@ impl<'a> Dating<'a> {
         }
 
         let mut used = HashMap::new();
+        let mut pulls = Vec::new();
         for digest in self.links.keys() {
-            for date in self.uses_of(digest) {
-                let root = (Hold::Dated(date), self.digests.id(digest));
-                if date.reason.event == ImageEvent::Pulled
-                    && deleted_at.get(digest) >= Some(&date.reason.at)
-                {
-                    self.roots.pulled_before_deletion.push(root);
+            for KeptUntil { until, reason } in self.uses_of(digest) {
+                let manifest = self.digests.id(digest);
+                let is_pull = reason.event == ImageEvent::Pulled;
+                let is_before_deletion = is_pull && deleted_at.get(digest) >= Some(&reason.at);
+                if is_pull {
+                    pulls.push(DigestPull {
+                        manifest,
+                        at: reason.at,
+                        is_before_deletion,
+                    });
+                }
+
+                let Some(hold) = self.running(reason, until).map(Hold::Dated) else {
+                    continue;
+                };
+                if is_before_deletion {
+                    self.roots.pulled_before_deletion.push((hold, manifest));
                 } else {
-                    self.roots.in_use.push(root);
-                    used.insert(digest, root.0);
+                    self.roots.in_use.push((hold, manifest));
+                    used.insert(digest, hold);
                 }
             }
+        }
+
+        if let Some(period) = self.records.pulls.default_period() {
+            let now = self.records.now;
+            pulls.retain(|pull| pull.at.plus(period) > now);
+            self.roots.untagged_pulls = UntaggedPulls::new(pulls, period, now);
         }
 
         // Any part of a removed image keeps all of it, even a signature that a verifier pulls.
@@ -377,27 +399,17 @@ impl<'a> Dating<'a> {
         deleted_at
     }
 
-    /// The running periods of a manifest's last pull and mark, the earlier first.
+    /// The periods of a manifest's last pull and mark, unless they are void. The earlier end comes first, and may have passed.
     fn uses_of(&self, digest: &Digest) -> Vec<KeptUntil> {
         let pulls = &self.records.pulls;
         let used = pulls.find(ManifestKey::of(self.name, digest));
-        let ends = [
-            (ImageEvent::Pulled, used.pinned_until),
-            (ImageEvent::Marked, used.marked_until),
-        ];
+        let is_void = |date: &KeptUntil| {
+            let end = self.ended.get(digest);
+            end.is_some_and(|end| end.voids(digest, date.reason))
+        };
 
-        let mut dates = Vec::new();
-        for (event, until) in ends {
-            let Some(until) = until else { continue };
-            let at = until.minus(pulls.period()).min(self.records.now);
-            let is_ended = self
-                .ended
-                .get(digest)
-                .is_some_and(|end| end.kind == NoteKind::Forgotten || at <= end.at);
-            if !is_ended {
-                dates.extend(self.running(DatedEvent { at, event }, until));
-            }
-        }
+        let mut dates: Vec<_> = used.dates(pulls.period(), self.records.now).collect();
+        dates.retain(|date| !is_void(date));
         dates.sort_unstable();
         dates
     }

@@ -1,11 +1,13 @@
 //! `roadstead history forget`: ends the periods that keep one image, or all images without a tag in some repositories.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use roadstead_admin::{ForgottenImage, RetentionReply};
 use roadstead_content::{ImageReader, RegistryError, UsageCounter, journal_time};
 use roadstead_oci::{Digest, GlobKind, Globs, Name};
+use roadstead_replication::PeerCopies;
 use roadstead_repository::{Hold, ImageNote, NoteKind, RecordedTag, store_time};
 use roadstead_storage_driver::Optional as _;
 
@@ -47,7 +49,8 @@ impl Retention {
             return Err(NO_MATCH);
         }
 
-        let mut ended = reader.tree(digest).await?;
+        let parts = reader.tree(digest).await?;
+        let mut ended = parts.clone();
         for others in all.chunks(AT_ONCE) {
             let trees = try_join_all(others.iter().map(|other| reader.tree(other))).await?;
             let named = try_join_all(others.iter().map(|other| reader.references(other))).await?;
@@ -73,7 +76,15 @@ impl Retention {
             let notes = ended
                 .iter()
                 .map(|digest| ImageNote::new(NoteKind::Forgotten, name, digest, now));
-            self.save_ends(name, notes.collect(), &missing, print)
+
+            // The platforms outlast their index, and must go without `--delete-untagged`. The last note of a manifest decides
+            // about later pulls, so these come first.
+            let before = now.minus(Duration::from_millis(1));
+            let platforms = parts.iter().filter(|part| *part != digest);
+            let releases =
+                platforms.map(|part| ImageNote::new(NoteKind::GivenUp, name, part, before));
+
+            self.save_ends(name, releases.chain(notes).collect(), &missing, print)
                 .await?;
             tracing::info!(audit = "forget", repository = %name, %digest, "history: ended the undo of an image");
         }
@@ -82,6 +93,11 @@ impl Retention {
         if is_served {
             let text = "the repository still has the image: delete it, and collect garbage";
             print(RetentionReply::Warning(text.to_owned()));
+        }
+
+        let mut peers = PeerCopies::new(self.config());
+        for warning in Box::pin(peers.warnings(name, &parts)).await {
+            print(RetentionReply::Warning(warning));
         }
         Ok(())
     }
@@ -115,6 +131,7 @@ impl Retention {
                 Some(UsageCounter::of_one_listing(Arc::clone(&self.content.backend.store)).await?);
         }
 
+        let mut peers = PeerCopies::new(self.config());
         let mut count = 0;
         let mut bytes = counter.as_ref().map(|_| 0);
         for name in &names {
@@ -167,15 +184,21 @@ impl Retention {
                 }
             }
 
+            let mut given_up = Vec::new();
             for image in images.untagged().into_iter().chain(images.deleted()) {
                 if can_be_given_up(image.state.hold) {
                     count += 1;
+                    given_up.push(image.digest.clone());
                     print(RetentionReply::GivenUp(ForgottenImage {
                         repository: name.clone(),
                         digest: image.digest,
                         state: image.state.to_string(),
                     }));
                 }
+            }
+
+            for warning in Box::pin(peers.warnings(name, &given_up)).await {
+                print(RetentionReply::Warning(warning));
             }
         }
         print(RetentionReply::ForgetEnded(count, bytes));
@@ -209,7 +232,9 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         let backend = &self.content.backend;
-        self.content.pulls.expect_repetitions();
+        if !notes.is_empty() {
+            self.content.pulls.expect_repetitions().await;
+        }
 
         // A server that carries out the command leads the collections, too. So the command works in a full bucket, where it is needed most.
         match backend.write_notes(&notes).await {

@@ -112,6 +112,8 @@ pub const RETENTION_DOUBTS: StorePath = StorePath::literal("/roadstead/retention
 pub const RETENTION_NODES: StorePath = StorePath::literal("/roadstead/retention/nodes");
 /// The last pulls of manifests.
 pub const PULL_TIMES: StorePath = StorePath::literal("/roadstead/retention/pulls");
+/// Gets a new content when earlier pulls have ceased to protect an image, so that all processes save repeated ones.
+pub const VOIDED_PULLS: StorePath = StorePath::literal("/roadstead/retention/voided");
 /// The periods of undo with which a server has last started.
 pub const UNDO_PERIODS: StorePath = StorePath::literal("/roadstead/retention/undo");
 /// The undo lists of release 1.1.0.

@@ -24,6 +24,12 @@ fn push_times_uses_and_fetches_have_frozen_formats() {
     assert_frozen::<FeedPage>(include_str!(
         "../../../tests/golden/replication-feed-3.json"
     ));
+    assert_frozen::<Record>(include_str!(
+        "../../../tests/golden/replication-record-4.json"
+    ));
+    assert_frozen::<FeedPage>(include_str!(
+        "../../../tests/golden/replication-feed-4.json"
+    ));
     assert_frozen::<Request>(r#"{"fetch":{"repository":"team/app","references":["v1"]}}"#);
 }
 
