@@ -146,7 +146,7 @@ diskCache:
 # of the chart.
 secrets:
   # The users: a Secret with the key `htpasswd`, or the content of that file, lines from `htpasswd -nbB alice secret`. Without
-  # both, every client may push and delete, unless configData.auth is set.
+  # both, every client may pull and push, unless configData.auth is set.
   htpasswdSecretRef: ""
   htpasswd: ""
   # A Secret with the key `secret`, which all processes of the cluster share. With certificates instead, set
@@ -344,8 +344,9 @@ configData:
   # limits:
   #   clients: {rate: 100/s, burst: 500, transfers: 64, dryrun: true}
   storage:
+    # Lets clients delete tags and images.
     delete:
-      enabled: true
+      enabled: false
     cache:
       blobdescriptor: inmemory
     maintenance:

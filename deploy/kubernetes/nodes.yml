@@ -28,7 +28,7 @@ storage:
   cache:
     blobdescriptor: inmemory
   delete:
-    enabled: true
+    enabled: false
   maintenance:
     uploadpurging:
       age: 168h

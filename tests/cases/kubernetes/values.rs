@@ -19,6 +19,7 @@ fn kubernetes_accepts_values_as_people_write_them() {
         assert_consistent(&chart.objects(&[&values(file)]), outside);
     }
     chart.objects(&[&values("names-like-numbers"), "--set=cluster.enabled=true"]);
+    deletion_is_off_until_a_value_turns_it_on(&chart);
     leftovers_and_collisions_yield(&chart);
     secrets_replace_files_that_no_volume_provides(&chart);
     keys_of_the_storage_are_in_the_secret(&chart);
@@ -26,6 +27,19 @@ fn kubernetes_accepts_values_as_people_write_them() {
     doubtful_values_give_a_warning(&chart);
     the_budget_of_the_members_keeps_a_majority(&chart);
     only_nodes_are_replaced_for_their_secrets(&chart);
+}
+
+fn deletion_is_off_until_a_value_turns_it_on(chart: &Chart) {
+    for (value, is_on) in [
+        ("--set=persistence.size=1Gi", false),
+        ("--set=persistence.deleteEnabled=true", true),
+        ("--set=configData.storage.delete.enabled=true", true),
+    ] {
+        let objects = chart.objects(&[value]);
+        let written = objects.configuration(objects.named("Deployment", "registry-roadstead"));
+        let setting = format!("delete:\n    enabled: {is_on}\n");
+        assert!(written.contains(&setting), "{value}: {written}");
+    }
 }
 
 fn logins_at_peers_come_from_secrets(chart: &Chart) {
