@@ -64,7 +64,7 @@ fn no_new_cluster_starts_with_a_placeholder_as_its_secret() {
     let (home, addr) = (scratch(), format!("127.0.0.1:{}", free_port()));
     let file = home.path().join("member.yml");
     let text = format!(
-        "cluster: {{secret: '{PLACEHOLDER}'}}\nmetadata: {{id: 1, addr: '{addr}', dir: '{}', peers: {{1: '{addr}'}}}}\n",
+        "version: 0.1\ncluster: {{secret: '{PLACEHOLDER}'}}\nmetadata: {{id: 1, addr: '{addr}', dir: '{}', peers: {{1: '{addr}'}}}}\n",
         home.path().join("log").display()
     );
     std::fs::write(&file, text).unwrap();
