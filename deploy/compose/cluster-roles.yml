@@ -4,6 +4,8 @@
 # Needed beside this file:
 #   cluster.env                the cluster's secret, readable for you only:
 #                              (umask 077; echo "REGISTRY_CLUSTER_SECRET=$(openssl rand -base64 32)" > cluster.env)
+#   auth/htpasswd              the users:
+#                              docker run --rm -it --volume "$PWD/auth:/auth" roadstead:latest htpasswd -c /auth/htpasswd alice
 #   cluster-member.yml         from deploy/samples, unchanged
 #   cluster-node.yml           from deploy/samples, unchanged; for a bucket, cluster-node-s3.yml under this name
 #   cluster-gateway.yml        from deploy/samples, unchanged
@@ -32,6 +34,7 @@ x-node: &node
   command: [roadstead, registry, /etc/roadstead/node.yml]
   env_file: cluster.env
   environment:
+    REGISTRY_AUTH_HTPASSWD_PATH: /auth/htpasswd
     REGISTRY_STORAGE_CACHE_BLOBDESCRIPTOR: redis
     REGISTRY_REDIS_ADDRS: "[redis:6379]"
   # Longer than http.lameduck and http.draintimeout together.
@@ -92,6 +95,7 @@ services:
     hostname: node-1
     volumes:
       - ./cluster-node.yml:/etc/roadstead/node.yml:ro
+      - ./auth:/auth:ro
       - images:/var/lib/registry
       - node-1:/var/lib/roadstead
   node-2:
@@ -99,6 +103,7 @@ services:
     hostname: node-2
     volumes:
       - ./cluster-node.yml:/etc/roadstead/node.yml:ro
+      - ./auth:/auth:ro
       - images:/var/lib/registry
       - node-2:/var/lib/roadstead
 

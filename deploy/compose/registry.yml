@@ -1,13 +1,16 @@
-# A registry on port 5000 without TLS and authentication, with images in a directory beside this file:
+# A registry for this machine, at localhost:5000 without TLS and users, with images in a directory beside this file:
 #
 #   docker compose --file registry.yml up --detach
 #
-# docker uses registries without TLS on localhost only; for other hosts, see tls-and-users.yml.
+# To serve other machines, see tls-and-users.yml.
 services:
   registry:
     image: roadstead:latest
     restart: always
     ports:
-      - "5000:5000"
+      - "127.0.0.1:5000:5000"
+    environment:
+      # Every visitor is an administrator, so the port is published on loopback only.
+      REGISTRY_UI_ENABLED: "true"
     volumes:
       - ./data:/var/lib/registry

@@ -1,7 +1,7 @@
 # The configuration of the CNCF registry's image, version 3, without its cache: deletion on, log level debug, metrics on port
 # 5001. Name it to use it:
 #
-#   docker run -p 5000:5000 roadstead /etc/distribution/config.yml
+#   docker run -p 127.0.0.1:5000:5000 roadstead /etc/distribution/config.yml
 version: 0.1
 log:
   level: debug

@@ -149,13 +149,3 @@ manuals() {
     run completions zsh >"$zsh/_roadstead"
     run completions fish >"$1/fish/vendor_completions.d/roadstead.fish"
 }
-
-# The end of a configuration file that listens on loopback only.
-web_ui_settings() {
-    cat <<END
-
-# The web UI. Without \`auth\`, every visitor is an administrator: a proxy that asks for passwords must protect /ui/ too.
-ui:
-  enabled: true
-END
-}

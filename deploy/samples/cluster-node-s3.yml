@@ -59,6 +59,12 @@ storage:
 #-   untagged: false
 #-   requests: 200
 
+# The users, the same at each node: `roadstead htpasswd -c /etc/roadstead/htpasswd alice` (docs/authentication.md).
+auth:
+  htpasswd:
+    realm: Registry
+    path: /etc/roadstead/htpasswd
+
 http:
   addr: :5000
   draintimeout: 60s

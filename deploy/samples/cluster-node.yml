@@ -52,6 +52,12 @@ storage:
 #-   untagged: false
 #-   requests: 200
 
+# The users, the same at each node: `roadstead htpasswd -c /etc/roadstead/htpasswd alice` (docs/authentication.md).
+auth:
+  htpasswd:
+    realm: Registry
+    path: /etc/roadstead/htpasswd
+
 http:
   addr: :5000
   # Public URL, if the proxy in front does not send it.

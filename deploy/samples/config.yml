@@ -4,7 +4,7 @@
 #   roadstead serve config.yml     starts the registry
 #
 # A variable can replace each setting: storage.delete.enabled is REGISTRY_STORAGE_DELETE_ENABLED. The CNCF registry can use this
-# file, too: it ignores `access`, `mirrors`, `proxies`, `probes` and `limits`.
+# file, too: it ignores `access`, `mirrors`, `ui`, `proxies`, `probes` and `limits`.
 version: 0.1
 
 log:
@@ -37,8 +37,8 @@ storage:
       enabled: false
 
 http:
-  # `:5000` listens on all addresses, `localhost:5000` on the loopback addresses.
-  addr: :5000
+  # This machine only. To serve others, or in a container, first enable `auth`, and then write `:5000`.
+  addr: localhost:5000
   # Public URL, if a proxy in front does not send it.
   #- host: https://registry.example
   # Time for running requests at shutdown.
@@ -62,7 +62,7 @@ http:
 #-     realm: Registry
 #-     path: /auth/htpasswd
 
-# Access rules; without them, every user may do everything.
+# Access rules; without them, every user may pull, push and delete everywhere.
 #- access:
 #-   groups:
 #-     builders: [ada, grace]
@@ -73,6 +73,10 @@ http:
 #-     - repositories: ["**"]
 #-       groups: [builders]
 #-       actions: [pull, push, catalog]
+
+# The web UI. Without `auth`, every visitor is an administrator: a proxy that asks for passwords must protect /ui/ too.
+ui:
+  enabled: true
 
 # Images of other registries, fetched when a client first pulls them: docker.io/library/nginx from Docker Hub.
 #- mirrors:

@@ -7,7 +7,23 @@ storage:
     rootdirectory: /var/lib/registry
 
 http:
-  addr: :5000
+  # This machine only. To serve others, or in a container, first enable `auth`, and then write `:5000`.
+  addr: localhost:5000
+
+# Users and passwords (docs/authentication.md); without them, every client may push.
+#- auth:
+#-   htpasswd:
+#-     realm: Registry
+#-     path: /etc/roadstead/htpasswd
+#- # Lets clients pull from the mirrors without a login.
+#- access:
+#-   rules:
+#-     - {repositories: ['docker.io/**', 'ghcr.io/**', 'quay.io/**', 'registry.k8s.io/**'], anonymous: true, actions: [pull]}
+#-     - {repositories: ['**'], users: ['*'], actions: [pull, push]}
+
+# The web UI. Without `auth`, every visitor is an administrator: a proxy that asks for passwords must protect /ui/ too.
+ui:
+  enabled: true
 
 # Each key is the first part of names here: docker.io/library/nginx.
 mirrors:

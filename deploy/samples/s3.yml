@@ -4,7 +4,7 @@
 #   roadstead check s3.yml     lists all mistakes
 #   roadstead serve s3.yml     checks the bucket, and starts the registry
 #
-# The CNCF registry can use this file, too: it ignores `metadata`.
+# The CNCF registry can use this file, too: it ignores `metadata` and `ui`.
 version: 0.1
 
 storage:
@@ -49,8 +49,19 @@ metadata:
   dir: /var/lib/registry/roadstead
 
 http:
-  addr: :5000
+  # This machine only. To serve others, or in a container, first enable `auth`, and then write `:5000`.
+  addr: localhost:5000
   draintimeout: 60s
+
+# Users and passwords (docs/authentication.md); without them, every client may push.
+#- auth:
+#-   htpasswd:
+#-     realm: Registry
+#-     path: /etc/roadstead/htpasswd
+
+# The web UI. Without `auth`, every visitor is an administrator: a proxy that asks for passwords must protect /ui/ too.
+ui:
+  enabled: true
 
 health:
   storagedriver:

@@ -1,5 +1,7 @@
 //! The shipped sample configurations are valid.
 
+mod strangers;
+
 use roadstead_tests::registry;
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/samples/config.yml");
@@ -9,7 +11,7 @@ fn the_commented_sample_is_valid() {
     let checked = registry::command().args(["check", SAMPLE]).ok();
     assert!(
         checked.text().contains(
-            "the configuration is valid: a registry on :5000, storing in /var/lib/registry"
+            "the configuration is valid: a registry on localhost:5000, storing in /var/lib/registry"
         ),
         "{}",
         checked.text()
@@ -24,7 +26,7 @@ fn all_samples_are_valid() {
         ("s3.yml", "storing in the bucket images, under /registry"),
         ("gateway.yml", "a gateway on :443"),
         ("letsencrypt.yml", "a registry on :443"),
-        ("mirror.yml", "a registry on :5000"),
+        ("mirror.yml", "a registry on localhost:5000"),
         ("cluster-member.yml", "member 1 of the metadata service"),
         ("cluster-node.yml", "storing in /var/lib/registry"),
         ("cluster-node-s3.yml", "storing in the bucket"),

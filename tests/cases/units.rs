@@ -86,7 +86,7 @@ fn the_units_of_a_single_registry_start_with_the_samples() {
          chmod 0755 /etc/letsencrypt/live; chgrp roadstead privkey.pem; chmod 0640 privkey.pem",
     );
     let with_files = sample("config.yml")
-        .replace("  addr: :5000", "  addr: :443")
+        .replace("  addr: localhost:5000", "  addr: :443")
         .replace("#- ", "")
         .replace(
             "/certs/fullchain.pem",
@@ -118,6 +118,7 @@ fn the_units_of_a_cluster_start_with_the_samples_on_one_machine() {
          cd /etc/roadstead
          sed -i '/^    [23]: meta-/d' member.yml
          useradd --system --uid 990 roadstead
+         htpasswd -cbB htpasswd ann secret
          install --directory --owner=roadstead /var/lib/registry
          systemctl start roadstead-metadata roadstead-registry roadstead-gateway",
     );

@@ -77,6 +77,7 @@ fn the_shipped_configurations_serve_a_bucket() {
             )
             .env("REGISTRY_STORAGE_CACHE_BLOBDESCRIPTOR", "redis")
             .env("REGISTRY_REDIS_ADDRS", format!("[{}]", redis.addr()))
+            .env("REGISTRY_AUTH", "none")
             .env("REGISTRY_HTTP_ADDR", "127.0.0.1:0")
             .env("REGISTRY_HTTP_DEBUG_ADDR", "127.0.0.1:0");
         Process::start(node, &home.path().join("log"))

@@ -2,7 +2,8 @@
 source /guide/reader.sh
 
 settings=$'version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}'
-require_login
+roadstead htpasswd -bc /etc/roadstead/htpasswd ann ann-secret >/guide/out 2>&1
+chown roadstead /etc/roadstead/htpasswd
 configure top
 log_in ann ann-secret
 

@@ -11,7 +11,10 @@ same "$(crane digest localhost:5000/library/nginx:1.26)" "$old"
 
 stop
 rm --recursive /var/lib/registry/*
+roadstead htpasswd -bc /etc/roadstead/htpasswd ann ann-secret >/guide/out 2>&1
+chown roadstead /etc/roadstead/htpasswd
 configure several-upstreams
+denied push team/app:v1
 for prefix in docker.io ghcr.io registry.k8s.io partner; do same "$(digest $prefix/library/nginx:1.27)" "$new"; done
 
 configure logins

@@ -75,16 +75,18 @@ fn start_cluster(machine: &Machine) {
          openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=unused -addext subjectAltName=DNS:hub.local \
            -keyout nginx/domain.key -out nginx/domain.crt
          mkdir -p /etc/docker/certs.d/hub.local; cp nginx/domain.crt /etc/docker/certs.d/hub.local/ca.crt
+         docker run --rm --volume $PWD/auth:/auth roadstead:latest htpasswd -cb /auth/htpasswd alice secret
          docker-compose up -d"
     ));
     healthy(machine, HEALTHY);
     answers(machine);
+    machine.run("docker login --username alice --password secret hub.local");
 }
 
 fn answers(machine: &Machine) {
     machine.until(
         "a node answered behind nginx and a gateway",
-        "curl -sf --cacert cluster/nginx/domain.crt https://hub.local/v2/",
+        "curl -sf -u alice:secret --cacert cluster/nginx/domain.crt https://hub.local/v2/",
     );
 }
 

@@ -290,12 +290,15 @@ fn the_shipped_compose_files_start(machine: &Machine) {
          openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=unused -addext subjectAltName=DNS:hub.local \
            -keyout domain.key -out domain.crt
          mkdir -p /etc/docker/certs.d/hub.local; cp domain.crt /etc/docker/certs.d/hub.local/ca.crt
-         cd ..; docker-compose up -d; docker tag app hub.local/app",
+         cd ..; docker run --rm --volume $PWD/auth:/auth roadstead:latest htpasswd -cb /auth/htpasswd alice secret
+         docker-compose up -d; docker tag app hub.local/app",
     );
     machine.until(
         "the registry answered behind nginx",
-        "curl -sf --cacert nginx/nginx/domain.crt https://hub.local/v2/",
+        "curl -sf -u alice:secret --cacert nginx/nginx/domain.crt https://hub.local/v2/",
     );
+    machine.fails("docker push hub.local/app");
+    machine.run("docker login --username alice --password secret hub.local");
     pushed_and_pulled_back(machine, "hub.local/app");
     machine.run("cd nginx; docker-compose down");
 }
