@@ -9,6 +9,7 @@ mod combinations;
 mod copies;
 mod corners;
 mod deletions;
+mod fail_back;
 mod followed;
 mod forgetting;
 mod guides;

@@ -67,6 +67,11 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     if superseded_for(api).is_some() {
         failures.push("auth".to_owned());
     }
+    if let Some(site) = &api.registry.replication
+        && Box::pin(site.is_catching_up()).await
+    {
+        failures.push("replication".to_owned());
+    }
     if failures.is_empty() && mode == ProbeMode::Always && api.options.health.is_degraded() {
         return degraded();
     }

@@ -1,5 +1,7 @@
 //! The parts of replication in one process.
 
+mod catch_up;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -17,6 +19,7 @@ use crate::read_through::ReadThrough;
 use crate::records::Records;
 use crate::status::StatusBoard;
 use crate::status_view::StatusView;
+use catch_up::CatchUp;
 
 #[derive(Debug)]
 pub struct Replication {
@@ -33,6 +36,7 @@ pub struct Replication {
     pub(crate) retention: Option<RetentionRules>,
     /// Is not due while an idle feed knows that no change is pending.
     pub(crate) feed_watch: Mutex<ActivityWatch>,
+    catch_up: CatchUp,
 }
 
 impl Replication {
@@ -74,6 +78,7 @@ impl Replication {
             peers,
             journal,
             feed_watch: Mutex::default(),
+            catch_up: CatchUp::begin(),
         }))
     }
 

@@ -31,7 +31,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const BUCKET_SAVE_INTERVAL: Duration = Duration::from_secs(12);
 
 /// A feed answers every few seconds, and the saved status may be older by [`BUCKET_SAVE_INTERVAL`].
-const IN_CONTACT_FOR: Duration = Duration::from_secs(20);
+pub(crate) const IN_CONTACT_FOR: Duration = Duration::from_secs(20);
 
 /// The backlog of a peer for which no leader has published one.
 static UNKNOWN_BACKLOG: Backlog = Backlog {
