@@ -37,12 +37,29 @@ pub(crate) struct Report {
     counts: Counts,
     /// Trivy has no result: it found no packages, or did not look for them.
     pub(crate) is_blank: bool,
+    /// Trivy has a list of vulnerabilities, which only a scan for them writes.
+    lists_vulnerabilities: bool,
+}
+
+/// How much a report says about vulnerabilities, from the most. A newer report replaces only those that say no more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Evidence {
+    Conclusive,
+    /// Trivy lists the packages of an image also when it scans only for secrets, and does not say what it scanned for.
+    Ambiguous,
+    Blank,
 }
 
 impl Report {
-    /// Trivy lists the packages of an image also when it scans only for secrets, and does not say what it scanned for.
-    pub(crate) fn is_ambiguous(&self) -> bool {
-        self.scanner.starts_with(SCANNERS[TRIVY]) && self.findings().is_empty()
+    pub(crate) fn evidence(&self) -> Evidence {
+        let is_of_trivy = self.scanner.starts_with(SCANNERS[TRIVY]);
+        if self.is_blank {
+            Evidence::Blank
+        } else if is_of_trivy && !self.lists_vulnerabilities && self.findings().is_empty() {
+            Evidence::Ambiguous
+        } else {
+            Evidence::Conclusive
+        }
     }
 
     pub(crate) fn critical(&self) -> usize {
@@ -120,6 +137,7 @@ impl Counter {
         match (path, event) {
             ("/Results/*/Vulnerabilities", Event::Begin) => {
                 self.has_packages = Some(true);
+                self.report.lists_vulnerabilities = true;
                 self.sign(TRIVY, 3);
             }
             ("/Results/*", Event::Begin) => self.has_results = true,

@@ -338,8 +338,15 @@ fn a_scan_for_secrets_or_of_another_platform_is_no_clean_scan() {
     );
 
     // Trivy 0.67 writes this for a clean image, and also with `--scanners secret`.
-    let packages = json!({"SchemaVersion": 2, "CreatedAt": "2026-01-04T00:00:00Z", "Results": [{"Class": "os-pkgs"}]});
+    let packages = json!({"SchemaVersion": 2, "CreatedAt": "2026-01-04T00:00:00Z", "Results": [{"Class": "os-pkgs", "Packages": []}]});
     attach(&repository, &scanned, "a/trivy", &packages.to_string());
+    let kept = ["Vulnerabilities", "1 critical", "Attachments", "none found"];
+    assert_in_order(&page(&registry, "/ui/a:v1"), &kept);
+    assert_eq!(rows(&page(&registry, "/ui/a")), ["v1 1 critical"]);
+
+    let clean = image(1);
+    repository.push("v2", &clean);
+    attach(&repository, clean.root(), "a/trivy", &packages.to_string());
     let caution = ["none found", "a scan for secrets alone", "Attachments"];
-    assert_in_order(&page(&registry, "/ui/a:v1"), &caution);
+    assert_in_order(&page(&registry, "/ui/a:v2"), &caution);
 }

@@ -96,7 +96,7 @@ impl RepositoryReader {
                 return Ok(false);
             };
             if let StoredReport::Counted(it) = &*stored {
-                let rank = (it.is_blank, Reverse(it.scanned.or(file.rank.1.0)));
+                let rank = (it.evidence(), Reverse(it.scanned.or(file.rank.1.0)));
                 scans.push(((part, it.scanner.clone()), rank, Reverse(it.critical())));
             }
         }

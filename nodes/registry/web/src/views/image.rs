@@ -16,7 +16,7 @@ use crate::format;
 use crate::frame::Frame;
 use crate::manifest::{ArtifactKind, ContentLink, PageManifest};
 use crate::path::PagePath;
-use crate::report::Report;
+use crate::report::{Evidence, Report};
 use crate::text::{NAME, shown};
 
 /// Rows of each table. Layers and annotations can be as long as a manifest.
@@ -126,12 +126,7 @@ impl Attachment {
 
 impl ImageView<'_> {
     fn title(&self) -> String {
-        match &self.reference {
-            Reference::Tag(tag) => format!("{}:{tag}", last_part(&self.name)),
-            Reference::Digest(digest) => {
-                format!("{}@{}", last_part(&self.name), format::short(digest))
-            }
-        }
+        image_title(&self.name, &self.reference)
     }
 
     fn manifest(&self) -> Option<&PageManifest> {
@@ -222,7 +217,7 @@ impl ImageView<'_> {
             .map(PageManifest::size)
     }
 
-    /// The newest report of each scanner for each platform. A blank one hides no other.
+    /// The newest report of each scanner for each platform. A blank or ambiguous one hides no conclusive one.
     fn scans(&self) -> Vec<Scan<'_>> {
         let all = self.image.attachments.iter().filter_map(|attachment| {
             let report = attachment.report.as_ref()?;
@@ -234,7 +229,7 @@ impl ImageView<'_> {
         });
         let mut all: Vec<Scan<'_>> = all.collect();
         all.sort_by_key(|it| {
-            let rank = (it.report.is_blank, Reverse(it.time));
+            let rank = (it.report.evidence(), Reverse(it.time));
             (&it.attachment.part, &it.report.scanner, rank)
         });
         all.dedup_by_key(|it| (&it.attachment.part, &it.report.scanner));
@@ -242,7 +237,10 @@ impl ImageView<'_> {
     }
 
     fn has_ambiguous_scan(&self) -> bool {
-        self.scans().iter().any(|it| it.report.is_ambiguous())
+        let scans = self.scans();
+        scans
+            .iter()
+            .any(|it| it.report.evidence() != Evidence::Conclusive)
     }
 
     /// The platforms without a counted report, unless a report is about the whole image.
@@ -328,6 +326,14 @@ impl ImageView<'_> {
             let list = list.map(Vec::as_slice).unwrap_or_default();
             (title.to_owned(), &list[..list.len().min(ROWS)])
         })
+    }
+}
+
+/// `app:v1`, or `app@` and the beginning of a digest.
+pub(super) fn image_title(name: &Name, reference: &Reference) -> String {
+    match reference {
+        Reference::Tag(tag) => format!("{}:{tag}", last_part(name)),
+        Reference::Digest(digest) => format!("{}@{}", last_part(name), format::short(digest)),
     }
 }
 
