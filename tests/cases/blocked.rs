@@ -1,5 +1,7 @@
 //! `access.blocked`: each way in which content enters or leaves the registry.
 
+mod content;
+
 use std::path::Path;
 
 use roadstead_oci::{Algorithm, Digest};

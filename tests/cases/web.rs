@@ -21,6 +21,8 @@ mod reload;
 mod search;
 mod space;
 mod tokens;
+mod undo;
+mod untagged;
 mod without_login;
 
 use roadstead_tests::{Answer, Client, Options, Registry};

@@ -101,6 +101,12 @@ pub(crate) fn run(
     let config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
 
+    // A former digest is enough to pull its image, and the beginning of one would be completed.
+    let shows_former_images = caller::has(Right::SeeActors(name));
+    if digest.is_some() && !shows_former_images {
+        bail!("denied: this login may not push to {name}, which the history of a digest needs");
+    }
+
     let only = match digest {
         Some(digest) => Some(Reference::Digest(digest.resolve(&config, name)?)),
         None => image.tag.map(Reference::Tag),
@@ -117,6 +123,9 @@ pub(crate) fn run(
         is_grouped: !output.is_json,
     };
     let mut page = process::block_on(read_page(&config, &query))?;
+    if !shows_former_images {
+        page.hide_former_images();
+    }
 
     // A page ends with a whole action, so it may have more rows than the limit.
     let has_more = page.next.is_some() || page.rows.len() > query.rows;

@@ -1,5 +1,6 @@
 //! `roadstead --server`: the local commands, with the rights of the web UI.
 
+mod former_digests;
 mod refusals;
 mod rights;
 mod without_rules;

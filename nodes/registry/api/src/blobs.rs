@@ -11,6 +11,7 @@ use roadstead_mirror::MirrorError;
 use roadstead_oci::{ByteRange, Digest, ErrorCode, Name};
 use roadstead_storage_driver::{OpenFile, UrlMethod, read_cached};
 
+use crate::blocked::BlobAccess;
 use crate::error::{self, ErrorResponse, HandlerResult, valid_digest};
 use crate::multipart_ranges::MultipartRanges;
 use crate::request::{ApiRequest, etag_matches};
@@ -64,15 +65,23 @@ async fn get(api: &Api, request: &ApiRequest, name: &Name, digest: &Digest) -> H
     }
 
     let fresh = pin!(async {
+        let access = blocked::check_withheld(api, request, name, digest).await?;
         let found = find(api, request, name, digest).await?;
-        send(api, request, name, digest, found).await
+        if found.digest != *digest {
+            blocked::check_withheld(api, request, name, &found.digest).await?;
+        }
+        send(api, request, name, digest, found, access).await
     });
     let fallback = || async move {
         if may_skip_upload {
             return None;
         }
         let Stale { found, age } = last_known.blob(name, digest).await?;
-        let found = send(api, request, name, digest, found).await;
+        let withheld = &api.registry.content.withheld;
+        if !withheld.is_known_as_free(name, &found.digest) {
+            return None;
+        }
+        let found = send(api, request, name, digest, found, BlobAccess::Whole).await;
         Some(Stale { found, age })
     };
     stale::answer(api, request, false, fresh, fallback).await
@@ -84,6 +93,7 @@ async fn send(
     name: &Name,
     digest: &Digest,
     found: FoundBlob,
+    access: BlobAccess,
 ) -> HandlerResult {
     // A link of an old registry may name the content by another digest.
     api.backend().rules().blocked.check(name, &found.digest)?;
@@ -106,7 +116,8 @@ async fn send(
             range => range,
         };
 
-        if may_redirect(api, request, &found, &range)
+        if access == BlobAccess::Whole
+            && may_redirect(api, request, &found, &range)
             && let Some(url) = blobs
                 .redirect_url(&found, url_method, request.via.client)
                 .await?

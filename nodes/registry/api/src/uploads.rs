@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Chunk, RegistryError, UploadSession};
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_oci::{Algorithm, ContentRange, ErrorCode, Name};
+use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
 use roadstead_webhooks::EventKind;
 
 use crate::error::{ErrorResponse, HandlerResult, invalid_name, valid_digest};
@@ -12,7 +12,7 @@ use crate::request::ApiRequest;
 use crate::responses::with_headers;
 use crate::state::Api;
 use crate::visibility::Viewer;
-use crate::{location, quota};
+use crate::{blocked, location, quota};
 
 const UPLOAD_UUID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
@@ -30,11 +30,12 @@ pub(crate) async fn open(
         let from = request.query.get("from").map(parse).transpose()?;
         // A client must not learn by a mount what a repository contains that it may not pull from.
         if Viewer::of(api, request).may_read(from.as_ref())
+            && !blocked::withholds(api, from.as_ref().unwrap_or(name), &digest).await?
             && content.blobs.mount(name, &digest, from.as_ref()).await?
         {
             api.notify_blob(request, EventKind::Mount, name, &digest, from.as_ref())
                 .await;
-            return Ok(location::created(request, name, "blobs", &digest));
+            return created(api, request, name, &digest).await;
         }
     }
     let has_space = content.quotas.refuse_if_full(name).await;
@@ -45,7 +46,7 @@ pub(crate) async fn open(
         quota::explained(api, request, pushed).await?;
         api.notify_blob(request, EventKind::Push, name, &digest, None)
             .await;
-        return Ok(location::created(request, name, "blobs", &digest));
+        return created(api, request, name, &digest).await;
     }
     let algorithm = match request.query.get("digest-algorithm") {
         None | Some("") => Algorithm::CANONICAL,
@@ -110,7 +111,13 @@ async fn complete(
     }
     api.notify_blob(request, EventKind::Push, name, &digest, None)
         .await;
-    Ok(location::created(request, name, "blobs", &digest))
+    created(api, request, name, &digest).await
+}
+
+/// The answer to a request that has added a blob to the repository.
+async fn created(api: &Api, request: &ApiRequest, name: &Name, digest: &Digest) -> HandlerResult {
+    Box::pin(api.registry.content.withheld.note_push(name, digest)).await?;
+    Ok(location::created(request, name, "blobs", digest))
 }
 
 /// The body as a chunk, if the headers are consistent.

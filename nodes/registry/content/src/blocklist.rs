@@ -1,7 +1,9 @@
 //! `access.blocked`: the one decision on whether content may enter or leave the registry.
 //!
-//! The list is in memory, so it holds above all caches and during an outage. Retention, collection and the web UI still
-//! read blocked content: nothing is deleted for being blocked.
+//! The list is in memory, so it holds above all caches and during an outage. Retention and collection still read
+//! blocked content: nothing is deleted for being blocked.
+
+pub(crate) mod withheld;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,6 +56,12 @@ struct BlocklistState {
     aliases: HashMap<Digest, Digest>,
     /// For each blocked digest, the blobs without which its images cannot be copied.
     essentials: HashMap<Digest, HashSet<Digest>>,
+    /// The blocked digests whose bytes are no manifest. They block each image that has them.
+    layers: HashSet<Digest>,
+    /// The layers and configurations of blocked images, each with the digests that block such an image.
+    blobs: HashMap<Digest, HashSet<Digest>>,
+    /// Counts the changes of `all`, `layers` and `blobs`.
+    revision: u64,
 }
 
 impl BlocklistState {
@@ -81,6 +89,12 @@ impl BlocklistState {
             .retain(|blocked, _| self.all.contains_key(blocked));
         self.aliases
             .retain(|_, blocked| self.all.contains_key(blocked));
+        self.layers.retain(|blocked| self.all.contains_key(blocked));
+        self.blobs.retain(|_, causes| {
+            causes.retain(|blocked| self.all.contains_key(blocked));
+            !causes.is_empty()
+        });
+        self.revision += 1;
     }
 }
 
@@ -236,6 +250,7 @@ impl Blocklist {
         if let Some(manifest) = &manifest {
             // Another node may have sent the manifest.
             self.add_essentials(digest, manifest);
+            self.add_blobs(digest, manifest);
         }
 
         let children = manifest.iter().flat_map(Manifest::children);
@@ -244,9 +259,47 @@ impl Blocklist {
 
         let mut state = self.state.write();
         state.platforms.insert(digest.clone(), platforms);
+        if manifest.is_none() {
+            state.layers.insert(digest.clone());
+            state.revision += 1;
+        }
         if is_index {
             state.expand();
         }
+    }
+
+    /// Records the layers and the configuration of an image that `cause` blocks.
+    fn add_blobs(&self, cause: &Digest, manifest: &Manifest) {
+        let mut state = self.state.write();
+        for child in manifest.children() {
+            if platform_digest(child).is_some() {
+                continue;
+            }
+
+            let blob = child.descriptor().digest.clone();
+            if state.blobs.entry(blob).or_default().insert(cause.clone()) {
+                state.revision += 1;
+            }
+        }
+    }
+
+    /// Why an image with this layer or configuration is blocked, if such an image is known. Others may have the blob, too.
+    fn find_image_with(&self, blob: &Digest) -> Option<BlockedContent> {
+        let cause = self.state.read().blobs.get(blob)?.iter().min()?.clone();
+        Some(BlockedContent {
+            digest: blob.clone(),
+            ..self.find(&cause)?
+        })
+    }
+
+    /// Changes whenever an answer of the list may change.
+    pub fn revision(&self) -> u64 {
+        self.state.read().revision
+    }
+
+    /// The blocked digests that the store has, and that are no manifests.
+    fn layers(&self) -> Vec<Digest> {
+        self.state.read().layers.iter().cloned().collect()
     }
 
     fn unread(&self) -> Vec<Digest> {

@@ -10,6 +10,7 @@ use roadstead_storage_driver::Driver;
 use crate::backend::Backend;
 use crate::backend::open::{BackendParts, BackendRole};
 use crate::blobs::Blobs;
+use crate::blocklist::withheld::WithheldBlobs;
 use crate::catalog::Catalog;
 use crate::images::ImageReader;
 use crate::maintenance::Maintenance;
@@ -26,6 +27,7 @@ use crate::usage::Quotas;
 pub struct Content {
     pub backend: Backend,
     pub blobs: Blobs,
+    pub withheld: WithheldBlobs,
     pub uploads: Uploads,
     pub manifests: Manifests,
     pub tags: Tags,
@@ -57,6 +59,7 @@ impl Content {
 
         Arc::new(Self {
             blobs: Blobs::new(backend.clone()),
+            withheld: WithheldBlobs::new(backend.clone(), reader.clone()),
             uploads: Uploads::new(backend.clone(), Arc::clone(&quotas)),
             manifests: Manifests::new(
                 backend.clone(),

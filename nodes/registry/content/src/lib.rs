@@ -45,6 +45,7 @@ pub use backend::open::{BackendParts, BackendRole};
 pub use backend::{Backend, Caches, ContentRules, NodeHealth};
 pub use blobs::{Blobs, FoundBlob};
 pub use blocklist::Blocklist;
+pub use blocklist::withheld::WithheldBlobs;
 pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
 pub use changes::{
     Cause, ChangeListener, ChangeListeners, ContentChange, LinkChange, OPERATOR, Origin, TagUpdate,

@@ -18,6 +18,7 @@ mod removal;
 mod restore;
 mod restored;
 mod run;
+mod running_deletion;
 mod schedule;
 mod start;
 mod state;
@@ -44,6 +45,7 @@ pub use node_settings::retention_differences;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub use restored::keeping_push_time;
 pub use run::RetentionOutput;
+pub use running_deletion::RunningDeletion;
 pub use schedule::{RetentionJob, ScheduledRun};
 pub use undo_lists::UndoListJob;
 

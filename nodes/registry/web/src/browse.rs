@@ -2,6 +2,7 @@
 //! registry costs about as much as that of a small one.
 
 mod attachments;
+mod blocked;
 mod findings;
 mod image;
 mod image_list;
@@ -123,6 +124,8 @@ pub(crate) struct Browser {
     times: Arc<TagTimes>,
     /// By repository as well, since a manifest is only readable in a repository that contains it.
     summaries: Mutex<LruCache<(Name, Digest), Arc<ImageSummary>>>,
+    /// The images that a revision of the blocklist does not block.
+    unblocked: Mutex<LruCache<(Name, Digest), u64>>,
     subjects: Refreshed<Name, Option<Arc<RepositorySubjects>>>,
     untagged: Refreshed<Name, ImageList>,
     /// What retention removes next. The key says whether the list is that of untagged images, and in a bucket has a hash of the tags.
@@ -140,6 +143,7 @@ impl Browser {
         Self {
             times: Arc::new(TagTimes::new(content, records)),
             summaries: Mutex::new(LruCache::new(SUMMARIES)),
+            unblocked: Mutex::new(LruCache::new(SUMMARIES)),
             subjects: refreshed("signatures and other referrers", REPOSITORIES),
             untagged: refreshed("untagged images", REPOSITORIES),
             due: refreshed("the decisions of retention", REPOSITORIES),

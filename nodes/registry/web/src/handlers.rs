@@ -2,6 +2,7 @@
 //!
 //! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
 
+mod background;
 pub(crate) mod command;
 mod content;
 mod deletion;
@@ -40,6 +41,7 @@ use crate::views::retention::RetentionOutlook;
 use crate::views::status::StatusView;
 use crate::views::usage::SpaceSummary;
 use crate::{CONTENT_SECURITY_POLICY, render};
+use background::FailedRestorations;
 use command::{CommandRunner, Commands};
 use session::NoVisitor;
 use visit::Visit;
@@ -95,14 +97,17 @@ pub struct Web {
     outlook: LatestCount<RetentionOutlook>,
     space: Arc<LatestCount<SpaceSummary>>,
     commands: Option<Commands>,
+    failed_restorations: Arc<FailedRestorations>,
 }
 
 impl Web {
     pub fn new(registry: &Registry, runner: Option<CommandRunner>) -> Arc<Self> {
         let browser = Arc::new(Browser::new(&registry.content, &registry.records));
         registry.content.backend.add_listener(&browser);
+        let problems = registry.content.backend.health().problems.clone();
         Arc::new(Self {
             browser,
+            failed_restorations: Arc::new(FailedRestorations::new(problems)),
             commands: runner.map(Commands::new),
             outlook: LatestCount::new("the decisions of retention"),
             space: Arc::new(LatestCount::new("the space of the repositories")),
@@ -206,7 +211,7 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
             PagePath::Retention if frame.shows_status => {
                 Box::pin(retention::answer(visit, web, body)).await
             }
-            PagePath::Restore => Box::pin(restore::answer(visit, body)).await,
+            PagePath::Restore => Box::pin(restore::answer(visit, web, body)).await,
             PagePath::Usage if frame.shows_status && visit.is_removal_on() => {
                 Box::pin(usage::collect(visit, web, body)).await
             }
@@ -215,7 +220,7 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         };
     }
     if let PagePath::Download(name, digest) = path {
-        return Box::pin(images::download(visit, name, digest)).await;
+        return Box::pin(images::download(visit, web, name, digest)).await;
     }
     let permit = web.browser.begin_view().await?;
     let html = match path {
@@ -224,7 +229,7 @@ async fn dispatch(visit: &Visit, web: &Web, path: &PagePath, body: Incoming) -> 
         }
         PagePath::Repository(name) => images::repository(visit, web, name).await?,
         PagePath::Image(name, reference) => images::image(visit, web, name, reference).await?,
-        PagePath::History(name, tag) => images::history(visit, name, tag.as_ref()).await?,
+        PagePath::History(name, tag) => images::history(visit, web, name, tag.as_ref()).await?,
         PagePath::Manual(file) => return manual::answer(frame, file).await,
         PagePath::WithoutSlash | PagePath::Delete | PagePath::Restore => {
             return Err(PageError::Elsewhere("/".to_owned()));

@@ -1,5 +1,6 @@
 //! The data of each page, and its template in `templates/`.
 
+pub(crate) mod blocked_image;
 pub(crate) mod deletion;
 pub(crate) mod history;
 pub(crate) mod image;

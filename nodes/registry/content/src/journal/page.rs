@@ -58,6 +58,24 @@ pub struct HistoryPage {
     pub lacks_states: bool,
 }
 
+impl HistoryPage {
+    /// Keeps only the deletions of tags and the changes that led to their present images, without any other digest.
+    pub fn hide_former_images(&mut self) {
+        self.rows.retain(|row| {
+            let is_deletion = row.change.tag().is_some() && row.change.new.is_none();
+            is_deletion || row.is_present
+        });
+        for row in &mut self.rows {
+            row.change.old = None;
+            row.is_collected = false;
+            row.fate = None;
+        }
+        self.emptied = None;
+        self.fate = None;
+        self.lacks_states = false;
+    }
+}
+
 impl Journal {
     pub async fn page(&self, query: &HistoryQuery<'_>) -> Result<HistoryPage, RegistryError> {
         let mut changes = self.read(query.name, query.tag()).await?.changes();
@@ -200,13 +218,15 @@ impl Journal {
         let mut deletions = Vec::new();
         let mut revision_links = Vec::new();
         for row in rows {
+            let present_image = row.change.tag().and_then(|tag| links.get(tag)?.as_ref());
+            row.is_present = present_image.is_some() && present_image == row.change.new.as_ref();
+
             let Some(former) = row.change.former() else {
                 continue;
             };
             row.is_collected = matches!(manifests.get(former), Some(None));
 
-            if let Some(tag) = row.change.tag() {
-                let present_image = links.get(tag).and_then(Option::as_ref);
+            if row.change.tag().is_some() {
                 row.is_undone = present_image == Some(former);
             } else {
                 revision_links.push(layout::revision_link(name, former));

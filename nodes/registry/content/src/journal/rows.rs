@@ -41,6 +41,8 @@ pub struct HistoryRow {
     pub is_collected: bool,
     /// The tag, or without one the repository, has the former image again.
     pub is_undone: bool,
+    /// The tag has the new image now.
+    pub(super) is_present: bool,
     /// Of the former image, if it is known.
     pub fate: Option<Fate>,
 }
@@ -52,6 +54,7 @@ impl HistoryRow {
             parts: 0,
             is_collected: false,
             is_undone: false,
+            is_present: false,
             fate: None,
         }
     }

@@ -65,6 +65,10 @@ impl Retention {
         dry_run: bool,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        if !dry_run {
+            Box::pin(self.stop_deletions(name, selection)).await?;
+        }
+
         let recorded = self.read_losses(name, &self.records().await?).await?;
         Box::pin(self.undo_losses(&recorded, selection, origin, dry_run, print))
             .await?
@@ -89,6 +93,10 @@ impl Retention {
 
         let mut total = Outcome::default();
         for name in names {
+            if !dry_run {
+                Box::pin(self.stop_deletions(&name, selection)).await?;
+            }
+
             let recorded = self.read_losses(&name, &records).await?;
             let origin = Origin::of(Cause::Restore);
 

@@ -164,6 +164,17 @@ impl RepositoryReader {
         Ok(rows)
     }
 
+    /// Whether a tag is known to lead to the manifest, or to an index that contains it.
+    pub(crate) async fn is_tagged(&self, digest: &Digest) -> Result<bool, RegistryError> {
+        let Some(list) = self.known_tags().await?.list else {
+            return Ok(false);
+        };
+        if list.tags.images.find(digest).is_some() {
+            return Ok(true);
+        }
+        Ok(self.parent(digest, None, Some(&list.tags)).await?.is_some())
+    }
+
     /// An index that contains the manifest.
     async fn parent(
         &self,

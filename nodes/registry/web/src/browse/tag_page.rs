@@ -45,6 +45,8 @@ pub(crate) type DueTags = HashMap<Digest, Vec<Tag>>;
 #[derive(Debug, Default)]
 pub(crate) struct TagQuery<'a> {
     pub set: ImageSet,
+    /// Whether a repository without tags shows its untagged images instead.
+    pub shows_untagged: bool,
     pub order: ImageOrder,
     /// Text in one of their tags, or the beginning of their digest.
     pub filter: &'a str,
@@ -72,7 +74,11 @@ impl RepositoryReader {
             (ImageSet::Tagged, Some(tags))
                 if tags.of_images == 0 && tags.detached.all().is_empty() =>
             {
-                ImageSet::Untagged
+                if query.shows_untagged {
+                    ImageSet::Untagged
+                } else {
+                    ImageSet::Tagged
+                }
             }
             (ImageSet::Tagged, Some(tags)) if tags.of_images == 0 => ImageSet::Detached,
             (ImageSet::Detached, None) => ImageSet::Tagged,
@@ -102,6 +108,7 @@ impl RepositoryReader {
             }
             (_, None) => self.fill_by_name(query, first, &mut page).await?,
         }
+        Box::pin(self.hide_blocked(&mut page.rows)).await?;
         if let Some(tags) = tags {
             page.suggestion = self.suggestion(tags).await?;
         }
@@ -264,6 +271,9 @@ impl RepositoryReader {
         let mut first = None;
         for at in &tags.preferred {
             let image = &tags.images.all()[*at];
+            if self.blocked(&image.digest).await?.is_some() {
+                continue;
+            }
             let summary = self.summary(&image.digest).await?;
             let kind = summary.kind.clone().unwrap_or(ArtifactKind::Image);
             // Helm takes only versions.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_mirror::RepositoryRoute;
-use roadstead_oci::Name;
+use roadstead_oci::{Name, Reference};
 
 use super::{PageError, Visit, Web};
 use crate::render;
@@ -32,6 +32,9 @@ pub(super) async fn repositories(
     } else {
         Box::pin(browser.search(&query, after, &shown, &may_pull)).await?
     };
+    if query.digest_beginning.is_some() {
+        list.images = Box::pin(without_hidden(visit, web, list.images)).await?;
+    }
     let is_empty = list.folders.is_empty() && list.repositories.is_empty();
     let is_over = list.images.is_empty() && list.next.is_none();
     if is_empty && is_over && visit.request.user().is_none() && visit.frame.has_login {
@@ -59,6 +62,27 @@ pub(super) async fn repositories(
         list,
         may_push: may_push_example(visit),
     }))
+}
+
+/// Leaves out the untagged images that the visitor may not list: a search completes the beginning of a digest.
+async fn without_hidden(
+    visit: &Visit,
+    web: &Web,
+    found: Vec<(Name, Reference)>,
+) -> Result<Vec<(Name, Reference)>, PageError> {
+    let mut shown = Vec::new();
+    for (name, reference) in found {
+        let is_shown = match &reference {
+            Reference::Digest(digest) if !visit.shows_untagged(&name) => {
+                web.browser.reader(&name).is_tagged(digest).await?
+            }
+            _ => true,
+        };
+        if is_shown {
+            shown.push((name, reference));
+        }
+    }
+    Ok(shown)
 }
 
 /// Whether the push that an empty registry suggests would succeed.

@@ -1,16 +1,17 @@
 //! Deletions: first a page that names what will go, then the deletion.
 
-use std::sync::Arc;
+mod running;
+
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_api::{Api, error};
-use roadstead_content::{Cause, Origin, RegistryError, refuse_abandoned};
+use roadstead_api::error;
+use roadstead_content::{Cause, RegistryError, refuse_abandoned};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_util::LogContext;
 use tokio::time::timeout;
 
+use super::background::in_background;
 use super::form::Form;
 use super::{PageError, PageResult, Visit, Web, page};
 use crate::browse::removal::RemovalPlan;
@@ -18,6 +19,7 @@ use crate::views::deletion::{
     DeletionAnswer, DeletionQuestion, ImageDeletionQuestion, SelectedTag,
 };
 use crate::views::repositories::Amount;
+use running::{Deletion, DeletionTarget};
 
 /// Proxies give up on an answer after a minute.
 const PLAN_WITHIN: Duration = Duration::from_secs(40);
@@ -27,9 +29,6 @@ const NAMED: usize = 20;
 
 /// Tags in one question: its form must stay below the limit of forms.
 const ASKED: usize = 250;
-
-/// Proxies and browsers give up on an answer after a minute or less. The deletion goes on without it.
-pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
     let form = Form::read(visit, body).await?;
@@ -54,7 +53,7 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         confirmation.has_changed =
             is_sure && !named.is_empty() && named != confirmation.fingerprint().as_str();
         return if is_sure && !confirmation.has_changed {
-            delete_repository(visit, name).await
+            run_deletion(visit, web, name, DeletionTarget::Repository).await
         } else {
             Ok(page(&confirmation))
         };
@@ -157,30 +156,6 @@ fn named_tags(text: &str) -> Option<Vec<SelectedTag>> {
     each.collect()
 }
 
-/// Runs a deletion or a restoration that goes on without the visitor. Returns whether it is still running.
-pub(super) async fn in_background(
-    api: &Api,
-    kind: &'static str,
-    work: impl Future<Output = Result<(), RegistryError>> + Send + 'static,
-) -> Result<bool, RegistryError> {
-    let background = api.registry.content.backend.background();
-    let work = async move {
-        let result = work.await;
-        // The visitor may have had an answer already.
-        if let Err(error) = &result {
-            tracing::warn!(%error, "a {kind} in the web UI did not finish; the repository's page shows what is left");
-        }
-        result
-    };
-    // The context gives the lines of the audit log their user.
-    let task = background.spawn(LogContext::current().around(work));
-    match timeout(ANSWER_WITHIN, task).await {
-        Ok(Ok(result)) => result.map(|()| false),
-        Ok(Err(_stopping)) => Err(RegistryError::Busy("the registry is stopping")),
-        Err(_elapsed) => Ok(true),
-    }
-}
-
 async fn repository_question<'a>(
     visit: &'a Visit,
     web: &Web,
@@ -225,18 +200,25 @@ async fn delete_tags(visit: &Visit, web: &Web, name: Name, tags: Vec<SelectedTag
     Ok(page(&view))
 }
 
-async fn delete_repository(visit: &Visit, name: Name) -> PageResult {
-    let origin = visit.request.origin(Cause::WebDeletion);
-    refuse_abandoned(visit.backend(), origin.client.as_ref()).await?;
-    let (shared, of) = (Arc::clone(&visit.api), name.clone());
-    let deletion = async move {
-        let is_stopping = &|| shared.options.readiness.is_stopping();
-        let manifests = &shared.registry.content.manifests;
-        manifests.delete_repository(&of, &origin, is_stopping).await
+/// Runs a deletion that may outlast its request, and answers with its outcome so far.
+async fn run_deletion(visit: &Visit, web: &Web, name: Name, target: DeletionTarget) -> PageResult {
+    let mut view = outcome(visit, name.clone());
+    match &target {
+        DeletionTarget::Repository => view.is_whole = true,
+        DeletionTarget::Images(plan) => view.images = plan.images.len(),
+    }
+
+    let deletion = Deletion::begin(visit, web, name, target).await?;
+    let can_be_stopped = deletion.can_be_stopped();
+    let on_late = |result: Result<(), RegistryError>| {
+        if let Err(error) = result {
+            tracing::warn!(%error, "a deletion in the web UI did not finish; the repository's page shows what is left");
+        }
     };
-    let continues = in_background(&visit.api, "deletion", Box::pin(deletion)).await?;
-    let mut view = outcome(visit, name);
-    (view.is_whole, view.continues) = (true, continues);
+    let ended = in_background(&visit.api, Box::pin(deletion.run()), on_late).await?;
+
+    view.continues = ended.transpose()?.is_none();
+    view.may_undo &= can_be_stopped || !view.continues;
     Ok(page(&view))
 }
 
@@ -257,14 +239,7 @@ async fn delete_images(visit: &Visit, web: &Web, name: Name, form: &Form) -> Pag
         };
         return Ok(page(&question));
     }
-    let origin = visit.request.origin(Cause::WebDeletion);
-    refuse_abandoned(visit.backend(), origin.client.as_ref()).await?;
-    let (images, shared, of) = (plan.images.len(), Arc::clone(&visit.api), name.clone());
-    let deletion = async move { delete(&shared, &origin, &of, &plan).await };
-    let mut view = outcome(visit, name);
-    view.images = images;
-    view.continues = in_background(&visit.api, "deletion", Box::pin(deletion)).await?;
-    Ok(page(&view))
+    run_deletion(visit, web, name, DeletionTarget::Images(plan)).await
 }
 
 async fn plan(web: &Web, name: &Name, form: &Form) -> Result<RemovalPlan, PageError> {
@@ -295,23 +270,4 @@ async fn plan(web: &Web, name: &Name, form: &Form) -> Result<RemovalPlan, PageEr
         ));
     }
     Ok(plan)
-}
-
-/// Deletes each manifest as a request to the API would.
-async fn delete(
-    api: &Api,
-    origin: &Origin,
-    name: &Name,
-    plan: &RemovalPlan,
-) -> Result<(), RegistryError> {
-    let content = &api.registry.content;
-    for digest in &plan.manifests {
-        if api.options.readiness.is_stopping() {
-            return Err(RegistryError::Busy("the registry is stopping"));
-        }
-        let (manifests, plan) = (&content.manifests, Some((&*plan.manifests, &*plan.known)));
-        manifests.check_deletable(name, digest).await?;
-        manifests.remove(name, digest, origin, plan).await?;
-    }
-    Ok(())
 }

@@ -2,16 +2,17 @@
 
 use axum::response::IntoResponse as _;
 use http::header;
-use roadstead_api::Api;
 use roadstead_content::{BlockedContent, HistoryQuery, RegistryError};
-use roadstead_oci::{Digest, Name, Reference, References, Tag};
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_retention::RunningDeletion;
 
 use super::{NO_SNIFF, PageError, PageResult, Visit, Web};
-use crate::browse::{ROWS, TagQuery};
+use crate::browse::{ROWS, RepositoryReader, TagQuery};
 use crate::render;
 use crate::text::file_name;
+use crate::views::blocked_image::BlockedImageView;
 use crate::views::history::HistoryView;
-use crate::views::image::ImageView;
+use crate::views::image::{ImageContent, ImageView};
 use crate::views::repository::{ImageOrder, ImageSet, RepositoryView};
 
 /// The images of a repository.
@@ -19,8 +20,14 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
     let (browser, reader) = (&web.browser, web.browser.reader(name));
     // A form sends spaces as plus signs, which no tag has.
     let filter = visit.parameter("tag").trim_matches([' ', '+']);
+    let shows_untagged = visit.shows_untagged(name);
+    let set = match ImageSet::parse(visit.parameter("show")) {
+        ImageSet::Untagged if !shows_untagged => ImageSet::Tagged,
+        set => set,
+    };
     let query = TagQuery {
-        set: ImageSet::parse(visit.parameter("show")),
+        set,
+        shows_untagged,
         order: ImageOrder::parse(visit.parameter("order")),
         filter,
         from: visit.parameter("from").parse().unwrap_or_default(),
@@ -43,9 +50,6 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
     }
     allowed?;
     let mut page = page.ok_or_else(PageError::not_found)?;
-    for (digest, tags) in page.tags_mut() {
-        tags.blocked = blocked(&visit.api, digest).await;
-    }
     let list = (page.set == ImageSet::Untagged, page.is_large);
     let planner = visit.api.registry.retention.planner.as_ref();
     page.lacks_marks |= !reader.mark_due(planner, list, page.tags_mut()).await;
@@ -56,26 +60,11 @@ pub(super) async fn repository(visit: &Visit, web: &Web, name: &Name) -> Result<
         page,
         rows: ROWS,
         has_children,
+        shows_untagged,
+        failed_restoration: failed_restoration(visit, web, name),
         mirror: origin(visit, name),
         may_delete: visit.may_delete(name),
     }))
-}
-
-/// Why an image is blocked: as a whole, or by one of its layers or platforms.
-async fn blocked(api: &Api, digest: &Digest) -> Option<BlockedContent> {
-    let content = &api.registry.content;
-    let list = &content.backend.rules().blocked;
-    if list.is_empty() {
-        return None;
-    }
-    let Ok(Some(bytes)) = content.manifests.reader.peek(digest).await else {
-        return list.find(digest);
-    };
-    let platform = || {
-        let platforms = References::of(&bytes).manifests;
-        platforms.iter().find_map(|it| list.find(it))
-    };
-    list.find_manifest(digest, &bytes).or_else(platform)
 }
 
 pub(super) async fn image(
@@ -88,9 +77,18 @@ pub(super) async fn image(
     let index = visit.parameter("in").parse().ok();
     let reader = web.browser.reader(name);
     let mut image = Box::pin(reader.image(reference, index.as_ref())).await?;
-    image.tags.blocked = blocked(&visit.api, &image.digest).await;
+    if let Some(blocked) = blocked(&reader, &image).await? {
+        return Ok(render(&BlockedImageView {
+            frame: &visit.frame,
+            name,
+            reference,
+            digest: &image.digest,
+            blocked,
+            may_delete: visit.may_delete(name) && image.parent.is_none(),
+        }));
+    }
     for attachment in &mut image.attachments {
-        if blocked(&visit.api, &attachment.manifest).await.is_some() {
+        if reader.blocked(&attachment.manifest).await?.is_some() {
             (attachment.file, attachment.report) = (None, None);
             attachment.label.push_str(", blocked");
         }
@@ -111,6 +109,17 @@ pub(super) async fn image(
     }))
 }
 
+/// Why the image is blocked, or the one that it is attached to. For cosign's attachments, only the tag names that image.
+async fn blocked(
+    reader: &RepositoryReader,
+    image: &ImageContent,
+) -> Result<Option<BlockedContent>, RegistryError> {
+    match (reader.blocked(&image.digest).await?, &image.subject) {
+        (None, Some(subject)) => reader.blocked(subject).await,
+        (own, _) => Ok(own),
+    }
+}
+
 /// The registry that this repository mirrors, if any. Only administrators learn its address.
 fn origin(visit: &Visit, name: &Name) -> Option<String> {
     let config = visit.config();
@@ -127,14 +136,24 @@ fn origin(visit: &Visit, name: &Name) -> Option<String> {
 
 /// Sends a stored blob as a file that a browser saves and never shows: its bytes are a client's, and the origin is that
 /// of the session. A redirect would leave the headers to the bucket.
-pub(super) async fn download(visit: &Visit, name: &Name, digest: &Digest) -> PageResult {
+pub(super) async fn download(visit: &Visit, web: &Web, name: &Name, digest: &Digest) -> PageResult {
     visit.check_pull(name)?;
-    let manifest = visit.parameter("in").parse().ok();
-    for digest in manifest.iter().chain([digest]) {
-        visit.backend().rules().blocked.check(name, digest)?;
+    let content = visit.content();
+    let found = content.blobs.find(name, digest).await?;
+
+    // A link of an old registry may name the content by another digest.
+    for blob in [digest, &found.digest] {
+        content.backend.rules().blocked.check(name, blob)?;
+        Box::pin(content.withheld.check(name, blob)).await?;
     }
-    let blobs = &visit.content().blobs;
-    let opened = blobs.open(name, blobs.find(name, digest).await?).await?;
+    if let Ok(manifest) = visit.parameter("in").parse::<Digest>() {
+        content.backend.rules().blocked.check(name, &manifest)?;
+        if let Some(blocked) = web.browser.reader(name).blocked(&manifest).await? {
+            return Err(RegistryError::from(blocked).into());
+        }
+    }
+
+    let opened = content.blobs.open(name, found).await?;
     let size = opened.size;
     visit
         .api
@@ -157,6 +176,7 @@ pub(super) async fn download(visit: &Visit, name: &Name, digest: &Digest) -> Pag
 /// The history of a tag or repository.
 pub(super) async fn history(
     visit: &Visit,
+    web: &Web,
     name: &Name,
     tag: Option<&Tag>,
 ) -> Result<String, PageError> {
@@ -168,8 +188,21 @@ pub(super) async fn history(
         rows: ROWS,
         is_grouped: true,
     };
-    let page = Box::pin(visit.api.registry.content.image_reader().history(&query)).await?;
+    let mut page = Box::pin(visit.api.registry.content.image_reader().history(&query)).await?;
+    if !visit.shows_untagged(name) {
+        page.hide_former_images();
+    }
+
+    // "Restore all" has to reach the removals that are still to come.
+    let retention = &visit.api.registry.retention;
+    if let Some(times) = &mut page.emptied
+        && !retention.running_deletions(name).await?.is_empty()
+    {
+        *times = *times.start()..=RunningDeletion::NO_END;
+    }
+
     Ok(render(&HistoryView {
+        failed_restoration: failed_restoration(visit, web, name),
         frame: &visit.frame,
         name,
         tag,
@@ -178,4 +211,10 @@ pub(super) async fn history(
         is_first: query.from == 0,
         page,
     }))
+}
+
+/// The reason may name former digests.
+fn failed_restoration(visit: &Visit, web: &Web, name: &Name) -> Option<String> {
+    let reason = web.failed_restorations.reason(name);
+    reason.filter(|_| visit.shows_untagged(name))
 }

@@ -1,25 +1,26 @@
 //! The buttons Undo and Restore. Like a push, a restoration needs no leader.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use http::StatusCode;
 use roadstead_admin::{RestoreSelection, RetentionReply};
 use roadstead_api::error;
-use roadstead_content::{Cause, RegistryError};
+use roadstead_content::{Cause, Origin, RegistryError};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
+use roadstead_retention::Retention;
 
-use super::deletion::in_background;
+use super::background::{FailedRestorations, in_background};
 use super::form::Form;
-use super::{PageError, PageResult, Visit, message, redirect};
+use super::{PageError, PageResult, Visit, Web, message, redirect};
 use crate::format::plain;
 use crate::views::history::RestoreQuestion;
 
 /// Failures that the page names.
 const NAMED: usize = 5;
 
-pub(super) async fn answer(visit: &Visit, body: Incoming) -> PageResult {
+pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResult {
     let form = Form::read(visit, body).await?;
     let name = form.field("name").parse::<Name>().ok();
     let (name, selection) = name
@@ -50,32 +51,97 @@ pub(super) async fn answer(visit: &Visit, body: Incoming) -> PageResult {
         return Ok(super::page(&question));
     }
 
-    let (retention, page) = (visit.api.registry.retention.clone(), format!("/{name}"));
-    let mut origin = visit.request.origin(Cause::Restore);
-    // The restoration goes on without the visitor.
-    origin.client = None;
-    let (failed, failures) = mpsc::sync_channel(NAMED);
-    let restoring = async move {
+    let page = format!("/{name}");
+    let restoration = Arc::new(Restoration::new(visit, web, name));
+    let running = Arc::clone(&restoration);
+    let work = Box::pin(async move { running.run(&selection).await });
+    let on_late = move |result| restoration.report_late(result);
+
+    match in_background(&visit.api, work, on_late).await? {
+        Some(Ok(())) => Ok(redirect(&visit.frame, &page)),
+        None => {
+            let text = "The restoration continues. If it fails, the repository's History and Status say so.";
+            Ok(message(&visit.frame, StatusCode::OK, "Restoring", text))
+        }
+        Some(Err(NotRestored::NothingLost)) => {
+            let text = "The tags or images exist again.";
+            Err(PageError::conflict("Not restored", text))
+        }
+        Some(Err(NotRestored::Images(text))) => Err(PageError::conflict("Not restored", text)),
+        Some(Err(NotRestored::Failed(error))) => Err(error.into()),
+    }
+}
+
+/// Restores in one repository, in a visitor's name.
+pub(super) struct Restoration {
+    retention: Retention,
+    name: Name,
+    origin: Origin,
+    failures: Arc<FailedRestorations>,
+}
+
+pub(super) enum NotRestored {
+    NothingLost,
+    /// The first images that could not be restored, with the reasons.
+    Images(String),
+    Failed(RegistryError),
+}
+
+impl Restoration {
+    pub(super) fn new(visit: &Visit, web: &Web, name: Name) -> Self {
+        let mut origin = visit.request.origin(Cause::Restore);
+        // The restoration goes on without the visitor.
+        origin.client = None;
+
+        Self {
+            retention: visit.api.registry.retention.clone(),
+            name,
+            origin,
+            failures: Arc::clone(&web.failed_restorations),
+        }
+    }
+
+    pub(super) async fn run(&self, selection: &RestoreSelection) -> Result<(), NotRestored> {
+        let (failed, failures) = mpsc::sync_channel(NAMED);
         let print = &|reply: RetentionReply| {
             if matches!(&reply, RetentionReply::Image(it) if it.error.is_some()) {
                 let _or_full = failed.try_send(format!("{reply}. "));
             }
         };
-        let selected = (&name, &selection);
-        retention.undo(selected, origin, false, print).await
-    };
-    match in_background(&visit.api, "restoration", Box::pin(restoring)).await {
-        Ok(false) => Ok(redirect(&visit.frame, &page)),
-        Ok(true) => {
-            let text = "The restoration continues.";
-            Ok(message(&visit.frame, StatusCode::OK, "Restoring", text))
+        let selected = (&self.name, selection);
+        let restoring = self
+            .retention
+            .undo(selected, self.origin.clone(), false, print);
+
+        let result = match Box::pin(restoring).await {
+            Ok(()) => Ok(()),
+            Err(RegistryError::Unsupported(_)) => {
+                let text = failures.try_iter().reduce(|all, next| all + &next);
+                Err(text.map_or(NotRestored::NothingLost, |text| {
+                    NotRestored::Images(plain(&text))
+                }))
+            }
+            Err(error) => Err(NotRestored::Failed(error)),
+        };
+
+        // A single image that returns says nothing about the others.
+        let is_single = matches!(
+            selection,
+            RestoreSelection::Tag(..) | RestoreSelection::Digest(_)
+        );
+        if !is_single && matches!(result, Ok(()) | Err(NotRestored::NothingLost)) {
+            self.failures.remove(&self.name);
         }
-        Err(RegistryError::Unsupported(_)) => {
-            let text = failures.try_iter().reduce(|all, next| all + &next);
-            let text = text.unwrap_or_else(|| "The tags or images exist again.".into());
-            Err(PageError::conflict("Not restored", plain(&text)))
+        result
+    }
+
+    /// Makes a failure known that no visitor has waited for.
+    pub(super) fn report_late(&self, result: Result<(), NotRestored>) {
+        match result {
+            Ok(()) | Err(NotRestored::NothingLost) => {}
+            Err(NotRestored::Images(text)) => self.failures.add(&self.name, text),
+            Err(NotRestored::Failed(error)) => self.failures.add(&self.name, error.to_string()),
         }
-        Err(error) => Err(error.into()),
     }
 }
 

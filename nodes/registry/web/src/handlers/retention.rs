@@ -15,7 +15,7 @@ use roadstead_retention::{RepositoryDecisions, Retention, RetentionPlanner, TagC
 use roadstead_util::LogContext;
 use tokio::time::timeout;
 
-use super::deletion::ANSWER_WITHIN;
+use super::background::ANSWER_WITHIN;
 use super::form::Form;
 use super::{PageError, PageResult, Visit, Web, message, page, redirect};
 use crate::browse::ROWS;

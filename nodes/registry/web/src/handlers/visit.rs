@@ -67,6 +67,12 @@ impl Visit {
 
     /// Whether the history names the users who made its changes. Visitors who may only pull do not see them.
     pub(super) fn shows_actors(&self, name: &Name) -> bool {
+        self.shows_untagged(name)
+    }
+
+    /// Whether untagged images and former digests are listed. An image may have lost its tag because it holds a secret,
+    /// and its digest is enough to pull it.
+    pub(super) fn shows_untagged(&self, name: &Name) -> bool {
         self.is_granted(|it| it.may_push(name) || it.administers())
     }
 

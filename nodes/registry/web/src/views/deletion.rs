@@ -5,6 +5,7 @@ use roadstead_content::journal_time;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_repository::Hold;
+use roadstead_retention::RunningDeletion;
 
 use crate::format;
 use crate::frame::Frame;
@@ -138,8 +139,12 @@ impl DeletionQuestion<'_> {
 impl DeletionAnswer<'_> {
     /// The beginning and the end of the deletion, by which Undo finds it in the history.
     fn times(&self) -> (u64, u64) {
-        let ended = (!self.continues).then(|| journal_time().0);
-        (Timestamp::from(self.frame.now).0, ended.unwrap_or(u64::MAX))
+        let ended = if self.continues {
+            RunningDeletion::NO_END
+        } else {
+            journal_time()
+        };
+        (Timestamp::from(self.frame.now).0, ended.0)
     }
 
     fn title(&self) -> String {

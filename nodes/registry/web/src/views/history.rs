@@ -16,6 +16,8 @@ pub(crate) struct HistoryView<'a> {
     pub is_first: bool,
     pub shows_actors: bool,
     pub may_restore: bool,
+    /// Why a restoration has failed after its visitor was answered.
+    pub failed_restoration: Option<String>,
 }
 
 /// Asks before a restoration takes a tag from its present image.

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
+use roadstead_content::BlockedContent;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::ImageState;
 use roadstead_util::Age;
@@ -185,6 +186,9 @@ pub(crate) struct RepositoryView<'a> {
     pub rows: usize,
     /// Whether there are repositories whose names begin with this one's.
     pub has_children: bool,
+    pub shows_untagged: bool,
+    /// Why a restoration has failed after its visitor was answered.
+    pub failed_restoration: Option<String>,
     /// The mirrored registry, if the repository is a cache.
     pub mirror: Option<String>,
     pub may_delete: bool,
@@ -218,7 +222,7 @@ impl RepositoryView<'_> {
         let all = [
             Some((ImageSet::Tagged, "Tagged".to_owned()))
                 .filter(|_| self.page.counts.is_none_or(|(images, _)| images > 0)),
-            Some((ImageSet::Untagged, "Untagged".to_owned())),
+            Some((ImageSet::Untagged, "Untagged".to_owned())).filter(|_| self.shows_untagged),
             Some((ImageSet::Detached, detached)).filter(|_| self.page.detached > 0),
         ];
         let all = all.into_iter().flatten().map(|(set, label)| Choice {
@@ -399,6 +403,14 @@ impl RepositoryView<'_> {
 }
 
 impl ImageRow {
+    pub(crate) fn hide_content(&mut self, blocked: BlockedContent) {
+        self.tags.blocked = Some(blocked);
+        self.label.clear();
+        self.size = None;
+        self.platforms.clear();
+        self.attached = Attached::default();
+    }
+
     fn name(&self) -> String {
         self.tags
             .shown

@@ -45,6 +45,13 @@ pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 
 /// The history of tags, by repository.
 pub const JOURNAL: StorePath = StorePath::literal("/roadstead/journal");
+/// Flags of the deletions that are running in the web UI.
+pub const DELETIONS: StorePath = StorePath::literal("/roadstead/deletions");
+
+// Blocked images
+
+/// Flags for the blobs of blocked images that a client has pushed again.
+pub const WITHHELD_PUSHES: StorePath = StorePath::literal("/roadstead/withheld-pushes");
 
 // Quotas
 
