@@ -9,7 +9,7 @@ mod recount;
 mod schedule;
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,6 +34,9 @@ use ledger::{Ledger, LedgerState};
 /// The longest time that a finished push or deletion waits for the file of its change.
 const SAVED_WITHIN: Duration = Duration::from_secs(5);
 
+/// A refusal stays a problem for as long as its alert lasts. By then the client has given up, or pushed elsewhere.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_mins(30);
+
 /// All quotas of a registry. Its methods name a quota by its position in the configuration.
 #[derive(derive_more::Debug)]
 #[debug("Quotas")]
@@ -43,8 +46,8 @@ pub struct Quotas {
     ledger: Arc<Ledger>,
     /// Locked after the ledger's state.
     reserved: Mutex<Vec<Arc<Reserved>>>,
-    /// For each quota, the new bytes of the last image, if it was refused.
-    refused: Vec<AtomicU64>,
+    /// For each quota, the last image, if it was refused for lack of room.
+    refused: Vec<Mutex<Option<RefusedImage>>>,
     is_server: AtomicBool,
     has_counted_all: AtomicBool,
     /// Lets all pushes wait for one count, and the time since which they do.
@@ -61,6 +64,13 @@ pub struct Quotas {
 struct Reserved {
     name: Name,
     content: ContentSizes,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RefusedImage {
+    /// Its new bytes.
+    needed: u64,
+    at: Instant,
 }
 
 #[derive(Debug)]
@@ -100,7 +110,7 @@ impl Quotas {
                 .config
                 .quotas
                 .iter()
-                .map(|_| AtomicU64::new(0))
+                .map(|_| Mutex::default())
                 .collect(),
             is_server: AtomicBool::new(false),
             has_counted_all: AtomicBool::new(false),
@@ -214,16 +224,16 @@ impl Quotas {
         quotas.collect()
     }
 
-    /// A sentence for each quota that has refused an image at this node, and still has no room for it.
+    /// A sentence for each quota that has lately refused an image at this node, and still has no room for it.
     pub fn refusals(&self) -> Vec<String> {
         let sentences = self
             .last_counted()
             .into_iter()
             .zip(&self.refused)
             .filter_map(|(quota, refused)| {
-                let needed = refused.load(Ordering::Relaxed);
+                let RefusedImage { needed, at } = (*refused.lock())?;
                 let free = quota.limit.saturating_sub(quota.used?);
-                (needed > free).then(|| {
+                (needed > free && at.elapsed() < REFUSAL_SHOWN_FOR).then(|| {
                     format!(
                         "The quota of {} has refused an image of {}",
                         quota.prefix,

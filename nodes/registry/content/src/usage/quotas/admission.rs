@@ -12,7 +12,7 @@ use super::change::{Change, ChangeKind};
 use super::count::sum;
 use super::ledger::LedgerState;
 use super::merging::Extent;
-use super::{Quotas, Reserved};
+use super::{Quotas, RefusedImage, Reserved};
 use crate::error::RegistryError;
 use crate::usage::counter::{children, stored_sizes};
 use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal};
@@ -155,7 +155,7 @@ impl Quotas {
         let mut reservation = self.reserve_sizes(name, content).await?;
         reservation.references = references;
         for quota in self.of(name) {
-            self.refused[quota].store(0, Ordering::Relaxed);
+            *self.refused[quota].lock() = None;
         }
         Ok(Some(reservation))
     }
@@ -403,8 +403,14 @@ impl Quotas {
             .settings()
             .iter()
             .position(|quota| quota.label() == refusal.prefix);
-        if let Some(quota) = quota.filter(|_| refusal.needed > 0) {
-            self.refused[quota].store(refusal.needed, Ordering::Relaxed);
+
+        // No deletion makes room for more than the whole quota, so only the client has to act then.
+        let could_fit = (1..=refusal.limit).contains(&refusal.needed);
+        if let Some(quota) = quota.filter(|_| could_fit) {
+            *self.refused[quota].lock() = Some(RefusedImage {
+                needed: refusal.needed,
+                at: Instant::now(),
+            });
         }
     }
 }
