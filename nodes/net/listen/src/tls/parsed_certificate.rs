@@ -38,6 +38,15 @@ impl<'a> ParsedCertificate<'a> {
         }
     }
 
+    /// Whether `subjectAltName` has a DNS name or an IP address. Go and rustls ignore the common name.
+    pub(super) fn names_a_host(&self) -> bool {
+        let Ok(Some(names)) = self.0.subject_alternative_name() else {
+            return false;
+        };
+        let mut names = names.value.general_names.iter();
+        names.any(|name| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_)))
+    }
+
     /// The certificate's DNS names, in lower case.
     pub(super) fn dns_names(&self) -> Vec<String> {
         let Ok(Some(names)) = self.0.subject_alternative_name() else {

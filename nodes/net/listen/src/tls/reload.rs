@@ -26,6 +26,7 @@ pub(super) struct ReloadState {
     expiry: Expiry,
     /// Clients reject the certificate, or there is none.
     unusable: Alarm,
+    nameless: Alarm,
     refused_reload: Alarm,
 }
 
@@ -48,9 +49,11 @@ impl ReloadState {
             unsettled: None,
             expiry,
             unusable: Alarm::default(),
+            nameless: Alarm::default(),
             refused_reload: Alarm::default(),
         };
         state.report_validity(options, serving_config.not_after);
+        state.report_names(&serving_config);
         Ok((state, serving_config))
     }
 
@@ -73,6 +76,18 @@ impl ReloadState {
             self.expiry = expiry;
         }
         self.report_validity(&tls.0.options, not_after);
+    }
+
+    fn report_names(&self, served: &ServingConfig) {
+        let Some(file) = served.nameless.first() else {
+            return self.nameless.clear();
+        };
+        let sentence = format!(
+            "The certificate ({}) has no subjectAltName, so Docker, containerd and other Go clients reject it: use one with the registry's name as subjectAltName",
+            file.display()
+        );
+        self.nameless
+            .raise(Problem::warning("certificate name", sentence));
     }
 
     fn report_validity(&self, options: &TlsOptions, not_after: Option<SystemTime>) {
@@ -139,6 +154,7 @@ impl ServerTls {
         let certificate = self.0.options.certificate().display();
         match result {
             Ok(serving_config) => {
+                state.report_names(&serving_config);
                 *self.0.served.write() = Arc::new(serving_config);
                 tracing::info!(%certificate, "certificate reloaded for new connections");
                 state.refused_reload.clear();

@@ -1,6 +1,6 @@
 //! The certificate files at one moment, and the TLS configuration that is built from them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -17,6 +17,8 @@ pub(super) struct ServingConfig {
     pub(super) config: Arc<ServerConfig>,
     /// When the first certificate expires; `None` without a certificate.
     pub(super) not_after: Option<SystemTime>,
+    /// The files of the certificates that name no host.
+    pub(super) nameless: Vec<PathBuf>,
 }
 
 impl ServingConfig {
@@ -30,6 +32,7 @@ impl ServingConfig {
             others: more.collect::<Result<_, _>>()?,
         };
         let not_after = certificates.all().map(|it| it.not_after).min();
+        let nameless = nameless_files(&certificates, options);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(versions)
             .map_err(TlsError::Refused)?;
@@ -55,8 +58,20 @@ impl ServingConfig {
         Ok(Self {
             config: Arc::new(config),
             not_after,
+            nameless,
         })
     }
+}
+
+fn nameless_files(certificates: &SniResolver, options: &TlsOptions) -> Vec<PathBuf> {
+    let first = certificates.first.iter().zip([options.certificate()]);
+    let other_files = options.more.iter().map(|files| files.certificate.as_path());
+
+    first
+        .chain(certificates.others.iter().zip(other_files))
+        .filter(|(certificate, _file)| !certificate.names_a_host)
+        .map(|(_certificate, file)| file.to_owned())
+        .collect()
 }
 
 /// The contents of all files. Changes are detected by comparing contents: the files are small, and times, sizes and

@@ -54,6 +54,7 @@ impl ResolvesServerCert for SniResolver {
 pub(super) struct ServerCertificate {
     certified: Arc<CertifiedKey>,
     pub(super) not_after: SystemTime,
+    pub(super) names_a_host: bool,
     /// The certificate's names in lower case; `*` may be the first label.
     names: Vec<String>,
 }
@@ -70,12 +71,11 @@ impl ServerCertificate {
         let key = provider.key_provider.load_private_key(key);
         let key = key.map_err(TlsError::Refused)?;
         let leaf = chain.first().and_then(ParsedCertificate::parse);
-        let (not_after, names) = leaf
-            .map(|leaf| (leaf.not_after(), leaf.dns_names()))
-            .ok_or(TlsError::Refused(rustls::Error::NoCertificatesPresented))?;
+        let leaf = leaf.ok_or(TlsError::Refused(rustls::Error::NoCertificatesPresented))?;
         Ok(Self {
-            not_after,
-            names,
+            not_after: leaf.not_after(),
+            names_a_host: leaf.names_a_host(),
+            names: leaf.dns_names(),
             certified: Arc::new(CertifiedKey::new(chain, key)),
         })
     }
