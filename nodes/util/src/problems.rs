@@ -7,6 +7,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use crate::PendingWrites;
+
 tokio::task_local!(static CURRENT: Problems);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +65,7 @@ struct ProblemList {
     by_kind: BTreeMap<&'static str, Problem>,
     stored: BTreeMap<&'static str, Vec<Problem>>,
     sources: Vec<Weak<dyn ProblemSource>>,
+    writes: PendingWrites,
 }
 
 impl Problems {
@@ -115,7 +118,13 @@ impl Problems {
 
         set.cloned()
             .chain(sources.filter_map(|source| source.problem()))
+            .chain(list.writes.is_any_overdue().then(PendingWrites::problem))
             .collect()
+    }
+
+    /// All parts that write share them, so a disk that hangs is one problem.
+    pub fn pending_writes(&self) -> PendingWrites {
+        self.0.lock().writes.clone()
     }
 
     /// The source leaves the list when it is dropped.

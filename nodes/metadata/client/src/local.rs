@@ -104,6 +104,7 @@ impl LocalMetadata {
             clock: Arc::clone(&clock),
             versions,
             queue,
+            pending: roadstead_util::Problems::current().pending_writes(),
         };
         let thread = std::thread::Builder::new()
             .name("metadata".to_owned())

@@ -178,7 +178,8 @@ impl Backend {
     /// Finds out whether the store takes writes now, and brings [`Self::push_refusal`] up to date.
     pub async fn test_writes(&self) {
         if !self.is_read_only() {
-            Box::pin(self.health.refusals.test(&*self.store)).await;
+            let pending = self.health.problems.pending_writes();
+            Box::pin(self.health.refusals.test(&*self.store, &pending)).await;
         }
     }
 

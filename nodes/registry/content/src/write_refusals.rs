@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,8 +12,9 @@ use roadstead_oci::Digest;
 use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, Operation, StoreError, StorePath,
 };
+use roadstead_util::{PendingWrite, PendingWrites};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 const DENIED: &str = "permission denied";
 const READ_ONLY: &str = "read-only";
@@ -56,6 +58,11 @@ impl PushRefusal {
         Some(Self { cause, detail })
     }
 
+    /// A lack of space holds for all nodes. Other refusals may come from one machine's mount, user or credentials.
+    pub fn is_for_space(&self) -> bool {
+        self.cause == FULL
+    }
+
     pub fn sentence(&self) -> String {
         format!("{}: {}", Self::SENTENCE, self.detail)
     }
@@ -73,6 +80,8 @@ pub struct WriteRefusals {
     refuses_all: AtomicBool,
     /// The disk was nearly full at the last test.
     was_low: AtomicBool,
+    /// A test that got no answer in time. It stays overdue until a test does, also if its caller has stopped waiting.
+    unanswered: Mutex<Option<PendingWrite>>,
     refused: Notify,
 }
 
@@ -103,9 +112,14 @@ impl WriteRefusals {
         full.map(|(_refusal, at)| at.elapsed()).min()
     }
 
+    /// Has the storage tested soon.
+    pub fn request_test(&self) {
+        self.refused.notify_one();
+    }
+
     /// Tries a write to the [watched](Self::watch) store, and forgets the refusals that its success disproves.
-    pub(crate) async fn test(&self, store: &dyn Driver) {
-        let works = !store.health().is_degraded() && store.check_writes().await.is_ok();
+    pub(crate) async fn test(&self, store: &dyn Driver, pending: &PendingWrites) {
+        let works = !store.health().is_degraded() && self.takes_a_write(store, pending).await;
         let has_refused_all = self.refuses_all.swap(!works, Ordering::Relaxed);
         if !works {
             return;
@@ -128,6 +142,24 @@ impl WriteRefusals {
             .retain(|_, (refusal, _at)| !is_over(refusal));
     }
 
+    async fn takes_a_write(&self, store: &dyn Driver, pending: &PendingWrites) -> bool {
+        let mut writing = pin!(store.check_writes());
+        if let Ok(written) = timeout(PendingWrites::TEST_PATIENCE, &mut writing).await {
+            *self.unanswered.lock() = None;
+            return written.is_ok();
+        }
+
+        *self.unanswered.lock() = Some(pending.begin(Duration::ZERO));
+        self.request_test();
+
+        // A late error is the timeout of a bucket, which still hangs.
+        let is_written = writing.await.is_ok();
+        if is_written {
+            *self.unanswered.lock() = None;
+        }
+        is_written
+    }
+
     async fn may_have_room_again(&self, store: &dyn Driver) -> bool {
         let is_low = store.disk_space().await.is_some_and(|space| space.is_low());
         let was_low = self.was_low.swap(is_low, Ordering::Relaxed);
@@ -137,10 +169,11 @@ impl WriteRefusals {
                 .is_some_and(|time| was_low || time >= TEST_ROOM_AFTER)
     }
 
-    /// Ends after a refusal, or at once while one stands that a test can disprove.
+    /// Ends after a refusal, or at once while a refusal or a hang stands that a test can disprove.
     pub(crate) async fn until_test_is_due(&self) {
         let refuses_all = self.refuses_all.load(Ordering::Relaxed) && self.push_refusal().is_some();
-        if !refuses_all && self.full_for().is_none() {
+        let hangs = self.unanswered.lock().is_some();
+        if !refuses_all && !hangs && self.full_for().is_none() {
             self.refused.notified().await;
         }
     }

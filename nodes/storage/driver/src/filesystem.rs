@@ -16,6 +16,7 @@ mod stage;
 mod tree;
 mod upload_store;
 mod waiting;
+mod write_threads;
 mod writeback;
 
 use std::path::Path;
@@ -33,6 +34,7 @@ pub use file::{drop_cached_pages, local_content};
 pub use home::{home, possible_homes};
 use tree::Tree;
 pub use tree::{OpenRootError, unwritable_directories};
+use write_threads::WriteSize;
 
 /// A store under a directory of this machine, or of a network file system.
 #[derive(Debug, Clone)]
@@ -64,7 +66,23 @@ impl FilesystemDriver {
         self.tree.check_atomic_renames()
     }
 
-    /// Runs work that may wait for the disk on a blocking thread.
+    /// Leaves a part of the runtime's blocking threads to reads. Call it before the first write.
+    pub fn fit_into_threads(&self, blocking_threads: usize) {
+        self.tree.writes.fit_into(blocking_threads);
+    }
+
+    /// Runs work that changes or syncs the disk on one of the threads for writes.
+    async fn write<T, F>(&self, size: WriteSize, work: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Tree) -> Result<T, StoreError> + Send + 'static,
+    {
+        let tree = Arc::clone(&self.tree);
+        let working = self.tree.writes.start(size, move || work(&tree));
+        joined(waiting::long(&self.tree, working).await)
+    }
+
+    /// Runs a read that may wait for the disk on a blocking thread.
     async fn on_disk<T, F>(&self, work: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
@@ -148,7 +166,8 @@ impl FileStore for FilesystemDriver {
     }
 
     async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
-        self.on_disk(move |tree| tree.put(&writes)).await
+        let size = WriteSize::Files(writes.len());
+        self.write(size, move |tree| tree.put(&writes)).await
     }
 
     async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
@@ -157,27 +176,36 @@ impl FileStore for FilesystemDriver {
             return Ok(sizes);
         }
         let paths = paths.to_vec();
-        self.on_disk(move |tree| paths.iter().map(|path| tree.settle(path)).collect())
-            .await
+        self.write(WriteSize::Unknown, move |tree| {
+            paths.iter().map(|path| tree.settle(path)).collect()
+        })
+        .await
     }
 
     async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
         let path = path.clone();
-        if let Some(trash) = self.on_disk(move |tree| tree.remove(&path)).await? {
+        let removing = self.write(WriteSize::Files(1), move |tree| tree.remove(&path));
+        if let Some(trash) = removing.await? {
             let tree = Arc::clone(&self.tree);
+            let empty = move || {
+                tree.empty(&trash);
+                Ok(())
+            };
             // No request waits for it.
-            drop(tokio::task::spawn_blocking(move || tree.empty(&trash)));
+            drop(self.tree.writes.start(WriteSize::Unknown, empty));
         }
         Ok(())
     }
 
     async fn prune(&self, directory: &StorePath) -> Result<(), StoreError> {
         let directory = directory.clone();
-        self.on_disk(move |tree| tree.prune(&directory)).await
+        self.write(WriteSize::Unknown, move |tree| tree.prune(&directory))
+            .await
     }
 
     async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
-        self.on_disk(move |tree| tree.put(&tree.absent(writes)?))
+        let size = WriteSize::Files(writes.len());
+        self.write(size, move |tree| tree.put(&tree.absent(writes)?))
             .await
     }
 }

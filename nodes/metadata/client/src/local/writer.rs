@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use roadstead_machine::{CollectionStamp, LogEntry, Machine, Outcome, Timestamp};
-use roadstead_util::Clock;
+use roadstead_util::{Clock, PendingWrites};
 use tokio::sync::{mpsc, watch};
 
 use super::LogLocation;
@@ -43,6 +43,7 @@ pub(super) struct JournalWriter {
     pub(super) clock: Clock,
     pub(super) versions: watch::Sender<StateVersions>,
     pub(super) queue: mpsc::Receiver<Vec<QueuedProposal>>,
+    pub(super) pending: PendingWrites,
 }
 
 impl JournalWriter {
@@ -53,6 +54,8 @@ impl JournalWriter {
             {
                 batch.extend(next);
             }
+
+            let _pending = self.pending.begin(PendingWrites::PATIENCE);
             self.commit(batch);
         }
     }

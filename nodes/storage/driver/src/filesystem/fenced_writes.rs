@@ -7,6 +7,7 @@ use async_trait::async_trait;
 
 use super::FilesystemDriver;
 use super::tree::Tree;
+use super::write_threads::WriteSize;
 use crate::driver::{
     Expected, FencedPut, FencedWrites, FencingToken, FileVersion, Put, RemovalOutcome, StillAllowed,
 };
@@ -23,7 +24,8 @@ const EMPTIED_AFTER: Duration = Duration::from_secs(10);
 #[async_trait]
 impl FencedWrites for FilesystemDriver {
     async fn put_new(&self, write: Put) -> Result<bool, StoreError> {
-        self.on_disk(move |tree| tree.put_new(&write)).await
+        self.write(WriteSize::Files(1), move |tree| tree.put_new(&write))
+            .await
     }
 
     async fn remove_if(
@@ -35,13 +37,17 @@ impl FencedWrites for FilesystemDriver {
         match expected {
             Expected::Content(content) => {
                 let content = content.to_vec();
-                self.on_disk(move |tree| tree.remove_if(&path, &content))
-                    .await
+                self.write(WriteSize::Files(1), move |tree| {
+                    tree.remove_if(&path, &content)
+                })
+                .await
             }
             Expected::Version(seen) => {
                 let seen = seen.clone();
-                self.on_disk(move |tree| tree.remove_seen(&path, &seen))
-                    .await
+                self.write(WriteSize::Files(1), move |tree| {
+                    tree.remove_seen(&path, &seen)
+                })
+                .await
             }
         }
     }
@@ -57,7 +63,7 @@ impl FencedWrites for FilesystemDriver {
         let (directories, file, content) =
             (directories.to_vec(), file.to_owned(), content.to_vec());
         let mut flags = removed.to_vec();
-        let removing = self.on_disk(move |tree| {
+        let removing = self.write(WriteSize::Unknown, move |tree| {
             let trash = tree.remove_each_if(&directories, &file, &content, &mut flags);
             Ok((flags, trash))
         });
@@ -66,20 +72,24 @@ impl FencedWrites for FilesystemDriver {
         let trash = trash?;
         let (tree, emptying) = (Arc::clone(&self.tree), Arc::clone(&self.emptying));
         let is_large = trash.len() > EMPTIED_AT_ONCE;
-        let empty = move || {
-            for one in &trash {
-                tree.empty(one);
-            }
+        let start_emptying = move || {
+            let emptied = Arc::clone(&tree);
+            tree.writes.start(WriteSize::Unknown, move || {
+                for one in &trash {
+                    emptied.empty(one);
+                }
+                Ok(())
+            })
         };
         // The caller does not wait for it, and after a crash the sweep removes the rest.
         if is_large {
             drop(tokio::spawn(async move {
                 tokio::time::sleep(EMPTIED_AFTER).await;
                 let _alone = emptying.lock().await;
-                let _cut_off = tokio::task::spawn_blocking(empty).await;
+                let _cut_off = start_emptying().await;
             }));
         } else {
-            drop(tokio::task::spawn_blocking(empty));
+            drop(start_emptying());
         }
         Ok(())
     }
@@ -91,7 +101,8 @@ impl FencedWrites for FilesystemDriver {
     }
 
     async fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError> {
-        self.on_disk(move |tree| tree.begin_epoch(epoch)).await
+        self.write(WriteSize::Files(1), move |tree| tree.begin_epoch(epoch))
+            .await
     }
 
     async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
@@ -100,7 +111,9 @@ impl FencedWrites for FilesystemDriver {
 
     async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, StoreError> {
         let epochs = epochs.to_vec();
-        let ended = self.on_disk(move |tree| tree.end_epochs(&epochs)).await;
+        let ended = self
+            .write(WriteSize::Unknown, move |tree| tree.end_epochs(&epochs))
+            .await;
         ended.map(|()| Duration::ZERO)
     }
 
@@ -119,8 +132,10 @@ impl FencedWrites for FilesystemDriver {
                 return Err(StoreError::Fenced);
             }
             gone.extend(
-                self.on_disk(move |tree| tree.remove_opened(&to_remove))
-                    .await?,
+                self.write(WriteSize::Unknown, move |tree| {
+                    tree.remove_opened(&to_remove)
+                })
+                .await?,
             );
         }
         Ok(gone)
@@ -137,7 +152,8 @@ impl FencedWrites for FilesystemDriver {
         writes: Vec<FencedPut>,
     ) -> Result<(), StoreError> {
         let epoch = token.epoch;
-        self.on_disk(move |tree| tree.put_fenced(epoch, writes))
+        let size = WriteSize::Files(writes.len());
+        self.write(size, move |tree| tree.put_fenced(epoch, writes))
             .await
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::tree::{Tree, write_error};
 use super::waiting;
+use super::write_threads::WriteSize;
 use super::writeback::{self, Writeback};
 use crate::driver::{StagedUpload, UploadWriter};
 use crate::error::StoreError;
@@ -75,9 +76,12 @@ impl UploadWriter for FileStage {
         };
         let (writing, bytes) = (Arc::clone(file), length_of(&pieces));
         self.length += bytes;
-        let written = tokio::task::spawn_blocking(move || write_all(&writing, &pieces));
+        let threads = &self.tree.writes;
+        let written = threads.start(WriteSize::Bytes(bytes), move || {
+            write_all(&writing, &pieces)
+        });
         super::joined(waiting::long(&self.tree, written).await)?;
-        waiting::long(&self.tree, self.writeback.written(file, bytes)).await
+        waiting::long(&self.tree, self.writeback.written(threads, file, bytes)).await
     }
 
     fn defer_syncs(&mut self) {
@@ -95,13 +99,17 @@ impl UploadWriter for FileStage {
         waiting::long(&self.tree, self.writeback.wait()).await?;
         let tree = Arc::clone(&self.tree);
         let directory = std::mem::take(&mut self.directory);
-        let settled = tokio::task::spawn_blocking(move || settle(&tree, &directory, &file));
+        let size = WriteSize::Bytes(self.length);
+        let settled = self
+            .tree
+            .writes
+            .start(size, move || settle(&tree, &directory, &file));
         super::joined(waiting::long(&self.tree, settled).await)?;
         Ok(self.finished())
     }
 }
 
-fn length_of(pieces: &[Bytes]) -> u64 {
+pub(super) fn length_of(pieces: &[Bytes]) -> u64 {
     pieces.iter().map(|piece| piece.len() as u64).sum()
 }
 
@@ -154,7 +162,10 @@ impl Drop for FileStage {
         };
         // Freeing a large file takes a while.
         match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn_blocking(discard)),
+            Ok(_runtime) => drop(self.tree.writes.start(WriteSize::Unknown, move || {
+                discard();
+                Ok(())
+            })),
             Err(_no_runtime) => discard(),
         }
     }

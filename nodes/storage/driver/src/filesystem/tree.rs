@@ -34,6 +34,7 @@ use rustix::io::Errno;
 use super::cached::Cached;
 use super::durable::KnownDurable;
 use super::listings::Listings;
+use super::write_threads::WriteThreads;
 use super::{directory, home};
 use crate::driver::{DirectoryEntry, Stat};
 use crate::{DiskSpace, Optional as _, StoreError, StorePath, layout};
@@ -74,6 +75,7 @@ pub(super) struct Tree {
     volumes: Volumes,
     /// The log has the warning about unsynced directories.
     is_unsynced_told: AtomicBool,
+    pub(super) writes: WriteThreads,
 }
 
 impl Tree {
@@ -128,6 +130,7 @@ impl Tree {
             home: home::in_use(path),
             volumes: Volumes::default(),
             is_unsynced_told: AtomicBool::new(false),
+            writes: WriteThreads::default(),
         };
         if writable {
             tree.find_home();

@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::FilesystemDriver;
 use super::file::FileObject;
-use super::stage::FileStage;
+use super::stage::{FileStage, length_of};
+use super::write_threads::WriteSize;
 use crate::driver::{
     OpenFile, PublishAttempt, PublishOutcome, StagedUpload, UploadStore, UploadWriter,
 };
@@ -23,7 +24,7 @@ impl UploadStore for FilesystemDriver {
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let staging_key = new_staging_key(hint);
         let tree = Arc::clone(&self.tree);
-        self.on_disk(move |_| {
+        self.write(WriteSize::Files(1), move |_| {
             Ok(Box::new(FileStage::create(tree, staging_key)?) as Box<dyn UploadWriter>)
         })
         .await
@@ -37,7 +38,8 @@ impl UploadStore for FilesystemDriver {
     ) -> Result<StagedUpload, StoreError> {
         let staging_key = new_staging_key(hint);
         let tree = Arc::clone(&self.tree);
-        self.on_disk(move |_| FileStage::whole(tree, staging_key, &pieces))
+        let size = WriteSize::Bytes(length_of(&pieces));
+        self.write(size, move |_| FileStage::whole(tree, staging_key, &pieces))
             .await
     }
 
@@ -54,13 +56,14 @@ impl UploadStore for FilesystemDriver {
         attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
         let (segments, target) = (segments.to_vec(), target.clone());
-        self.on_disk(move |tree| tree.publish(&segments, &target, attempt))
+        let size = WriteSize::Bytes(segments.iter().map(|segment| segment.length).sum());
+        self.write(size, move |tree| tree.publish(&segments, &target, attempt))
             .await
     }
 
     async fn discard(&self, staging_keys: &[String]) -> Result<(), StoreError> {
         let staging_keys = staging_keys.to_vec();
-        self.on_disk(move |tree| {
+        self.write(WriteSize::Unknown, move |tree| {
             staging_keys
                 .iter()
                 .try_for_each(|staging_key| tree.discard(staging_key))
@@ -80,6 +83,7 @@ impl UploadStore for FilesystemDriver {
     }
 
     async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
-        self.on_disk(move |tree| tree.sweep(before)).await
+        self.write(WriteSize::Unknown, move |tree| tree.sweep(before))
+            .await
     }
 }

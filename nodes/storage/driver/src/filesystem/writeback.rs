@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 use super::tree::write_error;
+use super::write_threads::{WriteSize, WriteThreads};
 use crate::error::StoreError;
 
 /// Bytes after which a sync begins, unless one is under way. Most layers are smaller, and need only their last sync.
@@ -26,14 +27,20 @@ pub(super) struct Writeback {
 }
 
 impl Writeback {
-    pub(super) async fn written(&mut self, file: &Arc<File>, bytes: u64) -> Result<(), StoreError> {
+    pub(super) async fn written(
+        &mut self,
+        threads: &WriteThreads,
+        file: &Arc<File>,
+        bytes: u64,
+    ) -> Result<(), StoreError> {
         self.unsynced += bytes;
         let is_idle = self.sync.as_ref().is_none_or(JoinHandle::is_finished);
         let limit = if is_idle { SYNC_AFTER } else { WAIT_AFTER };
         if self.unsynced >= limit * if self.is_deferred { DEFERRED } else { 1 } {
             self.wait().await?;
             let file = Arc::clone(file);
-            self.sync = Some(tokio::task::spawn_blocking(move || sync(&file)));
+            let size = WriteSize::Bytes(self.unsynced);
+            self.sync = Some(threads.start(size, move || sync(&file)));
             self.unsynced = 0;
         }
         Ok(())
@@ -69,24 +76,36 @@ mod tests {
             sync: Some(tokio::spawn(std::future::pending())),
         };
         let file = Arc::new(tempfile::tempfile().unwrap());
-        let mut waits =
-            |bytes| futures::FutureExt::now_or_never(writeback.written(&file, bytes)).is_none();
+        let threads = WriteThreads::default();
+        let mut waits = |bytes| {
+            futures::FutureExt::now_or_never(writeback.written(&threads, &file, bytes)).is_none()
+        };
         assert!(!waits(WAIT_AFTER) && waits(DEFERRED * WAIT_AFTER));
     }
 
     #[tokio::test]
     async fn the_error_of_a_sync_in_the_background_ends_the_upload() {
+        let threads = WriteThreads::default();
         // A pipe cannot be synced.
         let (_reader, pipe) = std::io::pipe().unwrap();
         let (file, mut writeback) = (
             Arc::new(File::from(OwnedFd::from(pipe))),
             Writeback::default(),
         );
-        writeback.written(&file, SYNC_AFTER - 1).await.unwrap();
+        writeback
+            .written(&threads, &file, SYNC_AFTER - 1)
+            .await
+            .unwrap();
         writeback.wait().await.unwrap();
-        writeback.written(&file, 1).await.unwrap();
+        writeback.written(&threads, &file, 1).await.unwrap();
         writeback.wait().await.unwrap_err();
-        writeback.written(&file, SYNC_AFTER).await.unwrap();
-        writeback.written(&file, WAIT_AFTER).await.unwrap_err();
+        writeback
+            .written(&threads, &file, SYNC_AFTER)
+            .await
+            .unwrap();
+        writeback
+            .written(&threads, &file, WAIT_AFTER)
+            .await
+            .unwrap_err();
     }
 }
