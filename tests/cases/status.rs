@@ -1,14 +1,17 @@
 //! `roadstead status` names each problem while it lasts, and none afterwards.
 
+mod hanging;
 mod machines;
+mod ordinary;
 mod parts;
 mod requests;
+mod settings;
 mod writes;
 
 use std::path::Path;
 
-use roadstead_tests::poll;
 use roadstead_tests::registry::command;
+use roadstead_tests::{Client, poll, wait_until};
 
 use crate::cluster::nodes::DEADLINE;
 
@@ -42,4 +45,12 @@ fn wait_for_problem(config: &Path, words: &[&str]) -> String {
 #[track_caller]
 fn wait_until_well(config: &Path) {
     wait_for_status(config, 0, &["All is well. Pulls and pushes work."]);
+}
+
+#[track_caller]
+fn wait_for_metric(debug: &Client, kind: &str, count: u8) {
+    let sample = format!("roadstead_problems{{kind=\"{kind}\"}} {count}");
+    wait_until(&sample, DEADLINE, || {
+        debug.get("/metrics").text().contains(&sample)
+    });
 }

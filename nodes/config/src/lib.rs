@@ -49,6 +49,7 @@ mod trusted_proxies;
 mod ui;
 mod validation;
 mod verify;
+mod written;
 mod yaml;
 
 use std::path::PathBuf;
@@ -115,6 +116,7 @@ pub use validation::{
     ManifestUrls, PlatformName, RequiredPlatforms, UrlPattern, ValidationSettings,
 };
 pub use verify::VerifySettings;
+pub use written::WrittenSettings;
 
 use findings::Findings;
 use node::{ConfigNode, NodeValue};
@@ -183,6 +185,8 @@ pub struct LoadedConfig {
     pub warnings: Vec<Warning>,
     /// Keys that name a file, with their values.
     pub files: Vec<(String, String)>,
+    /// The text of the file, for a comparison with later ones. The code that reads the file sets it.
+    pub text: Option<Secret>,
 }
 
 impl LoadedConfig {
@@ -302,6 +306,7 @@ impl Config {
                 config,
                 warnings,
                 files: findings.files,
+                text: None,
             })
         } else {
             let mistakes = config.suspects.after(mistakes);

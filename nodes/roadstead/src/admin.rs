@@ -10,6 +10,7 @@ use roadstead_admin::{AdminClient, AdminError, Envelope, Handler as _, Mailbox, 
 use roadstead_config::{Config, DriverKind};
 use roadstead_metadata_client::BUDGET;
 use roadstead_server::OfflineNode;
+use roadstead_server::running_command::CommandLock;
 use roadstead_server::storage::{self, full};
 use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::claim::Claim;
@@ -23,8 +24,8 @@ const UNREADABLE: &str = "could not read the storage, through which this command
 /// The dispatcher that takes this process's commands.
 pub(crate) enum Endpoint {
     Server(AdminClient),
-    /// No registry serves the storage, and its lock or claim keeps one from starting.
-    InProcess(Box<OfflineNode>),
+    /// No registry serves the storage, and its lock or claim keeps one from starting. The command's lock makes that one wait.
+    InProcess(Box<OfflineNode>, Option<CommandLock>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +43,7 @@ impl Endpoint {
             return Ok(Self::Server(client));
         }
 
+        let lock = CommandLock::take(config);
         let opened = match access {
             Access::Read => Box::pin(storage::open_for_dry_run(config, instance)).await,
             Access::Write => Box::pin(storage::open(config, instance)).await,
@@ -50,6 +52,7 @@ impl Endpoint {
             Ok(storage) => storage,
             Err(refused) if full::is_refusal(&refused) => return Err(refused),
             Err(refused) => {
+                drop(lock);
                 let client = mailbox(config).await.unwrap_or_default();
                 return client.map(Self::Server).ok_or(refused);
             }
@@ -63,7 +66,7 @@ impl Endpoint {
             Access::Write => roadstead_last_known::discard_saved_links(&config),
         }
         let node = Box::pin(OfflineNode::start(&config, instance, storage)).await?;
-        Ok(Self::InProcess(node))
+        Ok(Self::InProcess(node, lock))
     }
 
     pub(crate) fn is_server(&self) -> bool {
@@ -77,7 +80,7 @@ impl Endpoint {
     ) -> Result<(), AdminError> {
         match self {
             Self::Server(client) => Box::pin(client.send(envelope, on_reply)).await,
-            Self::InProcess(node) => node.dispatcher().send(envelope, on_reply).await,
+            Self::InProcess(node, _) => node.dispatcher().send(envelope, on_reply).await,
         }
     }
 
@@ -85,7 +88,7 @@ impl Endpoint {
     pub(crate) async fn store(&self, config: &Config) -> Result<Arc<dyn Driver>> {
         match self {
             Self::Server(_) => storage::open_unclaimed(config).await,
-            Self::InProcess(node) => Ok(Arc::clone(&node.dispatcher().backend().store)),
+            Self::InProcess(node, _) => Ok(Arc::clone(&node.dispatcher().backend().store)),
         }
     }
 
@@ -93,7 +96,11 @@ impl Endpoint {
     pub(crate) async fn close(self) -> Result<()> {
         match self {
             Self::Server(_) => Ok(()),
-            Self::InProcess(node) => Box::pin(node.stop()).await,
+            Self::InProcess(node, lock) => {
+                let stopped = Box::pin(node.stop()).await;
+                drop(lock);
+                stopped
+            }
         }
     }
 }

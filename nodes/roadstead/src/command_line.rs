@@ -354,6 +354,8 @@ fn run_parsed(parser: &Command, matches: &ArgMatches) -> ExitCode {
         Err(error) => return wrong_words(&error),
     };
 
+    roadstead_server::running_command::set_name(matches.subcommand_name().unwrap_or("serve"));
+
     // For these, the exit status 1 is a finding, so an error needs another one.
     let is_check = matches!(
         command,
@@ -440,12 +442,16 @@ fn chosen_server(
     exported_server()
 }
 
-/// `ROADSTEAD_SERVER`. Fails beside an exported configuration: one of the two is left over from work on another registry.
+/// `ROADSTEAD_SERVER`. Fails beside an exported configuration, storage or cluster: one of the two is left over from work on
+/// another registry.
 fn exported_server() -> Result<Option<String>> {
     let server = remote_variables().server;
-    if server.is_some() && configuration::exported_file()?.is_some() {
-        let text = "ROADSTEAD_SERVER and REGISTRY_CONFIGURATION_PATH both name a registry; unset one, or choose with --server or --config";
-        bail!(UsageError(text.to_owned()));
+    if server.is_some()
+        && let Some(variable) = configuration::exported_target()?
+    {
+        bail!(UsageError(format!(
+            "ROADSTEAD_SERVER and {variable} both name a registry; unset one, or choose with --server or --config"
+        )));
     }
     Ok(server)
 }

@@ -6,7 +6,9 @@ mod running_server;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use roadstead_config::{Config, LoadedConfig, Mistakes, ProgramName, registry_variables};
+use roadstead_config::{
+    Config, LoadedConfig, Mistakes, PATH_VARIABLE, ProgramName, registry_variables,
+};
 use roadstead_server::configuration::read_text;
 use roadstead_server::{DEFAULT_ROOT, program_name, serve};
 
@@ -70,8 +72,19 @@ pub(crate) fn load_to_check(argument: Option<PathBuf>) -> Result<(LoadedConfig, 
 }
 
 /// The file that `REGISTRY_CONFIGURATION_PATH` names.
-pub(crate) fn exported_file() -> Result<Option<PathBuf>> {
+fn exported_file() -> Result<Option<PathBuf>> {
     Ok(search(&registry_variables()?).variable())
+}
+
+/// The name of a variable that tells commands which registry to work on: by its file, its storage or its cluster.
+pub(crate) fn exported_target() -> Result<Option<String>> {
+    let variables = registry_variables()?;
+    let search = search(&variables);
+
+    let of_file = search.variable().map(|_file| PATH_VARIABLE);
+    Ok(of_file
+        .or_else(|| search.target_variable())
+        .map(str::to_owned))
 }
 
 /// Whether the package or the image has installed a registry here.
@@ -134,5 +147,6 @@ fn read_with(
     let mut loaded = read(&text, environment)
         .with_context(|| format!("the configuration {}", path.display()))?;
     loaded.config.file = Some(path);
+    loaded.text = Some(text.into());
     Ok(loaded)
 }

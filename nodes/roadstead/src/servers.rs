@@ -24,6 +24,7 @@ pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCo
     let loaded = configuration::load_for_server(path)?;
     let is_machine = role == ServerRole::Alone && loaded.config.machines().is_some();
     let role = if is_machine { ServerRole::Node } else { role };
+    let text = loaded.text.clone();
     process::run_server(loaded, role.into(), |mut config, instance, log| {
         if is_machine {
             machine::settle(&mut config)?;
@@ -32,6 +33,7 @@ pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCo
             instance,
             inherited,
             role,
+            text,
             accepts: |role, config| Role::from(role).accepts(config),
             watch_pushes,
             run_command: crate::command_line::run_for,
@@ -61,22 +63,30 @@ fn watch_pushes(backend: &Backend, bucket: Option<ObjectDriver>, workers: &Super
 
 pub(crate) fn gateway(path: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = configuration::load_for_gateway(path)?;
+    let text = loaded.text.clone();
     process::run_server(loaded, Role::Gateway, |config, _instance, log| {
         let settings = config.gateway.clone().unwrap_or_default();
-        let serving = Box::pin(gateway::serve(&config, &settings, log));
+        let serving = Box::pin(gateway::serve(&config, text.as_ref(), &settings, log));
         process::block_on(Problems::default().around(serving))
     })
 }
 
 pub(crate) fn member(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = configuration::load_for_server(path)?;
+    let text = loaded.text.clone();
     process::run_server(loaded, Role::Member, |config, _instance, log| {
         let identity = identity(config.cluster.as_ref())?;
-        let member = config.metadata.context(
+        let member = config.metadata.clone().context(
             "metadata is missing from the configuration; write id, dir and peers (see docs/configuration.md)",
         )?;
         let import = import.map(|path| read_state(&path)).transpose()?;
-        let cluster = config.cluster.as_ref();
-        process::block_on(member::serve(member, cluster, identity, import, log))
+        process::block_on(member::serve(
+            &config,
+            text.as_ref(),
+            member,
+            identity,
+            import,
+            log,
+        ))
     })
 }

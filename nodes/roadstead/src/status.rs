@@ -9,8 +9,8 @@ use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
 use roadstead_config::Config;
 use roadstead_metadata_client::BUDGET;
 use roadstead_server::status::Status;
-use roadstead_server::storage;
 use roadstead_server::wiring::metadata;
+use roadstead_server::{read_only_sockets, storage};
 use roadstead_storage_driver::budget::RequestBudget;
 use serde_json::Value;
 use tokio::runtime::Handle;
@@ -26,12 +26,15 @@ const WITHIN: Duration = Duration::from_millis(4700);
 /// A server looks into its mailbox only every five seconds, and may then wait for its storage.
 const BY_MAILBOX_WITHIN: Duration = Duration::from_secs(15);
 
+const NO_REGISTRY: &str =
+    "no registry serves this storage; start it, or name a running one with --server URL";
+
 pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     let status = if let Some(caller) = caller::get() {
         process::block_on(async { Ok(caller.status().await) })?
     } else {
         let config = configuration::load_expecting(path, Some(configuration::STORAGE))?;
-        ask(&config)?
+        ask(&config)?.context(NO_REGISTRY)?
     };
 
     output.report(text(&status), &status)?;
@@ -40,14 +43,24 @@ pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     )))
 }
 
-fn ask(config: &Config) -> Result<Value> {
+/// The status of the registry or cluster that has this configuration. `None` if no single registry runs.
+pub(crate) fn ask(config: &Config) -> Result<Option<Value>> {
     let knows_members = metadata::members(config).is_ok();
     if knows_members && metadata::identity(config.cluster.as_ref()).is_ok() {
-        return process::block_on_without_waiting(observe_cluster(config));
+        return process::block_on_without_waiting(observe_cluster(config)).map(Some);
+    }
+
+    // A read-only registry need not run as the owner of its storage, and a writing one may run beside it.
+    if config.storage.read_only {
+        let asking = ask_server(config, async |config| Ok(read_only_server(config)));
+        if let Some(status) = process::block_on_without_waiting(asking)? {
+            return Ok(Some(status));
+        }
     }
 
     owner::act_as_owner(config)?;
-    process::block_on_without_waiting(ask_server(config))
+    let asking = ask_server(config, async |config| Box::pin(find_server(config)).await);
+    process::block_on_without_waiting(asking)
 }
 
 /// The members know the state of all nodes, so this needs no node, leader or quorum.
@@ -65,12 +78,17 @@ async fn observe_cluster(config: &Config) -> Result<Value> {
 }
 
 /// Asks a single registry. Without the cluster's secret, it asks the leading node.
-async fn ask_server(config: &Config) -> Result<Value> {
+async fn ask_server(
+    config: &Config,
+    find: impl AsyncFnOnce(&Config) -> Result<Option<AdminClient>> + Send + 'static,
+) -> Result<Option<Value>> {
     let began = Instant::now();
-    let finding = on_a_thread(config, async |config| Box::pin(find_server(config)).await);
-    let server = timeout_at(began + WITHIN, finding).await.map_err(|_elapsed| {
+    let found = timeout_at(began + WITHIN, on_a_thread(config, find)).await.map_err(|_elapsed| {
         anyhow!("the storage does not answer; for the registry's own status, name it with --server URL")
     })??;
+    let Some(server) = found else {
+        return Ok(None);
+    };
 
     let mut status = String::new();
     let mut on_reply = |reply| {
@@ -94,7 +112,7 @@ async fn ask_server(config: &Config) -> Result<Value> {
             anyhow!("the registry does not answer: it has crashed, or it hangs. Restart it; if it runs on another machine, name it with --server URL")
         }
     })??;
-    Ok(serde_json::from_str(&status)?)
+    Ok(Some(serde_json::from_str(&status)?))
 }
 
 /// A registry removes its socket when it stops. If none answers there, the last one on this machine has crashed.
@@ -110,17 +128,27 @@ fn has_left_socket(config: &Config) -> bool {
             .any(|socket| socket.symlink_metadata().is_ok())
 }
 
-async fn find_server(config: &Config) -> Result<AdminClient> {
+fn read_only_server(config: &Config) -> Option<AdminClient> {
+    read_only_sockets::find(config).map(AdminClient::Socket)
+}
+
+async fn find_server(config: &Config) -> Result<Option<AdminClient>> {
+    match find_writing_server(config).await {
+        Ok(Some(server)) => Ok(Some(server)),
+        // The file may have changed since the start, or a variable may have made the registry read-only.
+        absent => read_only_server(config).map_or(absent, |server| Ok(Some(server))),
+    }
+}
+
+async fn find_writing_server(config: &Config) -> Result<Option<AdminClient>> {
     admin::check_storage(config)?;
     if let Some(server) = admin::socket_of_bucket(config).await {
-        return Ok(server);
+        return Ok(Some(server));
     }
 
-    let server = admin::server(config).await?.context(
-        "no registry serves this storage; start it, or name a running one with --server URL",
-    )?;
+    let server = admin::server(config).await?;
     // A registry in an outage does not read its mailbox.
-    if let AdminClient::Mailbox(mailbox) = &server {
+    if let Some(AdminClient::Mailbox(mailbox)) = &server {
         let read = mailbox.store.check_image_reads().await;
         read.context("the storage does not return images; for the registry's own status, name it with --server URL")?;
     }

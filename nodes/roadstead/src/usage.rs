@@ -1,5 +1,7 @@
 //! `roadstead usage`: the space of repositories and quotas, counted in the storage.
 
+mod quotas_in_force;
+
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -101,8 +103,11 @@ pub(crate) fn run(
     path: Option<PathBuf>,
     output: &Output,
 ) -> Result<ExitCode> {
-    let config = configuration::load_for_command(path)?;
+    let mut config = configuration::load_for_command(path)?;
     admin::check_storage(&config)?;
+    if !arguments.untagged {
+        config.quotas = quotas_in_force::of(&config);
+    }
     let _progress = progress::start("counting");
 
     if arguments.untagged {

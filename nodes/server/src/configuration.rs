@@ -1,11 +1,16 @@
 //! Reads a configuration file, at a start and at a reload.
 
+mod file_watch;
+mod pending_restart;
 mod read_file;
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use roadstead_config::{Config, LoadedConfig, registry_variables};
+
+pub(crate) use file_watch::{FileRead, FileWatch};
+pub(crate) use pending_restart::{PendingRestart, ProcessKind};
 
 /// The text of a configuration file.
 pub fn read_text(path: &Path) -> Result<String> {

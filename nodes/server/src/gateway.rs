@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roadstead_acme::CopySource;
-use roadstead_config::{CertificateSource, Config, GatewaySettings};
+use roadstead_config::{CertificateSource, Config, GatewaySettings, Secret};
 use roadstead_gateway::{
     ClusterNodes, Gateway, GatewayOptions, GatewayTelemetry, StateFile, UpstreamConnector,
     debug_router,
@@ -20,6 +20,7 @@ use roadstead_telemetry::startup;
 use roadstead_util::{BUFFERS, Supervisor};
 use tokio_util::sync::CancellationToken;
 
+use crate::configuration::{FileWatch, PendingRestart, ProcessKind};
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
 use crate::wiring::{self, acme, listeners, metadata, side_server};
@@ -35,16 +36,21 @@ const ACME_FILE: &str = "gateway-certificates";
 /// memory, and idle ones are closed at the limit.
 const CONNECTIONS: usize = 6500;
 
-/// Serves until the drain.
+/// Serves until the drain. `text` is that of the configuration file.
 pub async fn serve(
     config: &Config,
+    text: Option<&Secret>,
     settings: &GatewaySettings,
     log: LogHandle,
 ) -> Result<ExitCode> {
     BUFFERS.set_limit(settings.limits.memory);
     memory::return_periodically();
-    let signals = signals::listen(log)?;
+    let mut signals = signals::listen(log)?;
     let (drain, workers) = (signals.drain.clone(), signals.workers.clone());
+    if let Some((file, text)) = FileWatch::of(config, &mut signals)?.zip(text) {
+        let restart = PendingRestart::new(ProcessKind::Gateway, text)?;
+        workers.spawn("configuration", restart.watch(file));
+    }
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
     let telemetry = GatewayTelemetry {

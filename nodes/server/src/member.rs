@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_config::{ClusterSettings, Config, HostPort, ListenAddr, MetadataMember};
+use roadstead_api::Announcer;
+use roadstead_config::{ClusterSettings, Config, HostPort, ListenAddr, MetadataMember, Secret};
 use roadstead_content::Backend;
 use roadstead_listen::BindError;
 use roadstead_metadata_client::transport::ClusterIdentity;
@@ -17,12 +18,13 @@ use roadstead_metadata_server::{
 };
 use roadstead_storage_driver::DiskSpace;
 use roadstead_telemetry::log::LogHandle;
-use roadstead_util::system_clock;
+use roadstead_util::{Problems, system_clock};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::configuration::{FileWatch, PendingRestart, ProcessKind};
 use crate::wiring::metadata;
 use crate::{debug, machine, signals};
 
@@ -35,16 +37,35 @@ const WITHOUT_MEMBER: &str =
 /// As for the storage.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
-/// Serves until the drain.
+/// Well within the time for which members remember an announcement.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+
+/// Serves until the drain. `text` is that of the configuration file.
 pub async fn serve(
+    config: &Config,
+    text: Option<&Secret>,
     member: MetadataMember,
-    cluster: Option<&ClusterSettings>,
     identity: ClusterIdentity,
     import: Option<Vec<u8>>,
     log: LogHandle,
 ) -> Result<ExitCode> {
-    let signals = signals::listen(log)?;
+    let cluster = config.cluster.as_ref();
+    let mut signals = signals::listen(log)?;
     let drain = signals.drain.clone();
+    if let Some((file, text)) = FileWatch::of(config, &mut signals)?.zip(text) {
+        // The member's own list is for failures, which keep operators from restarting another one.
+        let problems = Problems::default();
+        let restart = problems
+            .clone()
+            .in_scope(|| PendingRestart::new(ProcessKind::Member, text))?;
+        let peers = member.peers.values().cloned().collect();
+        let group = RemoteMetadata::over(Arc::new(identity.clone()), peers, BUDGET, boot_clock())?;
+
+        signals.workers.spawn("configuration", restart.watch(file));
+        signals
+            .workers
+            .spawn("announcements", announce(problems, member.id, group));
+    }
     signals.ignore_hangups("a metadata member has nothing to reload");
     let (id, addr) = (member.id, member.addr);
     let others = member.peers.iter().filter(|(other, _)| **other != id);
@@ -79,6 +100,16 @@ pub async fn serve(
     }
     tracing::info!("stopped");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Shows the problem with the member's configuration file in Status, while there is one.
+async fn announce(problems: Problems, id: u64, group: RemoteMetadata) {
+    loop {
+        if let Some(problem) = problems.all().pop() {
+            Announcer::announce_member_settings(&group, id, problem.sentence).await;
+        }
+        tokio::time::sleep(ANNOUNCE_EVERY).await;
+    }
 }
 
 /// The member of a machine. It has threads of its own, so that a busy node delays no heartbeat.

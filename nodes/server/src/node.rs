@@ -40,7 +40,7 @@ use roadstead_webhooks::{Events, NotificationService};
 
 use crate::storage::{self, OpenStorage};
 use crate::wiring::{self, acme, notifications};
-use crate::{Environment, Platform, ServerRole, access_log, cluster};
+use crate::{Environment, Platform, ServerRole, access_log, cluster, running_command};
 use claim_task::HeldStorage;
 use membership::ClusterMembership;
 pub use offline::OfflineNode;
@@ -137,13 +137,16 @@ impl Node {
             drain,
             ..
         } = &environment;
+        let open_storage = || async move {
+            match role {
+                ServerRole::Alone => storage::open_to_serve(config, platform, instance).await,
+                ServerRole::Node => cluster::open(config, platform).await,
+            }
+        };
         let opening = Box::pin(async {
-            match (offline, role) {
-                (Some(taken), _) => Ok(taken),
-                (None, ServerRole::Alone) => {
-                    storage::open_to_serve(config, platform, instance).await
-                }
-                (None, ServerRole::Node) => cluster::open(config, platform).await,
+            match offline {
+                Some(taken) => Ok(taken),
+                None => running_command::outwait(config, open_storage).await,
             }
         });
         let Some(mut store) = drain.run_until_cancelled(opening).await.transpose()? else {

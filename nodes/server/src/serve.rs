@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use roadstead_admin::AdminSocket;
-use roadstead_config::{Config, DriverKind};
+use roadstead_config::{Config, DriverKind, Secret};
 use roadstead_content::Backend;
 use roadstead_gateway::Relay;
 use roadstead_http_server::{self as http_server, DrainOutcome};
@@ -21,7 +21,8 @@ use crate::node::outages;
 use crate::signals::{self, Signals};
 use crate::wiring::listeners;
 use crate::{
-    Environment, Node, NodeStart, ServerRole, ThisMachine, member, memory, open_files, storage,
+    Environment, Node, NodeStart, ServerRole, ThisMachine, member, memory, open_files,
+    read_only_sockets, storage,
 };
 
 mod access_reload;
@@ -34,15 +35,19 @@ pub use startup_report::storage_location;
 /// Threads for blocking operations, if the storage driver has no setting for them.
 const DISK_THREADS: usize = 100;
 
-/// Serves until the drain.
-pub fn run(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
-    let disk_threads = match config.storage.driver {
+/// The threads of a server for files and other blocking operations.
+pub(crate) fn blocking_threads(config: &Config) -> usize {
+    match config.storage.driver {
         DriverKind::Filesystem { max_threads, .. } => max_threads,
         _ => DISK_THREADS,
-    };
+    }
+}
+
+/// Serves until the drain.
+pub fn run(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .max_blocking_threads(disk_threads)
+        .max_blocking_threads(blocking_threads(&config))
         .build()?;
     roadstead_util::BUFFERS.set_limit(config.limits.memory);
 
@@ -64,6 +69,8 @@ pub struct ServerProcess {
     /// Sockets that systemd has opened or kept.
     pub inherited: SystemdSockets,
     pub role: ServerRole,
+    /// The text of the configuration file at the start.
+    pub text: Option<Secret>,
     /// Fails for a configuration with which the process would not start.
     pub accepts: fn(ServerRole, &Config) -> Result<()>,
     /// Starts the trial of a push.
@@ -104,6 +111,7 @@ async fn serve(
         &node,
         process.role,
         process.accepts,
+        process.text.as_ref(),
         tls.as_ref(),
         member,
         signals,
@@ -145,6 +153,7 @@ impl Front {
         node: &Node,
         role: ServerRole,
         accepts: fn(ServerRole, &Config) -> Result<()>,
+        text: Option<&Secret>,
         tls: Option<&ServerTls>,
         member: Option<MemberMonitor>,
         mut signals: Signals,
@@ -156,7 +165,15 @@ impl Front {
 
         let relay = relay::start(parts, &node.telemetry, &signals.workers).await?;
         let rules = parts.api.authenticator.access_rules();
-        access_reload::start(rules, &parts.registry, role, accepts, metrics, &mut signals)?;
+        access_reload::start(
+            text,
+            rules,
+            &parts.registry,
+            role,
+            accepts,
+            metrics,
+            &mut signals,
+        )?;
         crate::replaced_files::watch_registry(config, &signals.workers);
 
         let handles = parts.membership.node.as_ref();
@@ -194,7 +211,11 @@ impl Front {
 
 /// The sockets for commands: those of a single registry, and one for a full storage.
 fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
-    let has_log = role == ServerRole::Alone && !config.storage.read_only;
+    let has_log = role == ServerRole::Alone;
+    if has_log && config.storage.read_only {
+        return Vec::from_iter(read_only_sockets::open(config));
+    }
+
     // The default directory of a registry on a bucket may be unusable, which the start has logged.
     let directory = storage::log_directory(config).filter(|path| has_log && path.is_dir());
     let mut sockets = Vec::from_iter(directory.as_deref().and_then(AdminSocket::open_in));

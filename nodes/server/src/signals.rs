@@ -22,8 +22,8 @@ pub(crate) struct Signals {
     at_once: CancellationToken,
     /// SIGHUP. Also caught by processes that reload nothing: otherwise it would end them.
     pub(crate) hangup: Signal,
-    /// Another task reloads the access rules on SIGHUP.
-    pub(crate) reloads_rules: bool,
+    /// Another task reads the configuration file on SIGHUP.
+    pub(crate) reads_configuration: bool,
 }
 
 impl Signals {
@@ -34,7 +34,7 @@ impl Signals {
 
     /// For a process that reloads nothing.
     pub(crate) fn ignore_hangups(mut self, reason: &'static str) {
-        if self.reloads_rules {
+        if self.reads_configuration {
             return;
         }
         self.workers.spawn("SIGHUP", async move {
@@ -79,7 +79,7 @@ pub(crate) fn listen(log: LogHandle) -> Result<Signals> {
         drain,
         at_once,
         hangup,
-        reloads_rules: false,
+        reads_configuration: false,
     })
 }
 

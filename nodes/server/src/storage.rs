@@ -260,7 +260,7 @@ pub(crate) async fn shared(
         DriverKind::InMemory => bail!(bucket::NOT_SHARED),
         DriverKind::Filesystem { root, .. } => {
             // A node writes only once it has renewed the claim.
-            let (driver, _refusal) = unwritable::open_to_serve(root)?;
+            let (driver, _refusal) = unwritable::open_to_serve(config, root)?;
             if !config.storage.read_only {
                 driver.check_atomic_renames()?;
             }
@@ -290,7 +290,7 @@ async fn in_directory(
     let remembered = refuse_other_storage(config).await?;
     let (driver, refusal) = match writers {
         Writers::Command => (FilesystemDriver::open(root)?, None),
-        Writers::One | Writers::Several => unwritable::open_to_serve(root)?,
+        Writers::One | Writers::Several => unwritable::open_to_serve(config, root)?,
     };
     if let Some(refusal) = refusal {
         return unwritable::for_pulls(config, root, driver, &refusal);
@@ -361,10 +361,16 @@ fn claimant(
     liveness: Liveness,
     is_command: bool,
 ) -> Claimant {
+    let host = if is_command {
+        crate::running_command::description()
+    } else {
+        super::host_name()
+    };
+
     Claimant {
         owner: directory.map(|directory| directory.owner.clone()),
         instance: instance.to_owned(),
-        host: super::host_name(),
+        host,
         liveness,
         is_command,
     }

@@ -96,6 +96,10 @@ fn a_listed_machine_that_does_not_vote_is_a_problem_until_it_is_added() {
     machines.command(&["cluster", "status"]).fails();
 
     machines.command(&["cluster", "apply"]).ok();
+    wait_for_problem(&config, &["not in force: `cluster.machines`"]);
+
+    machines.stop(0);
+    machines.run([0]);
     wait_until_well(&config);
 }
 

@@ -10,11 +10,11 @@ use roadstead_tests::proxy::certificate;
 use roadstead_tests::{Gateway, Image, Options, Registry, Run, scratch, wait_until};
 use rustix::process::Signal;
 
-use super::{wait_for_problem, wait_until_well};
+use super::{wait_for_metric, wait_for_problem, wait_until_well};
 use crate::cluster::nodes::{Cluster, DEADLINE};
 use crate::operations::observed;
 
-const ANN: &str = "ann:$2y$05$P82Zkl3AzqP8Rx.AhAh4uuGqZvnXZNtoxI69SKqXqZm91hiUFbeIa\n";
+pub(super) const ANN: &str = "ann:$2y$05$P82Zkl3AzqP8Rx.AhAh4uuGqZvnXZNtoxI69SKqXqZm91hiUFbeIa\n";
 
 /// Writes the file of users, and returns the section for it.
 fn auth(file: &Path, users: &str) -> String {
@@ -32,23 +32,17 @@ fn refused_users_and_rules_are_problems_until_they_are_corrected() {
     let (mut registry, debug) = observed(&auth(&users, ANN));
     let config = home.path().join("copy.yml");
     fs::copy(registry.config(), &config).unwrap();
-    let wait_for_metric = |kind: &str, count: u8| {
-        let sample = format!("roadstead_problems{{kind=\"{kind}\"}} {count}");
-        wait_until(&sample, DEADLINE, || {
-            debug.get("/metrics").text().contains(&sample)
-        });
-    };
 
     // No client logs in meanwhile.
     fs::write(&users, format!("{ANN}bob\n")).unwrap();
-    wait_for_metric("logins", 1);
+    wait_for_metric(&debug, "logins", 1);
     wait_for_problem(
         &config,
         &["previous users or keys stay in effect", "line 2"],
     );
     fs::write(&users, ANN).unwrap();
     wait_until_well(&config);
-    wait_for_metric("logins", 0);
+    wait_for_metric(&debug, "logins", 0);
 
     let valid = fs::read_to_string(&config).unwrap();
     fs::write(
@@ -61,7 +55,7 @@ fn refused_users_and_rules_are_problems_until_they_are_corrected() {
         &config,
         &["previous access rules and blocked digests stay in effect"],
     );
-    wait_for_metric("access rules", 1);
+    wait_for_metric(&debug, "access rules", 1);
 
     fs::write(registry.config(), valid).unwrap();
     registry.process().signal(Signal::HUP);
@@ -103,6 +97,28 @@ fn an_expired_certificate_and_a_refused_one_are_problems() {
     wait_for_problem(&config, &["Pulls and pushes fail.", "has expired"]);
     replace(&valid);
     wait_until_well(&config);
+}
+
+#[test]
+fn a_certificate_without_alternative_names_is_a_problem() {
+    let home = scratch();
+    let without_names = "req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=localhost -keyout key.pem -out certificate.pem";
+    Run::new("openssl")
+        .dir(home.path())
+        .args(without_names.split(' '))
+        .ok();
+    let file = |name| home.path().join(name).display().to_string();
+    let options = Options::default()
+        .env("REGISTRY_HTTP_TLS_CERTIFICATE", &file("certificate.pem"))
+        .env("REGISTRY_HTTP_TLS_KEY", &file("key.pem"));
+    let mut registry = Registry::roadstead(options);
+
+    let status = wait_for_problem(&registry.config(), &["has no subjectAltName"]);
+    assert!(!status.contains("Pulls and pushes work"), "{status}");
+
+    certificate(home.path());
+    registry.process().signal(Signal::HUP);
+    wait_until_well(&registry.config());
 }
 
 #[test]

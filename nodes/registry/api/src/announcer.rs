@@ -11,7 +11,9 @@ use roadstead_storage_driver::{DiskSpace, Driver, StoreError, StorePath};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_state::{Announcement, CUT_OFF, ClusterState, FailedStart, StoredReports};
+use crate::cluster_state::{
+    Announcement, CUT_OFF, ClusterState, FailedStart, MemberSettingsProblem, StoredReports,
+};
 use crate::service::ApiService;
 use crate::state::{Api, Observed};
 
@@ -110,9 +112,23 @@ impl Announcer {
             failed_start: Some(FailedStart { name, reason }),
             ..Announcement::default()
         };
+        Self::announce_other(remote, address, &announcement).await;
+    }
+
+    /// Tells the members that the configuration file of a separate member is not in force. They remember it for seconds.
+    pub async fn announce_member_settings(remote: &RemoteMetadata, id: u64, sentence: String) {
+        let announcement = Announcement {
+            member_settings: Some(MemberSettingsProblem { id, sentence }),
+            ..Announcement::default()
+        };
+        Self::announce_other(remote, format!("member {id}"), &announcement).await;
+    }
+
+    /// For a process that is no node.
+    async fn announce_other(remote: &RemoteMetadata, address: String, announcement: &Announcement) {
         let request = AnnounceRequest {
             address,
-            report: serde_json::to_vec(&announcement).unwrap_or_default(),
+            report: serde_json::to_vec(announcement).unwrap_or_default(),
             ..AnnounceRequest::default()
         };
 

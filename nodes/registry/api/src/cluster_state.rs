@@ -12,7 +12,7 @@ use roadstead_metadata_client::{
 use roadstead_repository::NodeFiles;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_util::system_clock;
+use roadstead_util::{PendingWrites, system_clock};
 use serde::{Deserialize, Serialize};
 
 use crate::failed_requests::FailureSeries;
@@ -61,6 +61,8 @@ pub struct Announcement {
     pub(crate) gateways: Vec<GatewayStatus>,
     /// The last words of a process whose node could not start. Such an announcement has no address.
     pub(crate) failed_start: Option<FailedStart>,
+    /// The problem of a separate member with its configuration file. Such an announcement has no address either.
+    pub(crate) member_settings: Option<MemberSettingsProblem>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -68,6 +70,12 @@ pub(crate) struct FailedStart {
     /// The entry of `cluster.machines`, or else the node's host.
     pub(crate) name: String,
     pub(crate) reason: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct MemberSettingsProblem {
+    pub(crate) id: u64,
+    pub(crate) sentence: String,
 }
 
 impl Announcement {
@@ -92,6 +100,7 @@ impl Announcement {
             lacks_storage: observed.lacks_storage,
             low_space: observed.low_space,
             failed_start: None,
+            member_settings: None,
             reads_notes_under: backend.lease.epoch(),
         }
     }
@@ -185,6 +194,14 @@ impl NodeStatus {
     pub(crate) fn failed_requests(&self) -> Option<FailureSeries> {
         let announced = self.announced.details.failed_requests;
         announced.filter(|_| !self.is_silent)
+    }
+
+    pub(crate) fn has_problem(&self, kind: &str) -> bool {
+        self.announced.details.problem_kinds.contains(kind)
+    }
+
+    pub(crate) fn has_hanging_writes(&self) -> bool {
+        self.has_problem(PendingWrites::PROBLEM_KIND)
     }
 
     pub(crate) fn setup(&self) -> Option<ServerSetup> {
@@ -284,6 +301,8 @@ pub struct ClusterState {
     pub is_group_lost: bool,
     /// By machine or host: why its node has just failed to start.
     pub(crate) failed_starts: BTreeMap<String, String>,
+    /// By the id of a separate member: why its configuration file is not in force.
+    pub(crate) member_settings: BTreeMap<u64, String>,
 }
 
 impl ClusterState {
@@ -306,7 +325,13 @@ impl ClusterState {
             .map(|start| (start.name, start.reason))
             .collect();
 
-        // Gateways and failed starts announce no address. Of each node, the latest announcement counts.
+        let member_settings = announcements
+            .iter()
+            .filter_map(|announcement| announcement.member_settings.clone())
+            .map(|problem| (problem.id, problem.sentence))
+            .collect();
+
+        // Gateways, members and failed starts announce no address. Of each node, the latest announcement counts.
         announcements.retain(|announcement| !announcement.address.is_empty());
         let mut latest: BTreeMap<_, _> = announcements
             .into_iter()
@@ -380,6 +405,7 @@ impl ClusterState {
             nodes,
             gateways,
             failed_starts,
+            member_settings,
         }
     }
 

@@ -35,6 +35,9 @@ pub(crate) struct NodeDetails {
     pub(crate) is_read_only: bool,
     /// Its certificate has expired, or was not issued yet.
     pub(crate) lacks_certificate: bool,
+    /// The kinds of the problems in its report.
+    pub(crate) problem_kinds: BTreeSet<String>,
+    pub(crate) push_refusal: Option<RefusalScope>,
     /// The prefixes of the mirrors whose upstream refuses their login.
     pub(crate) refused_logins: BTreeSet<String>,
     /// By prefix: a sentence about each quota that is nearly full.
@@ -46,12 +49,41 @@ pub(crate) struct NodeDetails {
     pub(crate) setup: Option<ServerSetup>,
 }
 
+/// The nodes at which pushes fail if the storage refuses them at one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RefusalScope {
+    ThisNode,
+    AllNodes,
+}
+
+impl RefusalScope {
+    fn of(refusal: &PushRefusal) -> Self {
+        if refusal.is_for_space() {
+            Self::AllNodes
+        } else {
+            Self::ThisNode
+        }
+    }
+}
+
+/// A quota that a server enforces.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QuotaLimit {
+    /// As in `team/`, or `/`.
+    prefix: String,
+    limit: u64,
+}
+
 /// The settings that Status shows. A command may lack the server's variables, so it prefers the server's word.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ServerSetup {
     pub configuration: Option<String>,
     pub login: String,
     pub has_tls: bool,
+    /// Nodes of 1.2.0 do not tell.
+    #[serde(default)]
+    pub(crate) quotas: Option<Vec<QuotaLimit>>,
 }
 
 impl ServerSetup {
@@ -60,10 +92,16 @@ impl ServerSetup {
             .file
             .as_ref()
             .and_then(|file| std::path::absolute(file).ok());
+        let quotas = config.quotas.iter().map(|quota| QuotaLimit {
+            prefix: quota.label(),
+            limit: quota.limit,
+        });
+
         Self {
             configuration: file.map(|file| file.display().to_string()),
             login: config.auth.kind().to_owned(),
             has_tls: config.http.tls.is_some(),
+            quotas: Some(quotas.collect()),
         }
     }
 }
@@ -104,6 +142,11 @@ impl NodeDetails {
             failed_requests: api.failed_requests.recent(),
             is_read_only: backend.is_read_only(),
             lacks_certificate: has("certificate"),
+            problem_kinds: problems
+                .iter()
+                .map(|problem| problem.kind.to_owned())
+                .collect(),
+            push_refusal: backend.push_refusal().as_ref().map(RefusalScope::of),
             refused_logins: api
                 .registry
                 .mirrors

@@ -141,12 +141,18 @@ impl Search<'_> {
 
     /// The rules of the installed registry must not apply to another storage.
     fn has_other_target(&self) -> bool {
-        let is_target = |name: &str| {
+        self.has_default_storage() || self.target_variable().is_some()
+    }
+
+    /// The name of a variable that describes a registry or a cluster of its own.
+    pub(super) fn target_variable(&self) -> Option<&str> {
+        let is_target = |name: &&str| {
             TARGET_VARIABLES
                 .iter()
                 .any(|beginning| name.starts_with(beginning))
         };
-        self.has_default_storage() || self.variables.iter().any(|(name, _)| is_target(name))
+        let mut names = self.variables.iter().map(|(name, _)| name.as_str());
+        names.find(is_target)
     }
 
     /// `data/roadstead` alone is no sign: a registry on a bucket keeps its local files there.

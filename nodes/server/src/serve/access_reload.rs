@@ -1,29 +1,25 @@
 //! Applies changes of `access`, `blocked` and the logins of mirrors in the configuration file without a restart.
 //!
-//! Editors and copies may write a file in several steps. So a change is applied when two reads in a row return the same
-//! text, and on SIGHUP at once. If the new rules cannot be used, or have more doubtful settings, the previous ones
-//! stay in effect. A suspect setting that is in effect already does not stop a reload, which may withdraw a right.
+//! If the new rules cannot be used, or have more doubtful settings, the previous ones stay in effect. A suspect setting that is
+//! in effect already does not stop a reload, which may withdraw a right. All other changes wait for a [restart](PendingRestart).
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use roadstead_api::Registry;
 use roadstead_auth::AccessRules;
-use roadstead_config::{AccessSettings, Config, MirrorCredentials, MirrorSettings};
+use roadstead_config::{
+    AccessSettings, Config, LoadedConfig, MirrorCredentials, MirrorSettings, Secret,
+};
 use roadstead_content::Blocklist;
 use roadstead_mirror::Mirrors;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::{Alarm, Problem};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::ServerRole;
-use super::certificates::RELOAD_EVERY;
-use crate::configuration;
+use crate::configuration::{self, FileRead, FileWatch, PendingRestart, ProcessKind};
 use crate::signals::Signals;
-
-/// The text of the file, or the error of reading it.
-type FileRead = Result<String, String>;
 
 /// The state of the reload.
 struct AccessReload {
@@ -40,14 +36,12 @@ struct AccessReload {
     accepts: fn(ServerRole, &Config) -> Result<()>,
     metrics: Metrics,
     refusal: Alarm,
-    /// The last read that was applied or refused.
-    tried: Option<FileRead>,
-    /// The last read, if it returned something else.
-    unsettled: Option<FileRead>,
+    restart: PendingRestart,
 }
 
-/// Watches the file until the drain.
+/// Watches the file until the drain. `text` is the one that the server has started with.
 pub(super) fn start(
+    text: Option<&Secret>,
     rules: Option<AccessRules>,
     registry: &Registry,
     role: ServerRole,
@@ -56,13 +50,11 @@ pub(super) fn start(
     signals: &mut Signals,
 ) -> Result<()> {
     let config = registry.config();
-    let Some(file) = config.file.as_ref().filter(|file| file.is_file()) else {
+    let Some((file, text)) = FileWatch::of(config, signals)?.zip(text) else {
         return Ok(());
     };
-    let hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
-    signals.reloads_rules = true;
     let reload = AccessReload {
-        file: file.clone(),
+        file: file.path.clone(),
         rules,
         blocked: Arc::clone(&registry.content.backend.rules().blocked),
         mirrors: registry.mirrors.clone(),
@@ -72,44 +64,24 @@ pub(super) fn start(
         accepts,
         metrics: metrics.clone(),
         refusal: Alarm::default(),
-        tried: None,
-        unsettled: None,
+        restart: PendingRestart::new(ProcessKind::Registry, text)?,
     };
-    signals.workers.spawn("access rules", reload.watch(hangup));
+    signals.workers.spawn("access rules", reload.watch(file));
     Ok(())
 }
 
 impl AccessReload {
-    async fn watch(mut self, mut hangup: Signal) {
+    async fn watch(mut self, mut file: FileWatch) {
         loop {
-            let is_signalled = tokio::select! {
-                () = tokio::time::sleep(RELOAD_EVERY) => false,
-                Some(()) = hangup.recv() => true,
-            };
-            if is_signalled {
-                tracing::info!("SIGHUP: reading the access rules again");
-            }
-            let file = self.file.clone();
-            let read = tokio::task::spawn_blocking(move || configuration::read_text(&file));
-            let Ok(read) = read.await else { return };
-            self.on_read(read.map_err(|error| format!("{error:#}")), is_signalled);
+            let read = file.changed().await;
+            self.on_change(read);
         }
     }
 
-    fn on_read(&mut self, read: FileRead, at_once: bool) {
-        if self.tried.as_ref() == Some(&read) {
-            self.unsettled = None;
-            return;
-        }
-        let is_settled = at_once || self.unsettled.as_ref() == Some(&read);
-        if !is_settled {
-            self.unsettled = Some(read);
-            return;
-        }
-        let applied = match &read {
-            Ok(text) => self.apply(text),
-            Err(error) => Err(anyhow!("{error}")),
-        };
+    fn on_change(&mut self, read: FileRead) {
+        let applied = read
+            .map_err(|error| anyhow!(error))
+            .and_then(|text| self.apply(&text));
         if let Err(error) = applied {
             tracing::error!(
                 file = %self.file.display(), error = format!("{error:#}"),
@@ -126,45 +98,58 @@ impl AccessReload {
         } else {
             self.refusal.clear();
         }
-        (self.tried, self.unsettled) = (Some(read), None);
     }
 
     fn apply(&mut self, text: &str) -> Result<()> {
         let loaded = configuration::load_text(&self.file, text)?;
-        let mut new = loaded.config.clone();
-        (self.accepts)(self.role, &new)?;
+        let new = &loaded.config;
+        (self.accepts)(self.role, new)?;
         let suspects: Vec<String> = new.suspects.of_access().map(ToString::to_string).collect();
         if suspects.len() > self.suspects {
             bail!("with the new ones, {}", suspects.join("; also "));
         }
-        new.suspects.clone_from(&self.current.suspects);
-        let access = std::mem::replace(&mut new.access, self.current.access.clone());
-        let blocked = std::mem::replace(&mut new.blocked, self.current.blocked.clone());
-        if let Some(machines) = new.cluster.as_mut().and_then(|it| it.machines.as_mut()) {
-            machines.own = self.current.machine().map(str::to_owned);
-        }
-        self.replace_logins(&new);
-        if new != self.current {
-            tracing::warn!(
-                file = %self.file.display(),
-                "the configuration has changed: access rules are reloaded, other settings take effect after a restart"
-            );
-        }
-        if access != self.current.access {
-            self.replace(access)?;
-            configuration::log_findings(&loaded);
-        }
-        if blocked != self.current.blocked {
-            self.blocked.replace(&blocked);
-            tracing::info!(file = %self.file.display(), digests = blocked.len(), "blocked digests reloaded");
-            self.current.blocked = blocked;
-        }
+
+        self.replace_logins(new);
+        let replaced = self.replace_access(&loaded);
+        let reloaded = self.keys_in_force(new);
+        self.restart.compare(text, &reloaded)?;
+        replaced?;
+
         self.suspects = suspects.len();
         if let Some(rules) = self.rules.as_ref().filter(|_| suspects.is_empty()) {
             rules.mark_corrected();
         }
         self.metrics.doubtful_settings("access", self.suspects);
         Ok(())
+    }
+
+    fn replace_access(&mut self, loaded: &LoadedConfig) -> Result<()> {
+        let new = &loaded.config;
+        if new.access != self.current.access {
+            self.replace(new.access.clone())?;
+            configuration::log_findings(loaded);
+        }
+        if new.blocked != self.current.blocked {
+            self.blocked.replace(&new.blocked);
+            tracing::info!(file = %self.file.display(), digests = new.blocked.len(), "blocked digests reloaded");
+            self.current.blocked = new.blocked.clone();
+        }
+        Ok(())
+    }
+
+    /// Those of the reloadable keys that are in force as `new` has them.
+    fn keys_in_force(&self, new: &Config) -> Vec<&'static str> {
+        let current = &self.current;
+        let has_blocked = new.blocked == current.blocked;
+        let keys = [
+            ("access.blocked", has_blocked),
+            ("access", has_blocked && new.access == current.access),
+            ("proxy", new.proxy == current.proxy),
+            ("mirrors", new.mirrors == current.mirrors),
+        ];
+        keys.into_iter()
+            .filter_map(|(key, is_in_force)| is_in_force.then_some(key))
+            .collect()
     }
 
     /// A login belongs to its upstream, and decides together with `anonymous` and `repositories` who gets private images. So a

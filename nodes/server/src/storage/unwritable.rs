@@ -19,9 +19,15 @@ use super::{OpenStorage, RootLock, SESSIONS, full};
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// Opens a server's directory. Also returns the reason if that takes no writes.
-pub(super) fn open_to_serve(root: &Path) -> Result<(FilesystemDriver, Option<StoreError>)> {
+pub(super) fn open_to_serve(
+    config: &Config,
+    root: &Path,
+) -> Result<(FilesystemDriver, Option<StoreError>)> {
     let error = match FilesystemDriver::open(root) {
-        Ok(driver) => return Ok((driver, None)),
+        Ok(driver) => {
+            driver.fit_into_threads(crate::serve::blocking_threads(config));
+            return Ok((driver, None));
+        }
         Err(error) => error,
     };
 

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use roadstead_util::{Worker, scaled};
+use roadstead_util::{FailureStreak, Worker, scaled};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use guard::{ClaimGuard, ClaimedDriver};
@@ -66,6 +66,9 @@ const SETTLE: Duration = Duration::from_millis(500);
 
 /// More than a claim or a probe needs: a host's name has at most 255 bytes.
 const LIMIT: usize = 4096;
+
+/// Follows the machine in the [`Claimant::host`] of a command that ends by itself, so that a server waits for it.
+pub const RUNS_COMMAND: &str = ", which runs the command ";
 
 /// How an owner shows that it is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,9 +148,9 @@ impl Claim {
         }
     }
 
-    /// Claims the store. Waits for an owner that may be dead.
+    /// Claims the store. Waits for an owner that may be dead, and a server also for a command.
     pub async fn take(store: Arc<dyn Driver>, claimant: Claimant) -> Result<Self, ClaimError> {
-        let expired = wait_out(&*store, &claimant).await?;
+        let expired = wait_out_commands(&*store, &claimant).await?;
         if let Some((other, _)) = &expired {
             tracing::warn!(
                 host = other.host,
@@ -395,6 +398,28 @@ fn no_answer() -> ClaimError {
     let source = std::io::ErrorKind::TimedOut.into();
     let what = "renewing the claim".to_owned();
     ClaimError::Store(StoreError::Io { what, source })
+}
+
+/// As [`wait_out`], but for a server a live command is no refusal.
+async fn wait_out_commands(
+    store: &dyn Driver,
+    claimant: &Claimant,
+) -> Result<Option<(ClaimRecord, Option<LivenessProbe>)>, ClaimError> {
+    let waiting = FailureStreak::default();
+    loop {
+        match wait_out(store, claimant).await {
+            Err(ClaimError::InUse { host })
+                if !claimant.is_command && host.contains(RUNS_COMMAND) =>
+            {
+                if waiting.begin() {
+                    tracing::warn!(
+                        "the storage is in use on {host}; waiting until that command ends"
+                    );
+                }
+            }
+            decided => return decided,
+        }
+    }
 }
 
 /// Waits until another owner is certainly gone, or alive. Returns its claim if that has expired, with the probe that it

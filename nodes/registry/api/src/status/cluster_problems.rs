@@ -55,6 +55,10 @@ impl ClusterReport {
                 format!("Retention removes nothing: the {difference}"),
             ));
         }
+        for (id, sentence) in &self.state.member_settings {
+            let sentence = format!("{sentence} (at member {id})");
+            problems.push(Problem::warning("restart", sentence));
+        }
         problems.extend(self.clock_problems());
         problems
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::{ClusterReport, PushService, Status};
 use crate::cluster_state::NodeStatus;
+use crate::node_reports::QuotaLimit;
 
 /// A member of the metadata service.
 #[derive(Debug)]
@@ -39,8 +40,22 @@ impl Status {
             "configuration": self.setup.configuration,
             "login": self.setup.login,
             "tls": self.setup.has_tls,
+            "quotas": self.quotas_in_force(),
             "machines": self.cluster.as_ref().map(machines).unwrap_or_default(),
             "parts": self.parts(),
+        })
+    }
+
+    /// The quotas that each running server enforces. `None` if none tells.
+    fn quotas_in_force(&self) -> Option<Vec<QuotaLimit>> {
+        if self.cluster.is_none() {
+            return self.setup.quotas.clone();
+        }
+
+        let of_nodes = self.nodes().iter().filter_map(|node| node.setup()?.quotas);
+        of_nodes.reduce(|mut common, of_node| {
+            common.retain(|quota| of_node.contains(quota));
+            common
         })
     }
 

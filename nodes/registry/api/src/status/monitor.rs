@@ -83,6 +83,9 @@ impl Monitor {
             cluster.state.insert_own(NodeStatus::of_server(&self.api));
 
             *self.of_cluster.lock() = cluster.problems();
+            if may_share_a_write_fault(&cluster.state.nodes) {
+                backend.health().refusals.request_test();
+            }
             users.log(&cluster.state.nodes, &backend.config.auth);
 
             let nodes = u32::try_from(cluster.state.nodes.len()).unwrap_or(u32::MAX);
@@ -138,6 +141,12 @@ impl Monitor {
             sleep(UPDATE_EVERY).await;
         }
     }
+}
+
+/// Whether writes fail at another node. An idle node writes nothing, so only a test shows whether it takes pushes.
+fn may_share_a_write_fault(nodes: &[NodeStatus]) -> bool {
+    let mut others = nodes.iter().filter(|node| !node.is_observer);
+    others.any(|node| node.announced.report.refuses_pushes || node.has_hanging_writes())
 }
 
 /// Sentences change with each error, so a kind is logged only when it has lasted, and when it ends.

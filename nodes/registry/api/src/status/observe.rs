@@ -12,7 +12,7 @@ use roadstead_replication::{SiteReport, SiteStatus};
 use roadstead_retention::{Retention, retention_differences};
 use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::{DiskSpace, Driver, StoreError};
-use roadstead_util::{Age, Problem, counted, format_size};
+use roadstead_util::{Age, PendingWrites, Problem, counted, format_size};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::summary::ObservedStorage;
@@ -109,7 +109,7 @@ async fn observe(
         cluster.state.insert_own(own);
     }
 
-    let mut refusal = None;
+    let mut write_fault = None;
     if let Some(store) = stored
         .store
         .clone()
@@ -122,8 +122,8 @@ async fn observe(
         }
 
         if is_outside && !config.storage.read_only {
-            let trying = Box::pin(unnoticed_refusal(&*store, &cluster.state.nodes));
-            refusal = timeout_at(deadline, trying).await.unwrap_or_default();
+            let trying = Box::pin(unnoticed_write_fault(&*store, &cluster.state.nodes));
+            write_fault = timeout_at(deadline, trying).await.unwrap_or_default();
         }
     }
 
@@ -140,7 +140,7 @@ async fn observe(
         node_problems::of_service(&cluster.state, true)
     };
     problems.extend(unreadable_storage(unread.as_deref(), nodes));
-    problems.extend(refusal.clone());
+    problems.extend(write_fault.clone());
     problems.extend(missing.problem());
     problems.extend(low_space(stored.disk, nodes));
     problems.extend(node_problems::reported(nodes));
@@ -158,7 +158,8 @@ async fn observe(
 
     let storage = match stored.disk {
         _ if unread.is_some() => ObservedStorage::Unreadable,
-        _ if refusal.is_some() => ObservedStorage::Unwritable,
+        _ if write_fault == Some(PendingWrites::problem()) => ObservedStorage::Hanging,
+        _ if write_fault.is_some() => ObservedStorage::Unwritable,
         Some(disk) if disk.free_bytes == 0 || (disk.inodes > 0 && disk.free_inodes == 0) => {
             ObservedStorage::Unwritable
         }
@@ -298,15 +299,20 @@ fn unreadable_storage(error: Option<&str>, nodes: &[NodeStatus]) -> Option<Probl
 }
 
 /// Idle nodes write nothing to a bucket. In a directory they renew their claim, and this process may be another user's.
-async fn unnoticed_refusal(store: &dyn Driver, nodes: &[NodeStatus]) -> Option<Problem> {
+async fn unnoticed_write_fault(store: &dyn Driver, nodes: &[NodeStatus]) -> Option<Problem> {
     let serving = || nodes.iter().filter(|node| node.takes_requests());
     let expects_writes = serving().any(|node| !node.announced.details.is_read_only);
-    let is_named = serving().any(|node| node.announced.report.refuses_pushes);
+    let is_named = serving().any(|node| {
+        node.announced.report.refuses_pushes || node.has_hanging_writes() || node.is_degraded
+    });
     if !store.health().has_breaker() || !expects_writes || is_named {
         return None;
     }
 
-    let refusal = PushRefusal::of(&store.check_writes().await.err()?)?;
+    let Ok(written) = timeout(PendingWrites::TEST_PATIENCE, store.check_writes()).await else {
+        return Some(PendingWrites::problem());
+    };
+    let refusal = PushRefusal::of(&written.err()?)?;
     let sentence = format!(
         "{} (tried with this command's credentials)",
         refusal.sentence()

@@ -3,6 +3,7 @@
 use super::{ClusterReport, GroupState};
 use crate::cluster_state::{ClusterState, NodeStatus};
 use crate::failed_requests::FailureSeries;
+use crate::node_reports::RefusalScope;
 
 #[derive(Debug)]
 pub struct Summary {
@@ -20,8 +21,9 @@ pub enum PushService {
     NoNode,
     NoStorage,
     NoMetadata,
-    /// At some node, the storage has refused an operation that pushes need. The others share that storage.
+    /// The storage is full, or has refused each node an operation that pushes need.
     Refused,
+    Hanging,
 }
 
 /// The storage as the observer has just found it. Idle nodes learn of a failure only by their next request.
@@ -29,6 +31,7 @@ pub enum PushService {
 pub(super) enum ObservedStorage {
     Usable,
     Unwritable,
+    Hanging,
     Unreadable,
 }
 
@@ -55,10 +58,15 @@ impl Summary {
                 PushService::NoStorage
             }
             PushService::Accepted if storage == ObservedStorage::Unwritable => PushService::Refused,
+            PushService::Accepted if storage == ObservedStorage::Hanging => PushService::Hanging,
             observed => observed,
         };
 
         let failures = state.lasting_failures();
+        let has_hanging_writes = serving.iter().any(|node| node.has_hanging_writes());
+        let is_rejected = serving
+            .iter()
+            .all(|node| node.has_problem("certificate name"));
         let has_machines = cluster.is_some_and(|cluster| !cluster.machines.is_empty());
         let service = match pushes {
             PushService::NoNode if nodes.iter().any(NodeStatus::answers_clients) => {
@@ -74,7 +82,13 @@ impl Summary {
             _ if storage == ObservedStorage::Unreadable => {
                 "The storage cannot be read from here. Pulls and pushes may fail."
             }
-            PushService::Accepted if failures.is_some_and(FailureSeries::has_mostly_timeouts) => {
+            PushService::Accepted | PushService::ReadOnly if is_rejected => {
+                "Clients that verify the certificate cannot pull or push."
+            }
+            PushService::Accepted
+                if has_hanging_writes
+                    || failures.is_some_and(FailureSeries::has_mostly_timeouts) =>
+            {
                 "Some pulls or pushes hang."
             }
             PushService::Accepted if failures.is_some() => "Some pulls or pushes fail.",
@@ -82,6 +96,7 @@ impl Summary {
                 "No gateway runs. Pulls and pushes work only at the nodes themselves."
             }
             PushService::Accepted => "Pulls and pushes work.",
+            PushService::Hanging => "Pulls work. Pushes hang.",
             PushService::ReadOnly => "Pulls work. The registry is read-only.",
             // Other nodes may reach the members, and take the pushes that this one relays.
             PushService::NoMetadata if is_blind => {
@@ -117,6 +132,10 @@ fn pushes(serving: &[&NodeStatus], is_led: bool) -> PushService {
         able.is_empty()
     };
 
+    let is_full = serving
+        .iter()
+        .any(|node| node.announced.details.push_refusal == Some(RefusalScope::AllNodes));
+
     if serving.is_empty() {
         PushService::NoNode
     } else if leaves_none(&|node| !node.announced.details.is_read_only) {
@@ -125,11 +144,10 @@ fn pushes(serving: &[&NodeStatus], is_led: bool) -> PushService {
         PushService::NoStorage
     } else if leaves_none(&|node| is_led && !node.announced.lacks_lease) {
         PushService::NoMetadata
-    } else if serving
-        .iter()
-        .any(|node| node.announced.report.refuses_pushes)
-    {
+    } else if is_full || leaves_none(&|node| !node.announced.report.refuses_pushes) {
         PushService::Refused
+    } else if leaves_none(&|node| !node.has_hanging_writes()) {
+        PushService::Hanging
     } else {
         PushService::Accepted
     }

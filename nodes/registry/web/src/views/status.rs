@@ -48,6 +48,7 @@ impl<'a> StatusView<'a> {
             PushService::NoNode => Some("failing: no node is in service"),
             PushService::NoStorage => Some("refused until the storage is back"),
             PushService::NoMetadata => Some("refused until the metadata service is back"),
+            PushService::Hanging => Some("hanging: the storage answers no write"),
             PushService::Refused => {
                 Some("failing: the storage refuses an operation that pushes need")
             }

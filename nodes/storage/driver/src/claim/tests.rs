@@ -44,6 +44,26 @@ fn put(content: &'static str) -> Vec<Put> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_waits_for_a_living_command() {
+    for claimant in [claimant, answering] {
+        let store = store();
+        let command = Claimant {
+            host: format!("elsewhere{RUNS_COMMAND}`roadstead restore`"),
+            is_command: true,
+            ..claimant(None, "1")
+        };
+        let held = Claim::take(Arc::clone(&store), command).await.unwrap();
+
+        let server = tokio::spawn(Claim::take(store, claimant(Some("b"), "2")));
+        let lost = timeout(DEAD_AFTER * 3, held.keep()).await;
+        assert!(lost.is_err() && !server.is_finished());
+
+        held.release().await.unwrap();
+        assert!(server.await.unwrap().unwrap().lease().is_held());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_living_server_keeps_others_out() {
     let store = store();
     let first = take(&store, Some("a"), "1").await.unwrap();
