@@ -14,7 +14,7 @@ fn with_state(state: &Path) -> Options {
     Options::default().yaml(&format!("metadata: {{dir: {}}}", state.display()))
 }
 
-/// The server, its check and a command that writes. Returns the server's message.
+/// The server and its check. Returns the server's message.
 #[track_caller]
 fn assert_refused(config: &Path, with_variables: impl Fn(Run) -> Run) -> String {
     let run = |words: &[&str]| {
@@ -28,7 +28,6 @@ fn assert_refused(config: &Path, with_variables: impl Fn(Run) -> Run) -> String 
     };
 
     run(&["check", "--connect"]);
-    run(&["garbage-collect"]);
     run(&["serve"])
 }
 
@@ -70,6 +69,12 @@ fn another_volume_is_served_only_after_the_remedy_in_the_refusal() {
     let refusal = assert_refused(&registry.config(), |run| {
         run.env("STATE_DIRECTORY", &of_systemd)
     });
+    let collection = command()
+        .env("STATE_DIRECTORY", &of_systemd)
+        .arg("garbage-collect");
+    let printed = collection.arg(registry.config()).fails().printed();
+    assert!(printed.contains(REFUSAL), "{printed}");
+
     let file = state.path().join("storage-id");
     assert!(
         refusal.contains(&format!("remove {}", file.display())),

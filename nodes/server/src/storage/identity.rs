@@ -125,11 +125,12 @@ impl RememberedStorage {
         }
     }
 
-    /// A failure stops no server, whose state directory may be read-only.
+    /// A failure stops no server. A container whose own files are read-only has no state directory, which needs no warning.
     pub(crate) fn remember(&self, id: &str) {
         if let Some(file) = &self.file
             && self.id.as_deref() != Some(id)
             && let Err(error) = write_file(file, id)
+            && error.kind() != ErrorKind::ReadOnlyFilesystem
         {
             tracing::warn!(
                 %error, file = %file.display(),
