@@ -106,6 +106,8 @@ pub const VERIFY_COMMAND: StorePath = StorePath::literal("/roadstead/verify/comm
 pub const VERIFY_SCHEDULE: StorePath = StorePath::literal("/roadstead/verify/schedule");
 /// The last scheduled verification.
 pub const VERIFY_RUN: StorePath = StorePath::literal("/roadstead/verify/run");
+/// The repositories in which the last search has found missing tags.
+pub const MISSING_TAGS: StorePath = StorePath::literal("/roadstead/verify/missing");
 /// When the backup from which this storage stems began and ended. The manual's scripts write it.
 pub const BACKUPS: StorePath = StorePath::literal("/roadstead/backups");
 

@@ -12,7 +12,7 @@ use roadstead_repository::{
     CollectError, HoldRecords, ImageNote, MirrorScope, NoteKind, RecordedTag,
 };
 use roadstead_storage_driver::layout::{self, own};
-use roadstead_storage_driver::{Driver, JsonRecord, Optional as _, StorePath};
+use roadstead_storage_driver::{Driver, JsonRecord, Optional as _};
 use roadstead_util::{Problem, counted};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -21,10 +21,7 @@ use super::{RECHECK_AFTER, missing_in};
 use crate::journal::Journal;
 use crate::journal::listing::{JournalListing, is_unnamed};
 
-static RECORD: std::sync::LazyLock<JsonRecord<MissingTags>> = std::sync::LazyLock::new(|| {
-    let path = StorePath::root().join("roadstead/verify/missing");
-    JsonRecord::new(path.expect("a valid path"), 16 << 20)
-});
+const RECORD: JsonRecord<MissingTags> = JsonRecord::new(own::MISSING_TAGS, 16 << 20);
 
 /// Status reads all journals if there are no more than this. Each costs a few requests.
 const FEW_JOURNALS: usize = 100;
