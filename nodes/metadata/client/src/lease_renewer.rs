@@ -267,7 +267,7 @@ impl LeaseRenewer {
         let sent_at = self.lease.now();
         match self
             .metadata
-            .propose(self.join_command(over, brings_auth))
+            .propose(self.join_command(over, own != in_force))
             .await?
         {
             Outcome::Cluster(ClusterOutcome::Joined { epoch, remarks }) => {
@@ -287,7 +287,7 @@ impl LeaseRenewer {
                     tracing::warn!(
                         before = in_force,
                         now = own,
-                        "this node has weakened the cluster's auth, since no other node runs: the registry admits clients that it refused before"
+                        "this node has weakened the cluster's auth, as `roadstead cluster allow-auth` permitted: the registry admits clients that it refused before"
                     );
                 }
                 Ok(remarks)

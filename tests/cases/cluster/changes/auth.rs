@@ -171,3 +171,32 @@ fn another_kind_of_auth_takes_over_only_on_request() {
     replace(&mut cluster, 1, &keys(addrs[1], &trusts));
     gateway.wait_until(addrs[1], "up");
 }
+
+#[test]
+fn a_cluster_that_always_had_auth_restarts_without_it_only_on_request() {
+    let (home, mut cluster, addr) = (scratch(), Cluster::start(0), unused_address());
+    let protected = keys(addr, &users(home.path()));
+    cluster.add_with(&protected, None);
+    cluster.stop(0);
+
+    for (auth, remedy) in [
+        ("", "cluster allow-auth none"),
+        (
+            "auth: {silly: {realm: r, service: s}}\n",
+            "cluster allow-auth silly",
+        ),
+    ] {
+        let refused = cluster.refused(&cluster.node_with(&keys(addr, auth), None));
+        assert_contains(&refused, &["auth must be", remedy]);
+    }
+    cluster.restart_with(0, &protected);
+    cluster.node(0).client().get("/v2/").expect_status(401);
+
+    cluster.command(&["allow-auth", "none"]).ok();
+    replace(&mut cluster, 0, &keys(addr, ""));
+    cluster.node(0).client().get("/v2/").expect_status(200);
+
+    // The permission is used up, and the open cluster needs none.
+    replace(&mut cluster, 0, &keys(addr, ""));
+    cluster.node(0).client().get("/v2/").expect_status(200);
+}

@@ -79,15 +79,16 @@ impl LeaseRenewer {
         Ok(())
     }
 
-    /// Only `JoinChanging` lets a node differ from those that run.
-    pub(super) fn join_command(&self, over: u64, brings_auth: bool) -> Command {
+    /// Only `JoinChanging` lets a node differ from those that run, and only for it does the state machine always demand the
+    /// operator's permission for a weaker `auth`.
+    pub(super) fn join_command(&self, over: u64, has_other_auth: bool) -> Command {
         let NodeDescription {
             address,
             version,
             fingerprint,
         } = self.description.clone();
         let (node, previous) = (self.node, self.hooks.changes.previous_secret.as_ref());
-        Command::Cluster(if brings_auth || previous.is_some() {
+        Command::Cluster(if has_other_auth || previous.is_some() {
             ClusterCommand::JoinChanging {
                 node,
                 address,
