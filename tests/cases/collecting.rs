@@ -5,6 +5,7 @@
 
 mod bucket;
 mod damaged;
+mod frozen;
 pub(crate) mod full;
 mod full_bucket;
 mod litter;

@@ -143,6 +143,11 @@ pub trait Job: Send {
 
     fn schedule(&self) -> Schedule;
 
+    /// While this is true, no scheduled run begins. A run that is due meanwhile begins afterwards.
+    fn is_paused(&self) -> bool {
+        false
+    }
+
     /// Called at every node before each check. Returns whether there is work that cannot wait until the job is due.
     fn poll(&mut self) -> impl Future<Output = bool> + Send {
         async { false }
@@ -221,7 +226,7 @@ impl Scheduler {
                 progress.failure.clear();
             }
 
-            let is_due = due.is_some_and(|due| due <= Instant::now());
+            let is_due = !job.is_paused() && due.is_some_and(|due| due <= Instant::now());
             if !is_due && !has_work {
                 continue;
             }

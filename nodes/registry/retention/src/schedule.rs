@@ -51,6 +51,10 @@ impl Job for RetentionJob {
         Schedule::every(self.retention.settings().and_then(|it| it.interval))
     }
 
+    fn is_paused(&self) -> bool {
+        self.retention.content.backend.is_read_only()
+    }
+
     /// Publishes the settings of this node under each new lease.
     async fn poll(&mut self) -> bool {
         let lease = &self.retention.content.backend.lease;

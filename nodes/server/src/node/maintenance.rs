@@ -54,7 +54,7 @@ pub(super) async fn start(content: &Arc<Content>, metrics: &Metrics, workers: &S
 
     let settings = config.storage.upload_purging;
     if settings.enabled {
-        let purge = UploadPurge::new(content.maintenance.clone(), settings);
+        let purge = UploadPurge::new(Arc::clone(content), settings);
         startup::upload_purge_in(purge.first_delay);
         let scheduler = Scheduler::of(&content.backend, workers.stop.clone());
         workers.spawn("upload purge", scheduler.run(purge));

@@ -1,10 +1,11 @@
 //! The purge of abandoned uploads, as a job of the leading node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_admin::{Job, NextRun, Schedule, Turn};
 use roadstead_config::UploadPurging;
-use roadstead_content::Maintenance;
+use roadstead_content::Content;
 use roadstead_util::Worker;
 use tokio::time::Instant;
 
@@ -24,7 +25,7 @@ const LONGEST_RETRY: Duration = Duration::from_hours(1);
 const FAILURE: &str = "could not purge abandoned uploads";
 
 pub(super) struct UploadPurge {
-    maintenance: Maintenance,
+    content: Arc<Content>,
     settings: UploadPurging,
     pub(super) first_delay: Duration,
     /// A purge without a first delay does not wait for the scheduler's next check.
@@ -34,10 +35,10 @@ pub(super) struct UploadPurge {
 }
 
 impl UploadPurge {
-    pub(super) fn new(maintenance: Maintenance, settings: UploadPurging) -> Self {
+    pub(super) fn new(content: Arc<Content>, settings: UploadPurging) -> Self {
         let first_delay = first_purge(settings.interval, fastrand::f64());
         Self {
-            maintenance,
+            content,
             settings,
             first_delay,
             starts_at_once: first_delay.is_zero(),
@@ -63,6 +64,10 @@ impl Job for UploadPurge {
         }
     }
 
+    fn is_paused(&self) -> bool {
+        self.content.backend.is_read_only()
+    }
+
     async fn woken(&mut self) {
         if !std::mem::take(&mut self.starts_at_once) {
             std::future::pending::<()>().await;
@@ -71,7 +76,7 @@ impl Job for UploadPurge {
 
     async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
         let began = Instant::now();
-        let Err(error) = self.maintenance.purge(self.settings).await else {
+        let Err(error) = self.content.maintenance.purge(self.settings).await else {
             self.forget_failures();
             return Ok(Some(Schedule::INTERVAL));
         };

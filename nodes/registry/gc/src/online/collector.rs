@@ -45,8 +45,6 @@ pub struct Collector {
     pub(super) record: Arc<tokio::sync::Mutex<RequestRecord>>,
     /// Wakes the coordinator for a request.
     pub(super) requested: Arc<Notify>,
-    /// The configuration is read-only: this node collects only on request.
-    pub(super) is_read_only: bool,
     /// A run with more objects puts them into a list. Release 1.1.0 cannot open the metadata log after that.
     pub named_up_to: usize,
 }
@@ -68,7 +66,6 @@ impl Collector {
             cancellation: Arc::default(),
             record: Arc::default(),
             requested: Arc::default(),
-            is_read_only: backend.config.storage.read_only,
             named_up_to: if backend.lease.is_single_registry() {
                 MOST_NAMED
             } else {

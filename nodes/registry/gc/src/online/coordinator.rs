@@ -166,6 +166,12 @@ impl Coordinator {
             return Err(StopReason::Cancelled);
         }
 
+        // A read-only registry collects only on request. An open run continues when it accepts writes again.
+        if !is_requested && self.collector.backend.is_read_only() {
+            self.check_cancelled()?;
+            return Ok(NextStep::Done);
+        }
+
         self.survey(term).await?;
         if self.is_immediate_due(term).await? {
             Box::pin(self.collect_now(term)).await?;

@@ -9,7 +9,7 @@ use super::coordinator::Coordinator;
 
 impl Coordinator {
     pub(super) fn is_eviction_due(&self) -> bool {
-        self.collector.evictor.is_due(&self.schedule)
+        !self.collector.backend.is_read_only() && self.collector.evictor.is_due(&self.schedule)
     }
 
     /// Evicts what has expired, and what is above the limits. Removes the data, also of an earlier eviction that was

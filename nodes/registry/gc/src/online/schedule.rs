@@ -23,16 +23,18 @@ impl Job for Coordinator {
             first_delay: FIRST_DELAY,
             stored_as: Some("collection"),
             failure_pause: FAILURE_PAUSE,
-            ..Schedule::every(self.interval())
+            ..Schedule::every(self.settings.interval)
         }
+    }
+
+    fn is_paused(&self) -> bool {
+        self.collector.backend.is_read_only()
     }
 
     /// An open run is finished, even if this node's configuration schedules none.
     async fn poll(&mut self) -> bool {
         let is_requested = !self.collector.record.lock().await.open.is_empty();
-        is_requested
-            || (self.has_open_run() && !self.collector.is_read_only)
-            || self.is_eviction_due()
+        is_requested || (self.has_open_run() && !self.is_paused()) || self.is_eviction_due()
     }
 
     async fn woken(&mut self) {
@@ -83,15 +85,6 @@ impl Job for Coordinator {
 }
 
 impl Coordinator {
-    /// `None` at a read-only node, which collects only on request.
-    fn interval(&self) -> Option<Duration> {
-        if self.collector.is_read_only {
-            None
-        } else {
-            self.settings.interval
-        }
-    }
-
     fn has_open_run(&self) -> bool {
         !self.collector.state.view().stamp.is_over
     }
