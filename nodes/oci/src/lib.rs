@@ -5,6 +5,7 @@
 //! This crate has no I/O, no async code and no HTTP library.
 
 mod digest;
+mod entries;
 mod error;
 mod glob;
 mod hash;
@@ -18,6 +19,7 @@ mod sha256;
 mod text;
 
 pub use digest::{Algorithm, Digest, DigestError};
+pub use entries::merge_entries;
 pub use error::{ErrorCode, ErrorDocument, ErrorEntry};
 pub use glob::{GlobKind, Globs, is_name_pattern};
 pub use hash::{HashState, Hasher, StateError};

@@ -3,6 +3,7 @@
 mod clients;
 mod parts;
 mod protections;
+mod signatures;
 
 use std::path::{Path, PathBuf};
 

@@ -4,6 +4,7 @@ pub(crate) mod batch;
 pub(crate) mod importer;
 pub(crate) mod names;
 pub(crate) mod referrer_tags;
+mod signatures;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

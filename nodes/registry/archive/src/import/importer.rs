@@ -14,6 +14,7 @@ use roadstead_util::error_chain;
 use tokio::sync::Mutex;
 
 use super::batch::{ImageReply, ImportBatch, LIST_LIMIT};
+use super::signatures;
 use crate::error::{ArchiveError, found, refuse};
 use crate::image::{Image, Part, PartKind};
 use crate::layout::stored_manifest;
@@ -194,7 +195,10 @@ impl BatchImport<'_> {
                 continue;
             }
             let (manifests, origin) = (&content.manifests, &self.origin(Cause::Import));
-            if self.batch.overwrite || content.tags.is_immutable(name, tag) {
+            let is_immutable = content.tags.is_immutable(name, tag);
+            if current.is_some() && signatures::is_list(tag) && !is_immutable {
+                Box::pin(signatures::add(content, (name, tag), digest, origin)).await?;
+            } else if self.batch.overwrite || is_immutable {
                 let bytes = stored_manifest(content, name, digest).await?.content.bytes;
                 manifests
                     .push_digest((name, digest, Some(tag)), bytes, origin, None)
@@ -260,6 +264,11 @@ pub(super) async fn check(
                 return refuse(format!(
                     "tag {tag} of {name} is immutable, and has another image ({current}); delete the tag first, or import under another name with --to or --prefix"
                 ));
+            }
+            Some(current) if signatures::is_list(tag) => {
+                if !Box::pin(signatures::includes(content, name, &current, &root.digest)).await? {
+                    status = ImageStatus::Imported;
+                }
             }
             Some(current) if !overwrite => return taken(name, tag, &current),
             Some(current) if *root == image.root => status = ImageStatus::Replaced(current),
