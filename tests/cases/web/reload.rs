@@ -1,58 +1,68 @@
-//! Doubtful access rules at a reload: the rights, the log, the metric and `Status`.
+//! Access rules with a key that is not read: at a start, and at a reload.
 
-use roadstead_tests::{Client, registry, scratch, wait_until};
+use roadstead_tests::registry::command;
+use roadstead_tests::{Client, Options, Registry, registry, scratch, wait_until};
 use rustix::process::Signal;
 
-use super::Visitor;
 use crate::cluster::nodes::{Cluster, DEADLINE};
-use crate::operations::observed;
 
 #[test]
-fn a_reload_adds_no_doubtful_rule_and_reports_the_rules_in_effect() {
+fn a_registry_does_not_start_with_a_key_in_access_that_it_would_ignore() {
+    let home = scratch();
+    let (file, users) = (home.path().join("config.yml"), home.path().join("users"));
+    std::fs::write(&users, "").expect("a file");
+    let common = format!(
+        "version: 0.1\nstorage: inmemory\nhttp: {{addr: '127.0.0.1:0'}}\nauth: {{htpasswd: {{realm: r, path: '{}'}}}}",
+        users.display()
+    );
+    let rule = "anonymous: true, actions: [pull], repositories: ['*']";
+
+    for (access, key) in [
+        (
+            format!("rules: [{{{rule}, except: [b]}}]"),
+            "access.rules[0].except",
+        ),
+        (format!("rules: [{{{rule}}}], bloked: [a]"), "access.bloked"),
+    ] {
+        std::fs::write(&file, format!("{common}\naccess: {{{access}}}\n")).expect("a file");
+        let serve = command().arg("serve").arg(&file);
+        let refused = serve.deadline(DEADLINE).fails().printed();
+        assert!(refused.contains(key), "{refused}");
+    }
+}
+
+#[test]
+fn a_reload_keeps_the_former_rules_if_the_new_ones_have_an_unknown_key() {
     let home = scratch();
     let users = home.path().join("htpasswd");
-    let hash = bcrypt::hash("secret", 4).expect("a hash");
-    std::fs::write(&users, format!("ann:{hash}\n")).expect("a file");
-    let (mut registry, debug) = observed(&format!(
+    std::fs::write(&users, "").expect("a file");
+    let mut registry = Registry::roadstead(Options::default().yaml(&format!(
         "auth: {{htpasswd: {{realm: r, path: '{}'}}}}
-access:
-  rules:
-    - {{users: [ann], repositories: ['**'], actions: ['*']}}
-    - {{anonymous: true, actions: [pull], repositories: [a, b], exclude: [c]}}",
+access: {{rules: [{{anonymous: true, actions: [pull], repositories: [a, b]}}]}}",
         users.display()
-    ));
+    )));
     let (client, file) = (registry.client(), registry.config());
-    let ann = Visitor::log_in(registry.client(), "ann", "secret");
     let admits = || client.get("/v2/b/tags/list").status != 401;
-    let reports = || {
-        let metric = "roadstead_doubtful_settings{section=\"access\"} 1";
-        let is_shown = ann.get("/ui/-/status").text().contains("doubtful setting");
-        [debug.get("/metrics").text().contains(metric), is_shown]
-    };
     let mut reload = |from: &str, to: &str| {
         let text = std::fs::read_to_string(&file).expect("a configuration");
         std::fs::write(&file, text.replace(from, to)).expect("a configuration");
         registry.process().signal(Signal::HUP);
     };
     assert!(admits());
+
     reload("[a, b]", "[a]");
-    wait_until("a right is withdrawn beside a doubt", DEADLINE, || {
-        !admits()
-    });
-    assert_eq!(reports(), [true; 2]);
-    reload(", exclude: [c]", "");
-    wait_until("the doubt has ended", DEADLINE, || reports() == [false; 2]);
+    wait_until("a right is withdrawn", DEADLINE, || !admits());
+
     reload("[a]", "['*'], except: [b]");
     wait_until("the log names the key", DEADLINE, || {
-        registry.log().contains("access.rules[1].except")
+        registry.log().contains("access.rules[0].except")
     });
     assert!(!admits());
-    assert_eq!(reports(), [false; 2]);
     assert!(!registry.log().contains("SIGHUP ignored"));
 }
 
 #[test]
-fn a_node_reloads_no_doubtful_rule() {
+fn a_node_reloads_no_rule_with_an_unknown_key() {
     let (cluster, home) = (Cluster::start(0), scratch());
     let users = home.path().join("htpasswd");
     std::fs::write(&users, "").expect("a file");

@@ -8,7 +8,7 @@ use crate::findings::Findings;
 use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::{ConfigNode, RepeatedKey};
 use crate::suggest::{is_mistyped, resembles};
-use crate::suspect::{StrictSection, is_within};
+use crate::suspect::is_within;
 
 const LISTS: [&str; 2] = ["rules", "identities"];
 
@@ -35,8 +35,7 @@ impl Findings {
     /// Reports a key in `access` that is not read as it is written.
     fn in_access(&mut self, key: &str, origin: ValueOrigin, fault: &str, remedy: &str) {
         let reason = format!("{fault}, so a rule may allow more than was meant; {remedy}");
-        let mistake = Mistake::new(key, origin, reason);
-        self.suspects.push((StrictSection::Access, mistake));
+        self.mistakes.push(Mistake::new(key, origin, reason));
     }
 }
 
@@ -212,9 +211,25 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_login_or_limit_is_doubtful() {
+    fn a_key_in_access_that_is_not_read_as_written_is_a_mistake() {
         let identity = "issuer: 'https://a.example', audience: a, claims: {a: b}, repositories: [a], actions: [pull]";
         let with = |more| format!("auth: LOGIN\naccess: {{identities: [{{{identity}, {more}}}]}}");
+        let plain = with("");
+        load(&plain, "").unwrap();
+
+        for (yaml, variable) in [
+            (with("ref: main"), ""),
+            (with("claims: {c: d}"), ""),
+            (format!("{plain}\nblocked: [a]"), ""),
+            (plain.clone(), "REGISTRY_ACCESS_IDENTITIES_0_REF"),
+        ] {
+            let refused = load(&yaml, variable).unwrap_err().to_string();
+            assert!(refused.contains("may allow more"), "{yaml}: {refused}");
+        }
+    }
+
+    #[test]
+    fn a_lost_login_is_doubtful() {
         for (yaml, variable, consequence) in [
             ("Auth: LOGIN", "", NO_LOGIN),
             ("authentication: LOGIN", "", NO_LOGIN),
@@ -222,8 +237,6 @@ mod tests {
             ("auth:\nhtpasswd: {realm: r, path: /p}", "", NO_LOGIN),
             ("---\nauth: LOGIN", "", NO_LOGIN),
             ("", "REGISTRY_AUHT_HTPASSWD_PATH", NO_LOGIN),
-            (with("ref: main").as_str(), "", "may allow more"),
-            (with("claims: {c: d}").as_str(), "", "may allow more"),
         ] {
             let checked = load(yaml, variable).unwrap().without_suspects();
             let refused = checked.unwrap_err().to_string();

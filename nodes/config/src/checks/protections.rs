@@ -150,7 +150,7 @@ pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
     });
 }
 
-/// Reports each protection that is not in force, by its first finding. Removed access rules are a mistake, the others are doubtful.
+/// Reports each protection that is not in force, by its first finding. Lost access rules are a mistake, the others are doubtful.
 pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
     let find = |key: &str| root.at(key);
     let has_value = |it: &ConfigNode| {
@@ -178,12 +178,19 @@ pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
         if is_waived || is_in_force || !seen.insert(key.clone()) {
             continue;
         }
-        let tls = StrictSection::Protection("tls");
+        let tls = Some(StrictSection::Protection("tls"));
         let (section, consequence) = match key.rsplit('.').next() {
-            Some("auth") => (StrictSection::Auth, NO_LOGIN),
-            Some("access") => (StrictSection::Access, "every user may do everything"),
-            Some("oidc") => (StrictSection::Protection("oidc"), "single sign-on is off"),
-            Some("enabled") => (StrictSection::Protection("readonly"), "clients may write"),
+            Some("auth") => (Some(StrictSection::Auth), NO_LOGIN),
+            // The CNCF registry has no access rules, so none of its files has to start without them.
+            Some("access") => (None, "every user may do everything"),
+            Some("oidc") => (
+                Some(StrictSection::Protection("oidc")),
+                "single sign-on is off",
+            ),
+            Some("enabled") => (
+                Some(StrictSection::Protection("readonly")),
+                "clients may write",
+            ),
             Some("clientcas") => (tls, "clients need no certificate"),
             Some("minimumtls") => (tls, "TLS 1.2 is accepted"),
             _ => (tls, "connections do not use this TLS"),
@@ -193,11 +200,10 @@ pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
             "{}, so {consequence}; set {key} ({variable}), or remove this",
             mistake.reason
         );
-        if is_proper && section == StrictSection::Access {
-            // The CNCF registry has no access rules, so none of its files has to start without them.
-            findings.mistakes.push(mistake);
-        } else {
-            findings.suspects.push((section, mistake));
+        match section {
+            Some(section) => findings.suspects.push((section, mistake)),
+            None if findings.mistakes.iter().any(|it| it.key == mistake.key) => {}
+            None => findings.mistakes.push(mistake),
         }
     }
 }
