@@ -171,7 +171,7 @@ spec:
             - {name: tls, mountPath: /etc/roadstead/tls}
       volumes:
         - name: config
-          configMap: {name: gateways}
+          secret: {secretName: gateways-config}
         - name: state
           emptyDir: {}
         - name: tls

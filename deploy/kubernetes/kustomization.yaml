@@ -12,12 +12,12 @@ resources:
   - gateways.yaml
   - network.yaml
 # A changed configuration gets a new name, so that Kubernetes replaces the pods one by one.
-configMapGenerator:
-  - name: metadata
+secretGenerator:
+  - name: metadata-config
     files: [config.yml=metadata.yml]
-  - name: nodes
+  - name: nodes-config
     files: [config.yml=nodes.yml]
-  - name: gateways
+  - name: gateways-config
     files: [config.yml=gateways.yml]
 images:
   - name: roadstead

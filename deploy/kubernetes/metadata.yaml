@@ -120,7 +120,7 @@ spec:
             - {name: log, mountPath: /var/lib/roadstead}
       volumes:
         - name: config
-          configMap: {name: metadata}
+          secret: {secretName: metadata-config}
   volumeClaimTemplates:
     # With the API server's defaults, so that tools such as Argo CD see no difference.
     - apiVersion: v1

@@ -178,7 +178,7 @@ spec:
             - {name: temporary, mountPath: /tmp}
       volumes:
         - name: config
-          configMap: {name: "nodes"}
+          secret: {secretName: nodes-config}
         - name: users
           secret:
             secretName: "users"

@@ -5,6 +5,7 @@ mod chart;
 mod consistency;
 mod manifests;
 mod objects;
+mod passwords;
 mod pods;
 mod release;
 mod upgrades;

@@ -69,6 +69,7 @@ revision() { helm get metadata registry --output json | jq .revision; }
 objects() {
     kubectl get deployments,statefulsets,services,configmaps,persistentvolumeclaims,poddisruptionbudgets --output json |
         jq --sort-keys '.items[] | {kind, name: .metadata.name, uid: .metadata.uid, spec, data}'
+    kubectl get secrets --selector app.kubernetes.io/name=roadstead --output json | jq --sort-keys '.items[] | {name: .metadata.name, data}'
 }
 
 # refused PATTERN COMMAND...: the command fails with a message that matches, and has changed nothing.

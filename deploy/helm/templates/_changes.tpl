@@ -29,7 +29,7 @@ service.loadBalancerClass: Kubernetes cannot change the class of a load balancer
 {{ include "roadstead.changes.members" . }}
 {{ include "roadstead.changes.shared" . }}
 {{- end }}
-{{- if and .Release.IsUpgrade (not (lookup "v1" "ConfigMap" .Release.Namespace (include "roadstead.registry" .))) }}
+{{- if and .Release.IsUpgrade (not (include "roadstead.installedConfig" .)) }}
 {{ include "roadstead.changes.predecessor" . }}
 {{- end }}
 {{- end -}}

@@ -121,7 +121,7 @@
 
 {{- define "roadstead.registry.volumes" -}}
 - name: config
-  configMap: {name: {{ include "roadstead.registry" . | quote }}}
+  secret: {secretName: {{ include "roadstead.registry" . }}-config}
 {{- if include "roadstead.users" . }}
 - name: users
   secret:

@@ -24,7 +24,7 @@
 {{- with $data -}}{{- toYaml . -}}{{- end -}}
 {{- end -}}
 
-{{/* The settings of the storage driver, as JSON: `public` for the ConfigMap, and `secret` by the names of their variables. */}}
+{{/* The settings of the storage driver, as JSON: `public` for config.yml, and `secret` by the names of their variables. */}}
 {{- define "roadstead.splitDriver" -}}
 {{- $public := omit (include "roadstead.config.driver" . | fromJson) "encodedkey" -}}
 {{- $found := dict -}}

@@ -66,16 +66,22 @@ not read, or cannot be, is known by its name.
 {{- get (include "roadstead.shared" (list (include "roadstead.config.registry" .) $env list) | fromJson) "auth" -}}
 {{- end -}}
 
+{{/* The registry's installed config.yml; empty if Helm finds none. Charts up to 1.2.0 have it in a ConfigMap. */}}
+{{- define "roadstead.installedConfig" -}}
+{{- $name := include "roadstead.registry" . -}}
+{{- $config := lookup "v1" "Secret" .Release.Namespace (print $name "-config") | dig "data" "config.yml" "" | b64dec -}}
+{{- or $config (lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "config.yml" "") -}}
+{{- end -}}
+
 {{/* The shared settings of the running nodes and of the new ones, as JSON with `old` and `new`; empty if Helm finds no nodes. */}}
 {{- define "roadstead.beforeAndAfter" -}}
 {{- $name := include "roadstead.registry" . -}}
 {{- $nodes := lookup "apps/v1" "Deployment" .Release.Namespace $name -}}
-{{- $map := and $nodes (lookup "v1" "ConfigMap" .Release.Namespace $name) -}}
+{{- $config := and $nodes (include "roadstead.installedConfig" .) -}}
 {{- $both := dict -}}
-{{- if $map -}}
+{{- if $config -}}
   {{- $pod := $nodes.spec.template.spec -}}
   {{- $node := first $pod.containers -}}
-  {{- $config := get $map.data "config.yml" -}}
   {{- $old := include "roadstead.shared" (list $config $node.env $node.envFrom) | fromJson -}}
   {{- $_ := set $old "volume" (include "roadstead.dataVolume" (list $pod.volumes $node.volumeMounts)) -}}
   {{- $_ := set $old "http" (include "roadstead.httpSecrets" (list . $config $node.env dict true) | fromJson) -}}

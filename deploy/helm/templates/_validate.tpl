@@ -131,6 +131,10 @@ replicaCount, autoscaling.enabled: a single registry has its storage for itself.
 {{ $path }} is set, but storage is not, so the images would go to a volume. Set storage: {{ $kind }}, or storage: filesystem to keep the volume
 {{- end }}
 {{- end }}
+{{- $s3 := default dict .Values.s3 }}
+{{- if and (eq $storage "s3") $s3.rootDirectory (not $s3.rootdirectory) (not (include "roadstead.installedConfig" .)) }}
+s3.rootDirectory: twuni's chart ignores this spelling. If that chart wrote the bucket, its images are at the top: remove the value. Otherwise write s3.rootdirectory
+{{- end }}
 {{- if and .Values.secrets.gcs.wasEncoded (not (fromJson .Values.secrets.gcs.key | default dict).type) }}
 gcs.encodedkey is not the key file of a service account in base64. Remove it; for a key, set secrets.gcs.secretRef or secrets.gcs.key
 {{- end }}

@@ -53,7 +53,8 @@ spec:
 {{- $values := $root.Values.cluster.members -}}
 {{- $env := include "roadstead.members.env" $root | fromYamlArray -}}
 {{- $_ := set (unset (first $env) "valueFrom") "value" "1" -}}
-{{- $volumes := include "roadstead.members.volumes" $root | fromYamlArray -}}
+{{- $config := dict "name" "config" "configMap" (dict "name" (include "roadstead.members" $root)) -}}
+{{- $volumes := prepend (include "roadstead.members.volumes" $root | fromYamlArray | rest) $config -}}
 {{- range concat $env $volumes -}}
   {{- range $source := pick (default . .valueFrom) "secretKeyRef" "configMapKeyRef" "secret" "configMap" -}}
     {{- $_ := set $source "optional" true -}}

@@ -8,7 +8,7 @@
 
 {{- define "roadstead.gateways.volumes" -}}
 - name: config
-  configMap: {name: {{ include "roadstead.gateways" . }}}
+  secret: {secretName: {{ include "roadstead.gateways" . }}-config}
 - name: state
   emptyDir: {}
 {{- with .Values.tlsSecretName }}

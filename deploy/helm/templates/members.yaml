@@ -23,7 +23,7 @@
 
 {{- define "roadstead.members.volumes" -}}
 - name: config
-  configMap: {name: {{ include "roadstead.members" . }}}
+  secret: {secretName: {{ include "roadstead.members" . }}-config}
 {{- with .Values.cluster.members.extraVolumes }}
 {{ toYaml . }}
 {{- end }}

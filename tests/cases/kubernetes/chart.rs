@@ -44,7 +44,7 @@ fn without_values_it_installs_one_registry_with_a_volume(chart: &Chart) {
             .configuration(registry)
             .contains("addr: localhost:5001")
     );
-    assert!(objects.of_kind("Secret").next().is_none());
+    assert!(objects.credentials().next().is_none());
 }
 
 fn values_of_the_common_chart_keep_their_meaning(chart: &Chart) {
@@ -135,7 +135,7 @@ fn azure_and_google_need_no_key_with_a_workload_identity(chart: &Chart) {
     let registry = objects.named("Deployment", "registry-roadstead");
     assert_eq!(pod(registry)["serviceAccountName"], "registry");
     assert!(!objects.configuration(registry).contains("keyfile"));
-    assert!(objects.of_kind("Secret").next().is_none());
+    assert!(objects.credentials().next().is_none());
 }
 
 fn existing_objects_serve_as_volume_users_and_certificate(chart: &Chart) {
@@ -143,7 +143,7 @@ fn existing_objects_serve_as_volume_users_and_certificate(chart: &Chart) {
     let outside = ["old-images", "certificate", "people", "signing"];
     assert_consistent(&objects, &outside);
     assert!(objects.of_kind("PersistentVolumeClaim").next().is_none());
-    assert!(objects.of_kind("Secret").next().is_none());
+    assert!(objects.credentials().next().is_none());
     let registry = objects.named("Deployment", "images");
     assert_eq!(pod(registry)["serviceAccountName"], "images");
     let container = container(registry);

@@ -100,7 +100,13 @@ impl Objects {
     /// The value of a key of a Secret.
     #[track_caller]
     pub(super) fn secret(&self, name: &str, key: &str) -> Option<String> {
-        let encoded = self.named("Secret", name)["data"][key].as_str()?;
+        let secret = self.named("Secret", name);
+        if let Some(plain) = secret["stringData"][key].as_str() {
+            return Some(plain.to_owned());
+        }
+
+        // kustomize breaks long values into lines.
+        let encoded = secret["data"][key].as_str()?.replace('\n', "");
         let bytes = BASE64_STANDARD.decode(encoded).expect("Base64");
         Some(String::from_utf8(bytes).expect("a text"))
     }
@@ -131,10 +137,17 @@ impl Objects {
 
     /// The configuration of a workload's pods.
     #[track_caller]
-    pub(super) fn configuration(&self, workload: &Value) -> &str {
+    pub(super) fn configuration(&self, workload: &Value) -> String {
         let volume = each(&pod(workload)["volumes"]).find(|volume| volume["name"] == "config");
-        let map = text(&volume.expect("a volume with the configuration")["configMap"]["name"]);
-        text(&self.named("ConfigMap", map)["data"]["config.yml"])
+        let source = &volume.expect("a volume with the configuration")["secret"];
+        let config = self.secret(text(&source["secretName"]), "config.yml");
+        config.expect("a Secret with the configuration")
+    }
+
+    /// The Secrets besides the configurations.
+    pub(super) fn credentials(&self) -> impl Iterator<Item = &Value> {
+        self.of_kind("Secret")
+            .filter(|secret| !name(secret).ends_with("-config"))
     }
 }
 

@@ -126,10 +126,9 @@ impl Kubelet {
             Some(claim) => format!("/claims/{claim}"),
             None => format!("/pods/{}/{volume}", of.name()),
         };
-        if let Some(map) = source["configMap"]["name"].as_str() {
-            let config = &self.objects.named("ConfigMap", map)["data"]["config.yml"];
-            self.machine
-                .write(&format!("{path}/config.yml"), text(config));
+        if volume == "config" {
+            let config = self.objects.configuration(self.workload(&of.workload));
+            self.machine.write(&format!("{path}/config.yml"), config);
         }
         for key in each(&source["secret"]["items"]).map(|item| text(&item["key"])) {
             let content = self

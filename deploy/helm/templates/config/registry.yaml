@@ -1,10 +1,10 @@
 {{- include "roadstead.prepare" . -}}
 apiVersion: v1
-kind: ConfigMap
+kind: Secret
 metadata:
-  name: {{ include "roadstead.registry" . | quote }}
+  name: {{ include "roadstead.registry" . }}-config
   labels:
     {{- include "roadstead.labels" (list . (include "roadstead.registry" .)) | nindent 4 }}
-data:
+stringData:
   config.yml: |
     {{- include "roadstead.config.registry" . | nindent 4 }}
