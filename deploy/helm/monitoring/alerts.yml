@@ -105,7 +105,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a doubtful setting in {{ $labels.section }}"
-          description: "With auth or access, clients may have too many rights. Other sections remove nothing, so the storage grows. `roadstead check` names the line and the remedy: correct it, and restart."
+          description: "With auth, clients may have too many rights. Other sections remove nothing, so the storage grows. `roadstead check` names the line and the remedy: correct it, and restart."
 
       - alert: RoadsteadCertificateExpires
         expr: roadstead_certificate_expiry_timestamp_seconds - time() < 14 * 86400

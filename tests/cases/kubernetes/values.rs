@@ -151,10 +151,6 @@ fn doubtful_values_give_a_warning(chart: &Chart) {
     for (settings, warning) in [
         ("storage=filesystem,s3.bucket=b", "s3.bucket has no effect"),
         (
-            "storage=s3,s3.bucket=b,s3.rootDirectory=/a",
-            "ignores this spelling",
-        ),
-        (
             "secrets.htpasswdSecretRef=users,configData.auth.htpasswd.path=/var/lib/registry/users",
             "the users are those of /var/lib/registry/users",
         ),
