@@ -45,7 +45,8 @@ enum Action {
     /// With repositories or patterns, the next garbage collection deletes all their untagged images, even those that are restorable
     /// or in use. Tags and other repositories stay as they are. Read the dry run first.
     ///
-    /// With one image, it ends the undo period of that image and its platforms. Delete the image first.
+    /// With one image, it ends the undo period of that image, and leaves its platforms and signatures to the next garbage
+    /// collection. Delete the image first.
     ///
     /// `roadstead restore` refuses these images from now on. This command removes nothing: collect garbage afterwards.
     Forget {

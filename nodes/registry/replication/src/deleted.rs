@@ -45,10 +45,13 @@ impl Deletions {
             let key = Key::from(reference.clone());
             let record = self.records.get(name, &key).fulfilled(None);
 
-            let is_deleted = match (&record.state.target, key.digest()) {
-                _ if has_deletion(&files, name, &key) => true,
-                (Target::Deleted, _) | (Target::Removed, None) => true,
-                (Target::Removed, Some(digest)) => {
+            let is_removed = record.state.target == Target::Removed
+                || is_pending(&files, name, &key, &PendingAction::Removed);
+
+            let is_deleted = match key.digest() {
+                _ if record.state.target == Target::Deleted => true,
+                _ if is_pending(&files, name, &key, &PendingAction::Deleted) => true,
+                Some(digest) if is_removed => {
                     if notes.is_none() {
                         notes = Some(self.notes(name).await?);
                     }
@@ -58,7 +61,7 @@ impl Deletions {
                             && !record.is_pushed_since(note)
                     })
                 }
-                (Target::Image(_) | Target::Lost, _) => false,
+                _ => is_removed,
             };
             answers.push(is_deleted);
         }
@@ -98,13 +101,8 @@ impl Deletions {
     }
 }
 
-fn has_deletion(files: &[Batch], name: &Name, key: &Key) -> bool {
-    let is_tag = key.tag().is_some();
+fn is_pending(files: &[Batch], name: &Name, key: &Key, action: &PendingAction) -> bool {
     let key = key.to_string();
-
-    let mut edits =
-        changes_in(files).filter(|edit| edit.repository == *name && edit.keys.contains(&key));
-    edits.any(|edit| {
-        edit.action == PendingAction::Deleted || (is_tag && edit.action == PendingAction::Removed)
-    })
+    changes_in(files)
+        .any(|edit| edit.repository == *name && edit.action == *action && edit.keys.contains(&key))
 }

@@ -77,12 +77,12 @@ impl Retention {
                 .iter()
                 .map(|digest| ImageNote::new(NoteKind::Forgotten, name, digest, now));
 
-            // The platforms outlast their index, and must go without `--delete-untagged`. The last note of a manifest decides
-            // about later pulls, so these come first.
+            // Platforms and referrers outlast their deleted image, and must go without `--delete-untagged`. The last note of a
+            // manifest decides about later pulls, so these come first.
             let before = now.minus(Duration::from_millis(1));
-            let platforms = parts.iter().filter(|part| *part != digest);
+            let released = parts.iter().filter(|part| *part != digest || !is_served);
             let releases =
-                platforms.map(|part| ImageNote::new(NoteKind::GivenUp, name, part, before));
+                released.map(|part| ImageNote::new(NoteKind::GivenUp, name, part, before));
 
             self.save_ends(name, releases.chain(notes).collect(), &missing, print)
                 .await?;
