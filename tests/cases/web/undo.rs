@@ -67,7 +67,11 @@ impl Site {
         let question = visitor.submit(&visitor.get("/ui/app"), "/ui/-/delete", &fields);
 
         let named = between(&question, "name=\"named\" value=\"", '"');
-        fields.extend([("sure", "yes"), ("named", &named)]);
+        fields.push(("sure", "yes"));
+        // A slow bucket changes the order of the tags that a repository's question names.
+        if what == "images" {
+            fields.push(("named", &named));
+        }
         self.proxy.set(fault);
         visitor
             .submit(&question, "/ui/-/delete", &fields)
