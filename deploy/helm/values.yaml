@@ -269,7 +269,7 @@ networkPolicy:
     - namespaceSelector: {}
 
 metrics:
-  # Opens the debug address to other pods. It has no authentication, and can make the registry read-only: use networkPolicy, too.
+  # Opens the debug address to other pods. They can only read it, but need no login: limit them with networkPolicy.
   enabled: false
   # Of the Service NAME-metrics.
   port: 5001
