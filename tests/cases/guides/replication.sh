@@ -20,9 +20,8 @@ status_has() { grep "$1" <<<"$(roadstead replication status --config config.yml 
 has_tags() { [ "$(tags team/app)" = "$1" ]; }
 is_at() { [ "$(digest "team/app:$1")" = "$2" ]; }
 
-settings="$(grep ^http: <<<"$settings")
+settings+="
 immutable: [{repositories: ['**'], tags: [v1]}]"
-export REGISTRY_STORAGE_DELETE_ENABLED=true
 configure top
 eventually has_tags "1.2 old"
 eventually status_has current
