@@ -1,10 +1,12 @@
 //! Reports files that the server would reload, but whose changes it can no longer see.
 //!
-//! A file that is mounted alone into a container stays there when the host replaces it, as editors and `mv` do. The old file then
-//! has no link, which the server can see.
+//! A file that is mounted alone into a container stays there when the host replaces it, as editors and `mv` do. The server can
+//! tell: the old file then has no link, or has the name of a backup copy in the list of mounts.
 
+use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use roadstead_config::{
     AuthSettings, CertificateFiles, CertificateSource, Config, GatewaySettings, Jwks, TlsSettings,
@@ -75,11 +77,13 @@ fn watch(mut files: Vec<PathBuf>, workers: &Supervisor) {
     files.dedup();
 
     let alarm = Alarm::default();
+    let at_start = Arc::new(names_on_host());
     workers.spawn("mounted files", async move {
         loop {
-            let mut replaced = files.clone();
+            let (mut replaced, at_start) = (files.clone(), Arc::clone(&at_start));
             let checking = tokio::task::spawn_blocking(move || {
-                replaced.retain(|path| is_replaced(path));
+                let now = names_on_host();
+                replaced.retain(|path| is_unlinked(path) || is_renamed(path, &at_start, &now));
                 replaced
             });
             let Ok(replaced) = checking.await else { return };
@@ -94,7 +98,7 @@ fn watch(mut files: Vec<PathBuf>, workers: &Supervisor) {
     });
 }
 
-fn is_replaced(path: &Path) -> bool {
+fn is_unlinked(path: &Path) -> bool {
     // A shell's here-document has no link either, but its `/dev/fd/N` resolves to no path.
     let lacks_link = || {
         let metadata = path.canonicalize().and_then(|target| target.metadata());
@@ -103,6 +107,30 @@ fn is_replaced(path: &Path) -> bool {
 
     // A single look may coincide with an ordinary replacement, and still find the old file.
     (0..2).all(|_look| lacks_link())
+}
+
+/// For each mount point, the file name of what is mounted there.
+type HostNames = HashMap<PathBuf, String>;
+
+/// Empty without `/proc`.
+fn names_on_host() -> HostNames {
+    let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let entry = |line: &str| {
+        let mut fields = line.split(' ').skip(3);
+        let (source, point) = (fields.next()?, fields.next()?);
+        let name = source.rsplit('/').next()?;
+        Some((point.replace("\\040", " ").into(), name.to_owned()))
+    };
+
+    let mounts = String::from_utf8_lossy(&mounts);
+    mounts.lines().filter_map(entry).collect()
+}
+
+fn is_renamed(path: &Path, at_start: &HostNames, now: &HostNames) -> bool {
+    path.canonicalize().is_ok_and(|point| {
+        let names = at_start.get(&point).zip(now.get(&point));
+        names.is_some_and(|(before, after)| before != after)
+    })
 }
 
 fn problem(replaced: &[PathBuf]) -> Problem {

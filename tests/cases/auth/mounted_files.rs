@@ -109,6 +109,17 @@ fn edits_in_the_container_reach_a_file_that_is_mounted_alone() {
 }
 
 #[test]
+fn a_mounted_file_that_an_editor_has_kept_as_a_backup_is_a_problem() {
+    let container = Container::start();
+    let edit = Run::new("sed").args(["--in-place=.bak", "/^bob:/d"]);
+    edit.arg(container.file("htpasswd")).ok();
+
+    wait_until("the status names the file", DEADLINE, || {
+        container.status().contains("change: htpasswd. Restart")
+    });
+}
+
+#[test]
 fn a_mounted_file_that_was_replaced_on_the_host_is_a_problem() {
     let container = Container::start();
     let status = container.status();
