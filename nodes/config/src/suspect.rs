@@ -24,7 +24,6 @@ pub(crate) enum StrictSection {
     Proxy,
     Mirrors,
     Auth,
-    Access,
     /// A secret that is a placeholder.
     Secret,
     /// Another protection, by its label in the metric.
@@ -52,7 +51,6 @@ impl StrictSection {
             Self::Proxy => "proxy",
             Self::Mirrors => "mirrors",
             Self::Auth => "auth",
-            Self::Access => "access",
             Self::Secret => "secret",
             Self::Protection(label) => label,
         }
@@ -110,7 +108,6 @@ impl fmt::Display for SuspectSetting {
             (StrictSection::Mirrors, Some(name)) => &format!("the mirror {name} removes nothing"),
             (StrictSection::Mirrors, None) => "the mirrors remove nothing",
             (StrictSection::Auth, _) => "authentication is off",
-            (StrictSection::Access, _) => "clients may have too many rights",
             (StrictSection::Secret, _) => "strangers can guess a secret",
             (StrictSection::Protection(label), _) => &format!("{label} is not in force as written"),
         };
@@ -154,11 +151,7 @@ impl SuspectSettings {
 
     /// The key of each strict section, with the number of its doubtful settings.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, usize)> {
-        let guards = [
-            StrictSection::Auth,
-            StrictSection::Access,
-            StrictSection::Secret,
-        ];
+        let guards = [StrictSection::Auth, StrictSection::Secret];
         StrictSection::DELETING
             .into_iter()
             .chain(guards)
@@ -167,13 +160,6 @@ impl SuspectSettings {
                 let suspects = self.0.iter().filter(|it| it.section == section);
                 (section.key(), suspects.count())
             })
-    }
-
-    /// The doubtful settings of `access`, which a reload may change.
-    pub fn of_access(&self) -> impl Iterator<Item = &SuspectSetting> {
-        self.0
-            .iter()
-            .filter(|it| it.section == StrictSection::Access)
     }
 
     /// The reason why retention must remove nothing.

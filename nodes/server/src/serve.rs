@@ -165,15 +165,7 @@ impl Front {
 
         let relay = relay::start(parts, &node.telemetry, &signals.workers).await?;
         let rules = parts.api.authenticator.access_rules();
-        access_reload::start(
-            text,
-            rules,
-            &parts.registry,
-            role,
-            accepts,
-            metrics,
-            &mut signals,
-        )?;
+        access_reload::start(text, rules, &parts.registry, role, accepts, &mut signals)?;
         crate::replaced_files::watch_registry(config, &signals.workers);
 
         let handles = parts.membership.node.as_ref();

@@ -37,7 +37,6 @@ impl StrictSection {
             Self::Proxy
             | Self::Mirrors
             | Self::Auth
-            | Self::Access
             | Self::Secret
             | Self::Protection(_) => &[],
         };
@@ -69,7 +68,6 @@ impl StrictSection {
             Self::Immutable
             | Self::UploadPurging
             | Self::Auth
-            | Self::Access
             | Self::Secret
             | Self::Protection(_) => &[],
         };

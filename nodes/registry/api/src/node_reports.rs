@@ -257,17 +257,9 @@ pub(crate) fn own_problems(api: &Api) -> Vec<Problem> {
 
 fn doubtful_settings(api: &Api) -> impl Iterator<Item = Problem> {
     let suspects = api.registry.config().suspects.all().iter();
-    let mut sections: BTreeSet<_> = suspects
+    let sections: BTreeSet<_> = suspects
         .map(|suspect| suspect.section().to_owned())
         .collect();
-    if api
-        .options
-        .authenticator
-        .access_rules()
-        .is_some_and(|rules| rules.is_corrected())
-    {
-        sections.remove("access");
-    }
 
     sections.into_iter().map(|section| {
         let sentence = format!("The section {section} of the configuration has a doubtful setting, which roadstead check names");

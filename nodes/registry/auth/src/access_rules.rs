@@ -19,7 +19,6 @@ struct CurrentRules {
     identities: Arc<IdentityRules>,
     /// Whether the users of the OIDC provider are named by addresses. A reload does not change it.
     has_addresses: bool,
-    is_corrected: bool,
     fingerprint: String,
 }
 
@@ -51,16 +50,6 @@ impl AccessRules {
     /// Equal for equal rules, within one release.
     pub fn fingerprint(&self) -> String {
         self.0.read().fingerprint.clone()
-    }
-
-    /// Notes that a reload has found no doubtful setting in the rules.
-    pub fn mark_corrected(&self) {
-        self.0.write().is_corrected = true;
-    }
-
-    /// Whether a reload has corrected the suspect settings that these rules had at the start.
-    pub fn is_corrected(&self) -> bool {
-        self.0.read().is_corrected
     }
 
     /// The rules for one request, which must not change in the middle of it.

@@ -1,7 +1,6 @@
 //! Applies changes of `access`, `blocked` and the logins of mirrors in the configuration file without a restart.
 //!
-//! If the new rules cannot be used, or have more doubtful settings, the previous ones stay in effect. A suspect setting that is
-//! in effect already does not stop a reload, which may withdraw a right. All other changes wait for a [restart](PendingRestart).
+//! If the new rules cannot be used, the previous ones stay in effect. All other changes wait for a [restart](PendingRestart).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use roadstead_config::{
 };
 use roadstead_content::Blocklist;
 use roadstead_mirror::Mirrors;
-use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::{Alarm, Problem};
 
 use super::ServerRole;
@@ -30,11 +28,8 @@ struct AccessReload {
     mirrors: Mirrors,
     /// The configuration in effect.
     current: Config,
-    /// The number of doubtful settings in its access rules.
-    suspects: usize,
     role: ServerRole,
     accepts: fn(ServerRole, &Config) -> Result<()>,
-    metrics: Metrics,
     refusal: Alarm,
     restart: PendingRestart,
 }
@@ -46,7 +41,6 @@ pub(super) fn start(
     registry: &Registry,
     role: ServerRole,
     accepts: fn(ServerRole, &Config) -> Result<()>,
-    metrics: &Metrics,
     signals: &mut Signals,
 ) -> Result<()> {
     let config = registry.config();
@@ -59,10 +53,8 @@ pub(super) fn start(
         blocked: Arc::clone(&registry.content.backend.rules().blocked),
         mirrors: registry.mirrors.clone(),
         current: config.clone(),
-        suspects: config.suspects.of_access().count(),
         role,
         accepts,
-        metrics: metrics.clone(),
         refusal: Alarm::default(),
         restart: PendingRestart::new(ProcessKind::Registry, text)?,
     };
@@ -104,23 +96,12 @@ impl AccessReload {
         let loaded = configuration::load_text(&self.file, text)?;
         let new = &loaded.config;
         (self.accepts)(self.role, new)?;
-        let suspects: Vec<String> = new.suspects.of_access().map(ToString::to_string).collect();
-        if suspects.len() > self.suspects {
-            bail!("with the new ones, {}", suspects.join("; also "));
-        }
 
         self.replace_logins(new);
         let replaced = self.replace_access(&loaded);
         let reloaded = self.keys_in_force(new);
         self.restart.compare(text, &reloaded)?;
-        replaced?;
-
-        self.suspects = suspects.len();
-        if let Some(rules) = self.rules.as_ref().filter(|_| suspects.is_empty()) {
-            rules.mark_corrected();
-        }
-        self.metrics.doubtful_settings("access", self.suspects);
-        Ok(())
+        replaced
     }
 
     fn replace_access(&mut self, loaded: &LoadedConfig) -> Result<()> {
