@@ -73,6 +73,14 @@ pub(crate) enum WriteProblem {
     Failed(Error),
 }
 
+/// Which lines a slow output loses first.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Priority {
+    Normal,
+    /// May fill the queue to twice its limits, so that normal lines leave it room.
+    High,
+}
+
 /// Queues lines for the thread. Cheap to clone. The thread runs until [`LineWriter::finish`].
 #[derive(Clone, Debug)]
 pub(crate) struct LineWriter {
@@ -103,10 +111,18 @@ impl LineWriter {
 
     /// Queues a line with its line end. Never blocks.
     pub(crate) fn push(&self, line: &str) {
+        self.push_with(Priority::Normal, line);
+    }
+
+    pub(crate) fn push_with(&self, priority: Priority, line: &str) {
+        let factor = match priority {
+            Priority::Normal => 1,
+            Priority::High => 2,
+        };
         let mut queued = self.queue.lock();
         let (is_open, lines) = (queued.is_open(), &mut queued.work);
-        let fits =
-            lines.count < self.limits.lines && lines.text.len() + line.len() <= self.limits.bytes;
+        let fits = lines.count < self.limits.lines.saturating_mul(factor)
+            && lines.text.len() + line.len() <= self.limits.bytes.saturating_mul(factor);
         if !is_open || (!fits && lines.writer != Some(std::thread::current().id())) {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
@@ -189,5 +205,32 @@ impl LineWriter {
                 reported = dropped;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_that_is_full_of_normal_lines_takes_as_many_important_ones() {
+        // Without its thread, the queue is never emptied.
+        let writer = LineWriter {
+            limits: QueueLimits {
+                lines: 2,
+                bytes: 100,
+            },
+            queue: Arc::new(ThreadQueue::new(Lines::default())),
+            dropped: Arc::default(),
+        };
+        for line in ["1", "2", "3"] {
+            writer.push(line);
+        }
+        for line in ["a", "b", "c"] {
+            writer.push_with(Priority::High, line);
+        }
+
+        assert_eq!(writer.queue.lock().work.text, "12ab");
+        assert_eq!(writer.dropped(), 2);
     }
 }

@@ -26,7 +26,7 @@ use tracing_subscriber::filter::{FilterFn, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
-use crate::line_writer::{LIMITS, LineWriter, WriteProblem};
+use crate::line_writer::{LIMITS, LineWriter, Priority, WriteProblem};
 use crate::mail::LogMailer;
 use crate::traces::Traces;
 pub(crate) use fields::RecordedFields;
@@ -64,7 +64,7 @@ pub struct LogOptions {
 }
 
 /// Receives finished lines, each with a newline.
-pub type Output = Arc<dyn Fn(&str) + Send + Sync>;
+pub(crate) type Output = Arc<dyn Fn(Priority, &str) + Send + Sync>;
 
 /// How long a panic waits until standard error has taken its line.
 const PANIC_WAITS: Duration = Duration::from_secs(1);
@@ -124,7 +124,7 @@ pub fn start(
     let lines =
         LineWriter::start("log", LIMITS, std::io::stderr(), report).map_err(StartError::Thread)?;
     let taking = lines.clone();
-    let output: Output = Arc::new(move |line| taking.push(line));
+    let output: Output = Arc::new(move |priority, line| taking.push_with(priority, line));
     let mailers = Arc::<[LogMailer]>::from(mailers);
     let log_layer = LogLayer::new(options, system_clock(), output, Arc::clone(&mailers));
     let spans = traces.map_or(LevelFilter::OFF, |_| LevelFilter::ERROR);
@@ -156,12 +156,15 @@ pub fn fatal(why: &dyn fmt::Display) {
     tracing::error!(target: FATAL, "{why}");
 }
 
+fn is_audit(metadata: &Metadata<'_>) -> bool {
+    metadata.fields().field(AUDIT).is_some()
+}
+
 /// Passes the events that `level` selects, all audit lines, and the spans of traces up to the level `spans`.
 fn filter(level: LogLevel, spans: LevelFilter) -> FilterFn<impl Fn(&Metadata<'_>) -> bool> {
     let targets = targets(level).with_target(TRACES, spans);
     let is_wanted = move |metadata: &Metadata<'_>| {
-        metadata.fields().field(AUDIT).is_some()
-            || targets.would_enable(metadata.target(), metadata.level())
+        is_audit(metadata) || targets.would_enable(metadata.target(), metadata.level())
     };
 
     // No audit line is below `info`.

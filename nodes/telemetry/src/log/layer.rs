@@ -14,8 +14,8 @@ use super::fields::RecordedFields;
 use super::line::{Caller, LogLine, Severity, Value};
 use super::order::FieldOrder;
 use super::quote::plain_name;
-use super::{LogOptions, Output, json, terminal, text};
-use crate::line_writer::with_line;
+use super::{LogOptions, Output, is_audit, json, terminal, text};
+use crate::line_writer::{Priority, with_line};
 use crate::mail::LogMailer;
 
 /// Writes each event as a line.
@@ -106,7 +106,12 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             LogFormat::Json => json::write(out, &line, &json::LOGRUS, &[]),
             LogFormat::Logstash => json::write(out, &line, &json::LOGSTASH, &[("@version", "1")]),
         };
-        with_line(write, &*self.output);
+        let priority = if is_audit(metadata) {
+            Priority::High
+        } else {
+            Priority::Normal
+        };
+        with_line(write, |text| (self.output)(priority, text));
         for mailer in &*self.mailers {
             mailer.offer(&line);
         }

@@ -46,7 +46,7 @@ fn logged(options: &LogOptions, act: impl FnOnce()) -> String {
     let clock: Clock = Arc::new(|| UNIX_EPOCH + Duration::new(1_795_257_174, 157_825_200));
     let output: Output = {
         let written = Arc::clone(&written);
-        Arc::new(move |line| written.lock().unwrap().extend_from_slice(line.as_bytes()))
+        Arc::new(move |_priority, line| written.lock().unwrap().extend_from_slice(line.as_bytes()))
     };
     let subscriber = tracing_subscriber::registry()
         .with(filter(options.settings.level, LevelFilter::OFF))
