@@ -61,7 +61,8 @@ fn the_units_of_a_single_registry_start_with_the_samples() {
     machine.run("systemctl restart roadstead");
     machine.until("the machine takes a push", pushed);
     machine.run("test -f /var/lib/roadstead-metadata/raft.redb");
-    machine.run("systemctl stop roadstead.socket roadstead.service; rm -r /var/lib/registry/*");
+    machine.run("systemctl stop roadstead.socket roadstead.service");
+    machine.run("rm -r /var/lib/registry/* /var/lib/roadstead-metadata/storage-id");
 
     // A port below 1024 and an ACME certificate, without socket activation.
     machine.run("systemctl stop roadstead.socket roadstead.service");

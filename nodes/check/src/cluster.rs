@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use roadstead_config::{Config, ExpectedStatus, GatewaySettings};
+use roadstead_config::{Config, DriverKind, ExpectedStatus, GatewaySettings};
 use roadstead_gateway::{ClusterNodes, ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
 use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUTH};
 use roadstead_server::cluster::storage_id;
@@ -38,6 +38,13 @@ pub(crate) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
 
 /// A finding if a node would refuse this storage.
 async fn other_storage(config: &Config, view: &ClusterView, limit: Duration) -> Option<Finding> {
+    // A gateway or a member has no storage.
+    if matches!(
+        config.storage.driver,
+        DriverKind::InMemory | DriverKind::Unnamed
+    ) {
+        return None;
+    }
     let found = stored_id(config, limit).await.ok()?;
 
     let refusal = storage_id::check(config, view, found.as_deref()).err()?;

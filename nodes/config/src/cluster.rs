@@ -75,6 +75,7 @@ pub struct MetadataMember {
     /// `addr` (address): listening address. Default: the port in `peers`, on all addresses.
     pub addr: HostPort,
     /// `dir` (directory): holds a member's log (`raft.redb`); [local state with a bucket](storage.md#local-state);
+    /// [the storage's id](storage.md#the-storages-id);
     /// queued notifications of a cluster's node; and, only if you set it, a gateway's last node list and certificate,
     /// for a start without a quorum. Different for each member and node. Required for a member; else
     /// `/var/lib/registry/roadstead` in the image, `/var/lib/roadstead-metadata` with the systemd unit, otherwise

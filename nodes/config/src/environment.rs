@@ -64,6 +64,13 @@ pub fn systemd_variables() -> SystemdVariables {
     }
 }
 
+/// `STATE_DIRECTORY`: the directories that systemd keeps for this service.
+pub fn state_directories() -> Vec<PathBuf> {
+    let list = std::env::var_os("STATE_DIRECTORY").unwrap_or_default();
+    let paths = std::env::split_paths(&list);
+    paths.filter(|path| path.is_absolute()).collect()
+}
+
 /// `AWS_CA_BUNDLE`: a PEM file of the authorities that may sign the certificate of a bucket's server, instead of the
 /// system's.
 pub fn aws_ca_bundle() -> Option<PathBuf> {

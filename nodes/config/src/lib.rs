@@ -69,7 +69,7 @@ pub use environment::{
     AzureVariables, GoogleVariables, PATH_VARIABLE, ProxyVariables, RemoteVariables,
     SHORT_TIMES_VARIABLE, SystemdVariables, TraceCollector, account_name, aws_ca_bundle,
     azure_variables, data_directories, google_variables, proxy_variables, registry_variables,
-    remote_variables, systemd_variables, trace_collector, wants_short_times,
+    remote_variables, state_directories, systemd_variables, trace_collector, wants_short_times,
 };
 pub use gateway::{
     ExpectedStatus, GatewayHealth, GatewayLimits, GatewayRetries, GatewaySettings, GatewayTimeouts,

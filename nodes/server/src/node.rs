@@ -259,6 +259,7 @@ impl NodeParts {
             return Ok(Some(Assembly::Offline(Box::new(parts))));
         }
 
+        storage::identity::FirstImage::watch(&registry.content.backend, &workers)?;
         let registry = registry.with_replication(peers);
         let registry = registry.with_last_known(metrics.last_known()).await;
 

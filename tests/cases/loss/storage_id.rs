@@ -52,11 +52,35 @@ fn a_start_without_the_mount_is_refused_and_leaves_the_mount_point_empty() {
     registry.repository("app").assert_serves("v1", &image);
 }
 
+/// A package starts its service at the installation.
+#[test]
+fn a_registry_remembers_only_a_storage_with_images() {
+    let state = scratch();
+    Registry::roadstead(with_state(state.path())).stop();
+
+    let mut former = Registry::roadstead(Options::default());
+    former.repository("app").push("v1", &Image::new(1).build());
+    former.stop();
+    let mut registry = Registry::roadstead(with_state(state.path()).root(former.root()));
+    registry.stop();
+
+    let mount_point = scratch();
+    assert_refused(&registry.config(), |run| {
+        run.env(
+            "REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY",
+            mount_point.path(),
+        )
+    });
+}
+
 #[test]
 fn another_volume_is_served_only_after_the_remedy_in_the_refusal() {
     let state = scratch();
     let of_systemd = state.path().display().to_string();
     let mut registry = Registry::roadstead(Options::default().env("STATE_DIRECTORY", &of_systemd));
+    registry
+        .repository("app")
+        .push("v1", &Image::new(2).build());
     registry.stop();
 
     let mut other = Registry::roadstead(Options::default());

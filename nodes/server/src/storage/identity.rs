@@ -2,15 +2,22 @@
 //!
 //! An empty mount point looks like a new storage. So a server keeps the id in its state directory, and from then on it and its
 //! commands refuse each storage without that id, before they write there. A cluster's members remember it, too.
+//!
+//! A single registry keeps the id only once the storage has an image: a package starts its service before the operator has chosen one.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::Config;
-use roadstead_storage_driver::layout::own;
+use roadstead_content::{Backend, ChangeListener, ContentChange};
+use roadstead_storage_driver::layout::{self, own};
 use roadstead_storage_driver::{Driver, Optional as _, StoreError};
+use roadstead_util::Supervisor;
+use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::{is_unused_directory, local_directory, open_to_read};
@@ -105,10 +112,18 @@ impl RememberedStorage {
         if self.is_empty() {
             return Ok(());
         }
-        self.check(read(store).await?.as_deref())
+
+        let found = read(store).await?;
+        // A failing bucket may call each object missing. That is an outage, in which a server still serves cached images.
+        if found.is_none() && is_listed(store).await? {
+            let what = format!("reading {}", own::STORE_ID);
+            bail!(StoreError::other(what, "it is listed, but not returned"));
+        }
+        self.check(found.as_deref())
     }
 
-    /// Gives the storage of a single registry an id if it has none, and remembers that. Call it with the lock or the claim.
+    /// Gives the storage of a single registry an id if it has none, and remembers that of a storage with images. Call it with
+    /// the lock or the claim.
     pub(super) async fn adopt(&self, store: &dyn Driver) {
         // The storage has shown this id already.
         if !self.is_empty() {
@@ -116,9 +131,11 @@ impl RememberedStorage {
         }
 
         match read_or_create(store).await.unless_refused() {
-            Ok(Some(id)) => self.remember(&id),
-            // A full storage gets its id at a later start.
-            Ok(None) => {}
+            Ok(Some(id)) if self.file.is_some() && may_have_images(store).await => {
+                self.remember(&id);
+            }
+            // A full storage gets its id later.
+            Ok(_) => {}
             Err(error) => {
                 tracing::warn!(%error, "could not write the id of the storage; the next start tries again");
             }
@@ -138,6 +155,74 @@ impl RememberedStorage {
             );
         }
     }
+}
+
+/// Remembers the id of an empty storage before its first image is acknowledged.
+pub(crate) struct FirstImage {
+    remembered: RememberedStorage,
+    store: Arc<dyn Driver>,
+    arrived: OnceCell<()>,
+}
+
+impl FirstImage {
+    pub(crate) fn watch(backend: &Backend, workers: &Supervisor) -> Result<()> {
+        if !backend.lease.is_single_registry() {
+            return Ok(());
+        }
+        let remembered = RememberedStorage::load(&backend.config)?;
+        if remembered.file.is_none() || !remembered.is_empty() {
+            return Ok(());
+        }
+
+        let listener = Arc::new(Self {
+            remembered,
+            store: Arc::clone(&backend.store),
+            arrived: OnceCell::new(),
+        });
+        backend.add_listener(&listener);
+
+        // The backend does not keep its listeners alive.
+        workers.spawn("storage id", async move {
+            let _listener = listener;
+            std::future::pending::<()>().await;
+        });
+        Ok(())
+    }
+
+    async fn remember(&self) -> Result<()> {
+        let id = read_or_create(&*self.store).await?;
+        let remembered = self.remembered.clone();
+        Ok(tokio::task::spawn_blocking(move || remembered.remember(&id)).await?)
+    }
+}
+
+impl ChangeListener for FirstImage {
+    fn changed(
+        self: Arc<Self>,
+        change: ContentChange<'_>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async move {
+            if let ContentChange::Tags(..) = change
+                && let Err(error) = self.arrived.get_or_try_init(|| self.remember()).await
+            {
+                tracing::debug!(%error, "could not read or write the id of the storage; the next change tries again");
+            }
+        })
+    }
+}
+
+async fn is_listed(store: &dyn Driver) -> Result<bool, StoreError> {
+    let Some(directory) = own::STORE_ID.parent() else {
+        return Ok(false);
+    };
+    Ok(store.list_paths(&directory).await?.contains(&own::STORE_ID))
+}
+
+async fn may_have_images(store: &dyn Driver) -> bool {
+    let listed = store.list(&layout::repositories(), None, 1).await;
+    !listed
+        .optional()
+        .is_ok_and(|names| names.is_none_or(|names| names.is_empty()))
 }
 
 async fn read_or_create(store: &dyn Driver) -> Result<String, StoreError> {
@@ -165,7 +250,7 @@ fn read_file(file: &Path) -> io::Result<Option<String>> {
 
 /// Durably and at once: half an id would refuse the right storage, and the power cut that loses the mount must not lose the id.
 fn write_file(file: &Path, id: &str) -> io::Result<()> {
-    let directory = file.parent().unwrap_or(Path::new("."));
+    let directory = file.parent().unwrap_or_else(|| Path::new("."));
     std::fs::create_dir_all(directory)?;
 
     let unfinished = file.with_extension("new");

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use roadstead_config::{Config, DriverKind, MARK_OF_IMAGE, PACKAGE_CONFIG, ProgramName};
+use roadstead_config::{
+    Config, DriverKind, MARK_OF_IMAGE, PACKAGE_CONFIG, ProgramName, state_directories,
+};
 use roadstead_oci::{Algorithm, Digest};
 
 use super::{BucketLocation, SESSIONS};
@@ -44,10 +46,10 @@ pub(crate) fn outlasting_storage(config: &Config) -> Option<PathBuf> {
             _ => candidates.push(OF_IMAGE.into()),
         }
     } else if is_packaged && has_units() && (config.machines().is_some() || !is_cluster(config)) {
-        // Commands lack the variable below.
+        // Commands lack systemd's variable.
         candidates.push(OF_UNITS.into());
-    } else if let Some(of_systemd) = std::env::var_os("STATE_DIRECTORY") {
-        candidates.extend(std::env::split_paths(&of_systemd).filter(|path| path.is_absolute()));
+    } else {
+        candidates.extend(state_directories());
     }
 
     match config.storage.driver {
