@@ -71,7 +71,12 @@ fn execute(arguments: &HtpasswdArguments, notes_removals: bool) -> Result<(), Ht
             let line = HtpasswdFile::line(user, &new_password(arguments)?, arguments.cost)?;
             Ok(writeln!(io::stdout(), "{line}")?)
         }
-        Mode::Create(path) => set(HtpasswdFile::default(), path, arguments),
+        Mode::Create(path) => {
+            let replaced = HtpasswdFile::open(path).ok().filter(|_| notes_removals);
+            let now = roadstead_util::system_clock()();
+            let file = replaced.map(|replaced| replaced.emptied(user, now));
+            set(file.unwrap_or_default(), path, arguments)
+        }
         Mode::Update(path) => set(open(path)?, path, arguments),
         Mode::Delete(path) => {
             let mut file = open(path)?;

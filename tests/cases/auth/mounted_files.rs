@@ -95,7 +95,11 @@ fn assert_edits_apply(container: &Container, htpasswd: fn(&Container, &str) -> R
 
     let text = fs::read_to_string(container.file("htpasswd")).expect("a file");
     assert!(text.starts_with("dora:"), "{text}");
-    assert_eq!(text.lines().count(), 1, "{text}");
+    let mut others = text.lines().skip(1);
+    assert!(
+        others.all(|line| line.starts_with("# removed user")),
+        "{text}"
+    );
 }
 
 #[test]

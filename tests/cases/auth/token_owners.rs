@@ -102,6 +102,19 @@ fn a_removal_by_the_htpasswd_command_counts_although_no_registry_saw_it() {
 }
 
 #[test]
+fn a_file_that_is_created_anew_records_the_removal_of_its_other_users() {
+    let (mut guarded, secrets) = two_owners();
+    guarded.registry.stop();
+    for (options, user) in [("-cBb", "ann"), ("-cBb", "ann"), ("-Bb", "dan")] {
+        let htpasswd = command().dir(guarded.home.path()).arg("htpasswd");
+        htpasswd.args([options, "htpasswd", user, "another"]).ok();
+    }
+
+    guarded.registry.restart();
+    assert_eq!(logins(&guarded, &secrets), [200, 401]);
+}
+
+#[test]
 fn a_file_that_was_incomplete_for_a_time_ends_no_token() {
     let (mut guarded, secrets) = two_owners();
     let (file, [ann, dan]) = (

@@ -106,6 +106,22 @@ impl HtpasswdFile {
         self.lines.push(removal_note(user, now));
     }
 
+    /// A file without users to replace this one. It keeps the recorded removals, and records that of each user but `staying`.
+    #[must_use]
+    pub fn emptied(&self, staying: &str, now: SystemTime) -> Self {
+        let mut emptied = self.clone();
+        emptied
+            .lines
+            .retain(|line| parse_removal_note(line).is_some());
+
+        for (user, _hash) in self.lines.iter().filter_map(|line| fields(line.trim())) {
+            if user != staying && !user.starts_with('#') {
+                emptied.record_removal(user, now);
+            }
+        }
+        emptied
+    }
+
     /// Whether the file has this user.
     pub fn has(&self, user: &str) -> bool {
         self.lines.iter().any(|line| is_of(line, user))
