@@ -146,6 +146,14 @@ impl Jobs {
             let drain = dispatcher.drain.clone();
             tasks.spawn_graceful("mailbox", drain.run_until_cancelled_owned(answering));
         }
+
+        if writes || backend.lease.is_single_registry() {
+            for socket in sockets {
+                let answering = socket.serve(dispatcher.clone(), dispatcher.drain.clone());
+                tasks.spawn_graceful("socket", answering);
+            }
+        }
+
         let content = Arc::clone(&dispatcher.repairer.content);
         if !writes {
             let served = tasks.stop.clone();
@@ -177,11 +185,6 @@ impl Jobs {
         let job = UndoListJob::new(retention.clone());
         tasks.spawn_graceful("undo lists", scheduler.clone().run(job));
         tasks.spawn_graceful("retention", scheduler.run(RetentionJob::new(retention)));
-
-        for socket in sockets {
-            let answering = socket.serve(dispatcher.clone(), dispatcher.drain.clone());
-            tasks.spawn_graceful("socket", answering);
-        }
         Ok(tasks)
     }
 }
