@@ -49,6 +49,17 @@ fn a_tag_that_has_moved_since_the_listing_has_its_new_image_and_keeps_it_without
 }
 
 #[test]
+fn a_moved_tag_stays_if_the_peer_stops_right_after_its_first_pull() {
+    let (old, site) = after_the_listing(Options::default(), &[("latest", 1)]);
+    old.push(APP, "latest", &image(2));
+
+    let app = site.repository(APP);
+    assert_eq!(app.manifest("latest").body, image(2).root().bytes);
+    old.fail(Fault::Status(502));
+    app.assert_serves("latest", &image(2));
+}
+
+#[test]
 fn a_rollback_at_the_peer_is_served_at_once_but_not_a_restored_backup() {
     let tags = [("v1", 1), ("rolled-back", 2), ("restored", 3)];
     let (old, site) = after_the_listing(Options::default(), &tags);

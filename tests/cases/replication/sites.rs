@@ -354,6 +354,8 @@ fn the_feed_shows_only_what_its_caller_may_pull() {
     for name in [APP, "public/app", "secret/app"] {
         us.repository(name).push("v1", &image(1));
     }
+    let untagged = image(2).root().digest.to_string();
+    us.repository("public/app").push(&untagged, &image(2));
     let auth = format!(
         "auth: {{htpasswd: {{realm: r, path: '{}'}}}}\naccess:\n  rules:\n    \
          - {{repositories: ['team/**'], users: [eu], actions: [pull]}}\n    \
@@ -367,9 +369,17 @@ fn the_feed_shows_only_what_its_caller_may_pull() {
     eu.wait_for_tag("public/app", "v1", &image(1));
     status_when(&eu, "nothing fails", |peer| peer["state"] == "current");
     assert_eq!(eu.stored_tags().len(), 2);
-    let anonymous = us.client().get("/v2/_roadstead/replication/changes").text();
-    assert!(
-        !anonymous.contains("team/") && !anonymous.contains("secret/"),
-        "{anonymous}"
-    );
+
+    let feed = |login: &[&str]| {
+        let url = format!("{}/v2/_roadstead/replication/changes", us.url());
+        Run::new("curl").args(login).arg(url).ok().text()
+    };
+    assert!(feed(&["--user", "eu:secret"]).contains(&untagged));
+
+    let token = &us.client().get("/auth/token").json()["token"];
+    let anonymous = feed(&["--oauth2-bearer", token.as_str().unwrap()]);
+    assert!(anonymous.contains("public/app"), "{anonymous}");
+    for hidden in ["team/", "secret/", &untagged] {
+        assert!(!anonymous.contains(hidden), "{anonymous}");
+    }
 }

@@ -39,8 +39,16 @@ async fn changes(api: &Api, request: &ApiRequest, replication: &Replication) -> 
     let after = request.query.get("after").unwrap_or_default();
     let viewer = Viewer::of(api, request);
     let may_pull = |name: &Name| viewer.may_read(Some(name));
+    // A peer has to copy untagged images, and its login may only pull.
+    let shows_untagged = |name: &Name| {
+        let client = request.granted.as_ref();
+        client.is_some_and(|client| client.user().is_some() || client.may_push(name))
+    };
     let is_stopping = || api.options.readiness.is_stopping();
-    let page = replication.feed(after, &may_pull, &is_stopping).await;
+
+    let page = replication
+        .feed(after, &may_pull, &shows_untagged, &is_stopping)
+        .await;
     Ok(responses::json(&page.map_err(RegistryError::from)?))
 }
 

@@ -19,7 +19,7 @@ use crate::record::{Key, Listed, Record, StoredUse, is_unused, now};
 use crate::records::Table;
 use crate::site::Replication;
 use crate::status::{PeerStatus, SourceKind};
-use crate::version::State;
+use crate::version::{State, Target};
 
 /// Below `/v2/`.
 pub const PATH: &str = "_roadstead/replication/changes";
@@ -337,10 +337,13 @@ impl Replication {
     }
 
     /// The changes after a cursor, in the repositories that the caller may pull. Waits a few seconds for one.
+    ///
+    /// Without `shows_untagged`, only tags, referrers and deletions: an image may have lost its tag because it holds a secret.
     pub async fn feed(
         &self,
         after: &str,
         may_pull: &(dyn Fn(&Name) -> bool + Sync),
+        shows_untagged: &(dyn Fn(&Name) -> bool + Sync),
         is_stopping: &(dyn Fn() -> bool + Sync),
     ) -> Result<FeedPage, StoreError> {
         let began = Instant::now();
@@ -376,6 +379,13 @@ impl Replication {
 
             let mut record = line.record();
             let (repository, reference) = line.image;
+            let may_be_untagged = reference.tag().is_none()
+                && record.subject.is_none()
+                && record.state.target != Target::Deleted;
+            if may_be_untagged && !shows_untagged(&repository) {
+                continue;
+            }
+
             // Add the saved pulls and marks, so that `verify` at a peer sees a mark before the leader has recorded it.
             if let Some(digest) = record.digest() {
                 record.used = pulls

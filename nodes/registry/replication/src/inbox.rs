@@ -1,7 +1,6 @@
 //! The differences between one peer and this site. They are only in memory: a new leader finds them again.
 
 mod awaited;
-mod offer;
 mod queue;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -18,13 +17,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::deletion_limit::fingerprint;
 use crate::feed::FeedChange;
+use crate::offer::{Offer, Offered};
 use crate::peer::Peer;
 use crate::record::{ImageKey, Key, Record, now};
 use crate::rules::TagChoice;
 use crate::site::Replication;
 use crate::status::{PeerStatus, SourceKind};
 use crate::version::{Decision, Policy, State, Target};
-pub(crate) use offer::{Offer, Offered};
 pub(crate) use queue::{Queue, Stage, Work};
 
 /// Half of it has room for two pages of a feed.

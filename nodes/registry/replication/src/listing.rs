@@ -1,7 +1,6 @@
 //! Finds a peer's images by the distribution API alone: the catalog, lists of tags, `HEAD`, and referrers.
 
 mod evidence;
-pub(crate) mod offers;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -219,7 +218,7 @@ impl<'a> Listing<'a> {
         self.outage.get().is_some()
     }
 
-    async fn ask<T, F>(&self, request: impl Fn() -> F) -> Result<T, PullError>
+    pub(crate) async fn ask<T, F>(&self, request: impl Fn() -> F) -> Result<T, PullError>
     where
         F: Future<Output = Result<T, PullError>>,
     {
@@ -320,7 +319,7 @@ impl ListedRepository<'_> {
         failures
     }
 
-    async fn visit_tag(
+    pub(crate) async fn visit_tag(
         &self,
         tag: Tag,
         found: &(dyn Fn(ListedImage) + Sync),

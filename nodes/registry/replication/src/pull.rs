@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::copy::CopyError;
 use crate::feed::{CHANGES, FeedError, FeedPage};
-use crate::inbox::{Inbox, Offer, Offered, Stage, Work};
+use crate::inbox::{Inbox, Stage, Work};
+use crate::offer::{Offer, Offered};
 use crate::record::{Key, Record, now};
 use crate::status::SourceKind;
 use crate::writer::{Prepared, ReplicationWriter};
@@ -153,7 +154,7 @@ async fn feed_appears(inbox: &Inbox, had_feed: bool) {
 
 /// Returns whether the listing was complete.
 async fn list(inbox: &Inbox) -> bool {
-    crate::listing::offers::list(inbox).await;
+    crate::listed_offers::list(inbox).await;
 
     let mut is_complete = false;
     inbox.report(|status| {

@@ -38,6 +38,8 @@ pub(crate) struct WantedDigests {
     unsaved: Arc<Mutex<HashSet<StorePath>>>,
     /// Changes when this node has saved one.
     pub(crate) added: watch::Sender<()>,
+    /// Changes when a client of this node waits for one.
+    pub(crate) awaited: watch::Sender<()>,
 }
 
 impl WantedDigests {

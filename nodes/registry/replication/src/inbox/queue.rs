@@ -9,7 +9,7 @@ use roadstead_oci::{Digest, Name};
 use roadstead_util::Backoff;
 use tokio::time::Instant;
 
-use super::Offer;
+use crate::offer::Offer;
 use crate::record::ImageKey;
 
 /// Copies at a time. The backlog leaves half of the slots to new pushes.

@@ -109,7 +109,7 @@ impl Arrivals {
 
     /// Whether the image came in an earlier listing than its tag. A backup may then have the image without the tag, so
     /// finding the image at the peer does not show that a client has deleted the tag.
-    pub(super) fn is_tagged_later(&self, tag: &Record) -> bool {
+    pub(crate) fn is_tagged_later(&self, tag: &Record) -> bool {
         let first = tag.digest().and_then(|digest| self.first.get(digest));
         first.is_some_and(|arrived| arrived.saturating_add(self.together) < tag.state.time)
     }

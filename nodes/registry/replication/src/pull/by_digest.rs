@@ -9,9 +9,10 @@ use roadstead_oci::{Digest, Reference, Tag};
 use roadstead_storage_driver::StorePath;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::inbox::{Inbox, Offer, Offered};
-use crate::listing::offers::Comparison;
+use crate::inbox::Inbox;
+use crate::listed_offers::Comparison;
 use crate::listing::{ListedImage, ListedRepository, Listing};
+use crate::offer::{Offer, Offered};
 use crate::record::{ImageKey, Key};
 use crate::rules::Selection;
 use crate::status::SourceKind;
@@ -38,9 +39,10 @@ enum Wait {
 pub(super) async fn follow(writer: &ReplicationWriter, inbox: &Inbox) {
     let mut waits = HashMap::new();
     let mut added = inbox.site.read_through.wanted.added.subscribe();
+    let mut awaited = inbox.site.read_through.wanted.awaited.subscribe();
     let mut watch = ActivityWatch::default();
     loop {
-        sleep(INTERVAL).await;
+        let _or_elapsed = timeout(INTERVAL, awaited.changed()).await;
         waits.retain(|_, wait| match wait {
             Wait::Copies(images) => images.iter().any(|it| inbox.queue.lock().is_copying(it)),
             Wait::Retry(at) => Instant::now() < *at,

@@ -94,7 +94,7 @@ impl ReadThrough {
                 continue;
             }
             if awaited.as_ref() != Some(&image) {
-                Box::pin(self.queue_tag(&from, tag)).await;
+                Box::pin(self.await_move(&from, tag, &image.digest)).await;
             }
 
             // After a rollback, the image is here already.

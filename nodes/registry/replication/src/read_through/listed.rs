@@ -1,17 +1,23 @@
 //! Tags that follow a listed peer. It reports no change, and listings are minutes apart, so it is asked for each pull.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use roadstead_oci::{Digest, Reference, Tag};
+use tokio::time::{sleep, timeout};
 
 use super::{LOGIN, ReadThrough, ask};
 use crate::backlog::AwaitedImage;
-use crate::inbox::{Offer, Offered};
 use crate::listing::{Arrivals, Evidence, Listing};
+use crate::offer::{Offer, Offered};
 use crate::peer::PeerRepository;
 use crate::record::{Key, Record};
 use crate::version::{Decision, Policy};
 use crate::wanted;
+
+/// The first pull of a moved tag waits this long for its copy. A larger image is read through.
+const COPIED_WITHIN: Duration = Duration::from_secs(3);
+const COPY_POLL_PAUSE: Duration = Duration::from_millis(50);
 
 impl ReadThrough {
     pub(super) async fn is_listed(&self, from: &PeerRepository) -> bool {
@@ -59,6 +65,25 @@ impl ReadThrough {
         {
             self.wanted.add(backend, file).await;
         }
+    }
+
+    /// Copies a moved tag before a client gets its new image, so that the tag stays there if the peer stops right afterwards.
+    pub(super) async fn await_move(&self, from: &PeerRepository, tag: &Tag, image: &Digest) {
+        let backend = &self.copier.content.backend;
+        if backend.is_read_only() {
+            return;
+        }
+        self.queue_tag(from, tag).await;
+        self.wanted.awaited.send_replace(());
+
+        let copying = async {
+            while let Ok(current) = backend.read_tag(&from.local, tag).await
+                && current.as_ref() != Some(image)
+            {
+                sleep(COPY_POLL_PAUSE).await;
+            }
+        };
+        let _or_read_through = timeout(COPIED_WITHIN, copying).await;
     }
 
     async fn is_followed(&self, from: &PeerRepository, tag: &Tag) -> bool {

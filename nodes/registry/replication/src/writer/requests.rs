@@ -11,7 +11,8 @@ use roadstead_repository::{HoldRecords, NoteKind};
 
 use super::ReplicationWriter;
 use crate::commands::{Answer, Request, RequestOutcome};
-use crate::inbox::{Inbox, Offer};
+use crate::inbox::Inbox;
+use crate::offer::Offer;
 use crate::pending::answer_to;
 use crate::record::{ImageKey, Key, Record, now};
 

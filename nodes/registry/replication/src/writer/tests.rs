@@ -17,7 +17,8 @@ use super::*;
 use crate::commands::Request;
 use crate::copy::CopiedImage;
 use crate::feed::{FeedChange, FeedPage};
-use crate::inbox::{Offer, Offered, Stage};
+use crate::inbox::Stage;
+use crate::offer::{Offer, Offered};
 use crate::peer::Peer;
 use crate::records::{Leading, LogFile, Records};
 

@@ -1,7 +1,7 @@
 use roadstead_oci::Algorithm;
 
 use super::*;
-use crate::inbox::Offered;
+use crate::offer::Offered;
 use crate::record::Key;
 
 fn digest(text: &str) -> Digest {

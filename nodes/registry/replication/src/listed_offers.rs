@@ -5,9 +5,9 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_upstream::PullError;
 use roadstead_util::system_clock;
 
-use super::evidence::{Arrivals, Evidence};
-use super::{ListedImage, ListedRepository, Listing, PRODUCT};
-use crate::inbox::{Inbox, Offer, Offered};
+use crate::inbox::Inbox;
+use crate::listing::{Arrivals, Evidence, ListedImage, ListedRepository, Listing, PRODUCT};
+use crate::offer::{Offer, Offered};
 use crate::record::{Key, Record};
 use crate::rules::Selection;
 use crate::status::{SourceKind, StatusBoard};
