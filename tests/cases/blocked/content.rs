@@ -72,6 +72,13 @@ fn a_fixed_image_is_pushed_over_a_blocked_one_with_the_same_base_layer() {
     let shared = &leaky.blobs()[1];
     assert_withheld(&registry, shared);
 
+    // Naming the layer is no proof of having it.
+    let config = fixed.config();
+    app.push_blob(&config.bytes, &config.digest)
+        .expect_status(201);
+    app.push_manifest("v1", fixed.root()).expect_status(400);
+    assert_withheld(&registry, shared);
+
     let from = scratch();
     layout::write(from.path(), "v1", &fixed);
     let source = format!("oci:{}:v1", from.path().display());

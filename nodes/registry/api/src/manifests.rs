@@ -295,6 +295,9 @@ async fn store_manifest(
         Box::pin(peers.refuse_replacement(name, tags, &push.bytes)).await?;
     }
 
+    let withheld = &api.registry.content.withheld;
+    Box::pin(withheld.check_new_manifest(name, &push.bytes)).await?;
+
     let stamp = known.stamp();
     let origin = &request.origin(Cause::Push);
     let manifests = &api.registry.content.manifests;

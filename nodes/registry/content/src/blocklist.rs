@@ -3,8 +3,6 @@
 //! The list is in memory, so it holds above all caches and during an outage. Retention and collection still read
 //! blocked content: nothing is deleted for being blocked.
 
-pub(crate) mod withheld;
-
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,7 +27,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 
 /// Blocked digests that are read at a time.
-const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
 
 /// The default of `limits.manifestsize`. Larger files of the disk cache are layers.
 const LARGEST_INDEX: usize = 4 << 20;
@@ -269,7 +267,7 @@ impl Blocklist {
     }
 
     /// Records the layers and the configuration of an image that `cause` blocks.
-    fn add_blobs(&self, cause: &Digest, manifest: &Manifest) {
+    pub(crate) fn add_blobs(&self, cause: &Digest, manifest: &Manifest) {
         let mut state = self.state.write();
         for child in manifest.children() {
             if platform_digest(child).is_some() {
@@ -284,7 +282,7 @@ impl Blocklist {
     }
 
     /// Why an image with this layer or configuration is blocked, if such an image is known. Others may have the blob, too.
-    fn find_image_with(&self, blob: &Digest) -> Option<BlockedContent> {
+    pub(crate) fn find_image_with(&self, blob: &Digest) -> Option<BlockedContent> {
         let cause = self.state.read().blobs.get(blob)?.iter().min()?.clone();
         Some(BlockedContent {
             digest: blob.clone(),
@@ -298,7 +296,7 @@ impl Blocklist {
     }
 
     /// The blocked digests that the store has, and that are no manifests.
-    fn layers(&self) -> Vec<Digest> {
+    pub(crate) fn layers(&self) -> Vec<Digest> {
         self.state.read().layers.iter().cloned().collect()
     }
 
@@ -416,7 +414,10 @@ async fn alias_of(store: &dyn Driver, digest: &Digest) -> Result<Option<Digest>,
 }
 
 /// Fails for blocked content, and writes an audit line. The request's log context adds the user and the client's address.
-fn refuse(repository: &Name, blocked: Option<BlockedContent>) -> Result<(), RegistryError> {
+pub(crate) fn refuse(
+    repository: &Name,
+    blocked: Option<BlockedContent>,
+) -> Result<(), RegistryError> {
     let Some(blocked) = blocked else {
         return Ok(());
     };

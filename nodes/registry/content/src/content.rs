@@ -10,7 +10,6 @@ use roadstead_storage_driver::Driver;
 use crate::backend::Backend;
 use crate::backend::open::{BackendParts, BackendRole};
 use crate::blobs::Blobs;
-use crate::blocklist::withheld::WithheldBlobs;
 use crate::catalog::Catalog;
 use crate::images::ImageReader;
 use crate::maintenance::Maintenance;
@@ -21,6 +20,7 @@ use crate::referrers::{Referrers, SubjectIndex};
 use crate::tags::Tags;
 use crate::uploads::Uploads;
 use crate::usage::Quotas;
+use crate::withheld::WithheldBlobs;
 
 /// One of each service, over one backend.
 #[derive(Debug)]

@@ -36,6 +36,7 @@ mod upload_token;
 mod uploads;
 mod usage;
 mod usage_report;
+mod withheld;
 mod write_refusals;
 
 pub use abandoned_requests::{may_be_abandoned, refuse_abandoned};
@@ -45,7 +46,6 @@ pub use backend::open::{BackendParts, BackendRole};
 pub use backend::{Backend, Caches, ContentRules, NodeHealth};
 pub use blobs::{Blobs, FoundBlob};
 pub use blocklist::Blocklist;
-pub use blocklist::withheld::WithheldBlobs;
 pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
 pub use changes::{
     Cause, ChangeListener, ChangeListeners, ContentChange, LinkChange, OPERATOR, Origin, TagUpdate,
@@ -90,4 +90,5 @@ pub use uploads::{AppendedChunk, BlobObserver, Chunk, Uploads};
 pub use usage::quotas::{Quotas, SpaceReservation};
 pub use usage::{FreedBytes, HeldBytes, QuotaStatus, SpaceReport, UsageCounter};
 pub use usage_report::{ContentId, ContentSizes, QuotaRefusal, SpaceUsage, UsageReport};
+pub use withheld::WithheldBlobs;
 pub use write_refusals::{PushRefusal, WriteRefusals};

@@ -18,8 +18,8 @@ use roadstead_storage_driver::{Put, StoreError, StorePath};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
-use super::{AT_ONCE, Blocklist, refuse};
 use crate::backend::Backend;
+use crate::blocklist::{AT_ONCE, Blocklist, refuse};
 use crate::error::{BlockedContent, RegistryError};
 use crate::manifest_reader::ManifestReader;
 
@@ -187,6 +187,28 @@ impl WithheldBlobs {
     /// Whether a client has sent the blob while it was withheld.
     pub async fn was_pushed(&self, name: &Name, blob: &Digest) -> Result<bool, RegistryError> {
         self.backend.exists(&push_flag(name, blob)?).await
+    }
+
+    /// Refuses a new manifest that names a withheld blob which no client has sent: the manifest would make it readable.
+    pub async fn check_new_manifest(&self, name: &Name, bytes: &[u8]) -> Result<(), RegistryError> {
+        if self.list().is_empty() {
+            return Ok(());
+        }
+
+        // The push of a blocked manifest is refused later, with the operator's reason.
+        self.read_list().await;
+        let digest = Digest::of(Algorithm::CANONICAL, bytes);
+        if self.list().find_manifest(&digest, bytes).is_some() {
+            return Ok(());
+        }
+
+        let references = References::of(bytes);
+        for blob in [references.blobs, references.manifests].concat() {
+            if self.find(name, &blob).await?.is_some() && !self.was_pushed(name, &blob).await? {
+                return Err(RegistryError::ReferencesUnknown(vec![blob]));
+            }
+        }
+        Ok(())
     }
 
     /// The list names only the layer, so the other blobs of its images have to be looked up.
