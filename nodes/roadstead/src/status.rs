@@ -34,7 +34,7 @@ pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
         process::block_on(async { Ok(caller.status().await) })?
     } else {
         let config = configuration::load_expecting(path, Some(configuration::STORAGE))?;
-        ask(&config)?.context(NO_REGISTRY)?
+        ask(&config, Extent::Whole)?.context(NO_REGISTRY)?
     };
 
     output.report(text(&status), &status)?;
@@ -43,11 +43,19 @@ pub(crate) fn run(path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     )))
 }
 
+/// How much of a cluster's status a command needs.
+#[derive(Clone, Copy)]
+pub(crate) enum Extent {
+    Whole,
+    /// The reports of the nodes, which cost no request to the storage.
+    Nodes,
+}
+
 /// The status of the registry or cluster that has this configuration. `None` if no single registry runs.
-pub(crate) fn ask(config: &Config) -> Result<Option<Value>> {
+pub(crate) fn ask(config: &Config, extent: Extent) -> Result<Option<Value>> {
     let knows_members = metadata::members(config).is_ok();
     if knows_members && metadata::identity(config.cluster.as_ref()).is_ok() {
-        return process::block_on_without_waiting(observe_cluster(config)).map(Some);
+        return process::block_on_without_waiting(observe_cluster(config, extent)).map(Some);
     }
 
     // A read-only registry need not run as the owner of its storage, and a writing one may run beside it.
@@ -64,11 +72,14 @@ pub(crate) fn ask(config: &Config) -> Result<Option<Value>> {
 }
 
 /// The members know the state of all nodes, so this needs no node, leader or quorum.
-async fn observe_cluster(config: &Config) -> Result<Value> {
+async fn observe_cluster(config: &Config, extent: Extent) -> Result<Value> {
     let members = metadata::client(config, BUDGET)?;
     members.look_up_members().await;
 
     let opening = async {
+        if matches!(extent, Extent::Nodes) {
+            return Ok(None);
+        }
         let opened = on_a_thread(config, async |config| storage::open_to_read(config).await);
         opened.await.map_err(|error| format!("{error:#}"))
     };

@@ -23,14 +23,14 @@ impl Disk {
             mount_point: root.join("docker/registry/v2/repositories/team"),
             aside: root.with_extension("disk"),
         };
-        fs::rename(&disk.mount_point, &disk.aside).unwrap();
-        fs::create_dir(&disk.mount_point).unwrap();
+        fs::rename(&disk.mount_point, &disk.aside).expect("a directory");
+        fs::create_dir(&disk.mount_point).expect("a mount point");
         disk
     }
 
     fn mount(self) {
-        fs::remove_dir_all(&self.mount_point).unwrap();
-        fs::rename(self.aside, self.mount_point).unwrap();
+        fs::remove_dir_all(&self.mount_point).expect("a mount point");
+        fs::rename(self.aside, self.mount_point).expect("a directory");
     }
 }
 
@@ -89,9 +89,10 @@ fn notes(root: &Path) -> Vec<PathBuf> {
     let journals = fs::read_dir(root.join("roadstead/journal"))
         .into_iter()
         .flatten();
-    let files = journals.flat_map(|journal| fs::read_dir(journal.unwrap().path()).unwrap());
+    let files = journals
+        .flat_map(|journal| fs::read_dir(journal.expect("a journal").path()).expect("a journal"));
     files
-        .map(|file| file.unwrap().path())
+        .map(|file| file.expect("a file").path())
         .filter(|file| fs::read_to_string(file).is_ok_and(|text| text.contains("missing_tag")))
         .collect()
 }
@@ -103,14 +104,14 @@ fn age_notes(root: &Path, days: u64) {
 
     for file in files {
         let mut lines = Vec::new();
-        for line in fs::read_to_string(&file).unwrap().lines() {
-            let mut note: serde_json::Value = serde_json::from_str(line).unwrap();
+        for line in fs::read_to_string(&file).expect("a file").lines() {
+            let mut note: serde_json::Value = serde_json::from_str(line).expect("JSON");
             for field in ["since", "until"] {
-                note[field] = (note[field].as_u64().unwrap() - days * 86_400_000).into();
+                note[field] = (note[field].as_u64().expect("a time") - days * 86_400_000).into();
             }
             lines.push(note.to_string());
         }
-        fs::write(file, lines.join("\n")).unwrap();
+        fs::write(file, lines.join("\n")).expect("a file");
     }
 }
 
@@ -225,4 +226,39 @@ fn an_image_that_the_cncf_registry_has_deleted_is_no_problem() {
     registry.restart();
     let status = status(&registry.config());
     assert!(status.contains("All is well"), "{status}");
+}
+
+#[test]
+fn an_image_in_use_outlasts_a_missing_repository_without_tags() {
+    let registry = Registry::roadstead(Options::default());
+    let (app, image) = (registry.repository("team/app"), Image::new(1).build());
+    let digest = image.root().digest.as_str();
+    registry
+        .repository("other")
+        .push("v1", &Image::new(9).build());
+    app.push(digest, &image);
+    app.assert_serves(digest, &image);
+
+    let disk = Disk::unmount(registry.root());
+    collect(&registry.config());
+    disk.mount();
+
+    assert!(has_any(registry.root(), image.blobs()));
+    app.assert_serves(digest, &image);
+}
+
+#[test]
+fn retention_keeps_the_signature_of_a_missing_image_in_another_repository() {
+    let rules = "retention: {interval: 0, rules: [{repositories: ['**'], tags: ['pr-*'], keep: {newest: 1}}]}";
+    let registry = Registry::roadstead(Options::default().yaml(rules));
+    let [image, _referrer] = push(&registry.client());
+    let tag = format!("sha256-{}.sig", image.root().digest.hex());
+    let other = registry.repository("other");
+    other.push(&tag, &Image::new(4).build());
+
+    let disk = Disk::unmount(registry.root());
+    run(&registry.config(), &["retention", "run"]);
+    disk.mount();
+
+    assert!(other.tags().contains(&tag));
 }

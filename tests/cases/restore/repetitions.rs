@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Instant;
 
 use roadstead_tests::site::EVERYTHING;
 use roadstead_tests::{Options, Registry, Site, scratch, wait_until};
+use tokio::time::Instant;
 
 use super::{fails, succeeds};
 use crate::retention::runs::DEADLINE;
@@ -140,4 +140,19 @@ fn after_an_interrupted_push_the_previous_image_is_that_of_the_history() {
     assert_eq!(history["changes"][0]["old"], digest(&image(2)));
     succeeds(config, "restore app:prod");
     app.assert_serves("prod", &image(2));
+}
+
+#[test]
+fn an_image_gets_back_the_tags_that_an_interrupted_deletion_has_removed() {
+    let mut registry = Registry::roadstead(Options::default());
+    for tag in ["prod", "v1"] {
+        registry.repository("app").push(tag, &image(GOOD));
+    }
+    registry.stop();
+    fs::remove_dir_all(link(&registry).ancestors().nth(2).unwrap()).unwrap();
+    registry.restart();
+
+    let command = format!("restore app@{}", digest(&image(GOOD)));
+    succeeds(&registry.config(), &command);
+    assert_eq!(registry.repository("app").tags(), ["prod", "v1"]);
 }

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use crate::error::RegistryError;
 use crate::journal::Journal;
 use crate::journal::listing::JournalListing;
+use crate::journal::missing_tags::missing_in_all;
 use crate::manifest_reader::ManifestReader;
 use crate::mirror_scope::{hold_periods, mirror_scope};
 use crate::pull_recorder::PullRecorder;
@@ -110,6 +111,15 @@ impl ImageReader {
         self.records.get_or_try_init(read).boxed().await
     }
 
+    /// The images of the missing tags in all repositories.
+    pub async fn missing_images(&self) -> Result<Vec<Digest>, RegistryError> {
+        let missing = Box::pin(missing_in_all(&*self.store, &self.mirrors)).await?;
+        Ok(missing
+            .into_iter()
+            .map(|(_name, lost)| lost.digest)
+            .collect())
+    }
+
     /// Lists the journals of all repositories. Call it before reading most of them.
     pub async fn journals(&self) -> Result<&JournalListing, StoreError> {
         let read = || JournalListing::read(&*self.store, Some(&self.journal));
@@ -147,10 +157,12 @@ impl ImageReader {
         let mut images = self.report(name).await?;
 
         let records = self.records().await?;
-        let may_have_deleted = self
-            .journals
-            .get()
-            .is_none_or(|journals| journals.may_keep_deleted(name, records));
+        let may_have_vanished = images.view.revisions.is_empty();
+        let may_have_deleted = may_have_vanished
+            || self
+                .journals
+                .get()
+                .is_none_or(|journals| journals.may_keep_deleted(name, records));
 
         // If a manifest lacks a tag, `decide` has taken these steps already.
         if may_have_deleted && !images.view.is_mirror && !images.has_untagged() {

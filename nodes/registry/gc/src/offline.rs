@@ -115,7 +115,7 @@ pub async fn collect(
     let mut plan = mark(store, &mut inventory, &policy).await?;
 
     // Read-only servers go on serving during this collection, and take no part in it.
-    if node.is_some() && !plan.revisions.is_empty() {
+    if node.is_some() && !options.dry_run && !plan.revisions.is_empty() {
         sleep_until(began + PULLS_SAVED_WITHIN).await;
         if PullFiles::list(store).await? != pulls {
             drop(plan);

@@ -187,6 +187,22 @@ fn named_holds(view: &RepositoryView, inventory: &Inventory) -> HashMap<DigestId
     named.into_iter().map(|(hold, id)| (id, hold)).collect()
 }
 
+/// Each index with each of its platforms, and each subject with each of its referrers.
+fn links<'a>(
+    view: &'a RepositoryView,
+    inventory: &'a Inventory,
+) -> impl Iterator<Item = (DigestId, DigestId)> + 'a {
+    view.revisions.iter().flat_map(|revision| {
+        let references = inventory.refs(revision.content);
+        let platforms = references.manifests().iter();
+        let subjects = references.subjects().iter();
+
+        platforms
+            .map(|platform| (revision.name, *platform))
+            .chain(subjects.map(|subject| (*subject, revision.name)))
+    })
+}
+
 /// Manifests in use keep the indexes above them, and so the other platforms and the signatures of their image.
 fn images_in_use(view: &RepositoryView, inventory: &Inventory) -> Vec<(Hold, DigestId)> {
     let mut indexes_above: HashMap<DigestId, Vec<DigestId>> = HashMap::new();
@@ -201,7 +217,8 @@ fn images_in_use(view: &RepositoryView, inventory: &Inventory) -> Vec<(Hold, Dig
 
     let mut pending = view.roots.in_use.clone();
     let mut pulled_before_deletion = view.roots.pulled_before_deletion.clone();
-    for (hold, pull) in view.roots.untagged_pulls.holds(view, inventory) {
+    for (date, pull) in view.roots.untagged_pulls.running(links(view, inventory)) {
+        let hold = Hold::Dated(date);
         if pull.is_before_deletion {
             pulled_before_deletion.push((hold, pull.manifest));
         } else {

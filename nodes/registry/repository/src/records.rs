@@ -53,7 +53,7 @@ pub struct JournalFacts {
     pub unexplained: Vec<RecordedTag>,
     /// The tags that had vanished when a client pushed them again: each with its former image, and the time of that push.
     pub replaced: Vec<RecordedTag>,
-    /// The storage is full, so it has refused the entries of deletions.
+    /// The storage refuses writes, so it may have refused the entries of deletions.
     pub may_lack_deletions: bool,
     pub notes: Vec<ImageNote>,
 }

@@ -11,9 +11,7 @@ use roadstead_oci::Digest;
 
 use crate::dates::{DatedEvent, ImageEvent, KeptUntil};
 use crate::digest_ids::{DigestId, DigestIds};
-use crate::inventory::Inventory;
 use crate::notes::{ImageNote, NoteKind};
-use crate::view::{Hold, RepositoryView};
 
 /// A time in which a tag pointed to a manifest, by the clock of the nodes.
 #[derive(Debug, Clone)]
@@ -85,29 +83,21 @@ impl UntaggedPulls {
         }
     }
 
-    /// The pulls that keep their manifests, each with its hold.
-    pub(crate) fn holds(
+    /// The pulls that keep their manifests, each with its end. A tag leads along `links`, from the first manifest to the second.
+    pub(crate) fn running(
         &self,
-        view: &RepositoryView,
-        inventory: &Inventory,
-    ) -> Vec<(Hold, DigestPull)> {
+        links: impl Iterator<Item = (DigestId, DigestId)>,
+    ) -> Vec<(KeptUntil, DigestPull)> {
         if self.pulls.is_empty() {
             return Vec::new();
         }
 
-        // A tag leads from an index to its platforms, and from a subject to its referrers.
         let mut parents = self.former_indexes.clone();
-        for revision in &view.revisions {
-            let references = inventory.refs(revision.content);
-            for platform in references.manifests() {
-                parents.entry(*platform).or_default().push(revision.name);
-            }
-            for subject in references.subjects() {
-                parents.entry(revision.name).or_default().push(*subject);
-            }
+        for (parent, child) in links {
+            parents.entry(child).or_default().push(parent);
         }
 
-        let mut holds = Vec::new();
+        let mut running = Vec::new();
         for pull in &self.pulls {
             let periods = self.periods_of(pull.manifest, &parents);
             let Some(at) = last_time_without_tag(periods, pull.at) else {
@@ -118,10 +108,10 @@ impl UntaggedPulls {
             if until > self.now {
                 let event = ImageEvent::Pulled;
                 let reason = DatedEvent { at, event };
-                holds.push((Hold::Dated(KeptUntil { until, reason }), *pull));
+                running.push((KeptUntil { until, reason }, *pull));
             }
         }
-        holds
+        running
     }
 
     /// The periods in which a tag pointed to the manifest, or to one above it.

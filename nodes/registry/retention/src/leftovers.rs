@@ -121,7 +121,12 @@ impl Leftovers {
         let listing = JournalListing::read(store, None).await?;
         let notes = listing.all_notes(store, records, &is_trace).await?;
 
+        // No collection may have noted these yet.
         let mut traces = Traces::default();
+        traces
+            .restorable
+            .extend(self.reader.missing_images().await?);
+
         for note in notes {
             if note.kind == NoteKind::DeletedIndex {
                 let repositories = traces

@@ -81,7 +81,7 @@ pub struct RepositoryDecisions {
     pub(crate) obsolete_records: Vec<StorePath>,
 }
 
-/// A tag that no rule keeps.
+/// A tag that a rule matches and none keeps.
 pub(crate) type TagToRemove<'a> = (&'a TaggedImage, &'a RemoveReason);
 
 impl RepositoryDecisions {

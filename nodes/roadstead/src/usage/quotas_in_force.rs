@@ -13,7 +13,7 @@ pub(super) fn of(config: &Config) -> Vec<QuotaSettings> {
         return config.quotas.clone();
     }
 
-    let status = status::ask(config).unwrap_or_else(|error| {
+    let status = status::ask(config, status::Extent::Nodes).unwrap_or_else(|error| {
         output::note(format!(
             "the quotas are those of the configuration, and may not be in force: {error:#}"
         ));

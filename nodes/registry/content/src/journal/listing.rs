@@ -139,14 +139,21 @@ impl JournalListing {
         Ok(wanted)
     }
 
-    /// Whether the journal may keep an image to which the repository has no link: any entry may name a tag that the storage has lost.
+    /// Whether a running period may keep an image to which the repository has no link. The names of the files tell, so a report
+    /// need not read each journal.
     pub fn may_keep_deleted(&self, name: &Name, records: &HoldRecords) -> bool {
+        records.listed.contains_key(name) || has_period(self.files_of(name), records)
+    }
+
+    /// Any entry may name a tag that the storage has lost.
+    fn has_journal(&self, name: &Name, records: &HoldRecords) -> bool {
         records.listed.contains_key(name)
             || self.pending.contains_key(name)
             || self.files_of(name).is_some()
     }
 
-    /// The repositories that have a journal, beside the `known` ones. With `records`, also those of the undo lists.
+    /// The repositories that have a journal, beside the `known` ones. With `records`, only those that
+    /// [may keep a deleted image](Self::may_keep_deleted).
     pub async fn other_names(
         &self,
         store: &dyn Driver,
@@ -155,6 +162,7 @@ impl JournalListing {
     ) -> Result<BTreeSet<Name>, CollectError> {
         let mut names: BTreeSet<_> = self.pending.keys().cloned().collect();
         if let Some(records) = records {
+            names.retain(|name| self.may_keep_deleted(name, records));
             names.extend(records.listed.keys().cloned());
         }
 
@@ -162,7 +170,10 @@ impl JournalListing {
         let reads: Vec<_> = self
             .files
             .values()
-            .filter(|files| !named.contains(&files.directory))
+            .filter(|files| {
+                !named.contains(&files.directory)
+                    && records.is_none_or(|records| has_period(Some(files), records))
+            })
             .map(|files| self.name_of(store, files))
             .collect();
         let read: Vec<_> = side_by_side(reads.into_iter()).try_collect().await?;
@@ -219,7 +230,9 @@ impl JournalListing {
         views: &mut Vec<RepositoryView>,
     ) -> Result<(), CollectError> {
         let known = views.iter().filter_map(|view| view.name.clone()).collect();
-        let absent = self.other_names(store, &known, Some(records)).await?;
+        let mut absent = self.other_names(store, &known, None).await?;
+        let listed = records.listed.keys().filter(|name| !known.contains(*name));
+        absent.extend(listed.cloned());
         views.extend(
             absent
                 .iter()
@@ -232,7 +245,7 @@ impl JournalListing {
             let Some(name) = view.name.clone() else {
                 continue;
             };
-            let may_have_lost = !view.is_mirror && self.may_keep_deleted(&name, records);
+            let may_have_lost = !view.is_mirror && self.has_journal(&name, records);
             if may_have_lost || view.without_tag().next().is_some() {
                 concerned.push(Box::pin(async move {
                     let history = self.history(store, &name).await?;
@@ -243,15 +256,16 @@ impl JournalListing {
         }
 
         let mut reads = side_by_side(concerned.into_iter());
-        let mut is_full = None;
+        let mut refuses_writes = None;
         while let Some((view, mut facts)) = reads.try_next().await? {
-            // A full bucket takes deletions without their entries, and they have to free it. No deletion removes a whole repository.
+            // A bucket that refuses writes takes deletions without their entries, and they have to free it.
+            // No deletion removes a whole repository.
             if !view.is_absent && facts.has_vanished_tags(view) {
-                if is_full.is_none() {
+                if refuses_writes.is_none() {
                     let written = store.check_writes().await;
-                    is_full = Some(written.is_err_and(|error| error.is_full()));
+                    refuses_writes = Some(written.is_err_and(|error| error.is_write_refused()));
                 }
-                facts.may_lack_deletions = is_full == Some(true);
+                facts.may_lack_deletions = refuses_writes == Some(true);
             }
             records.add_to(view, &mut inventory.digests, facts);
         }
@@ -260,4 +274,13 @@ impl JournalListing {
         views.retain(|view| !view.is_absent || !view.roots.undoable.is_empty());
         Ok(())
     }
+}
+
+fn has_period(files: Option<&JournalFiles>, records: &HoldRecords) -> bool {
+    let mut notes = files.into_iter().flat_map(|files| &files.notes);
+    !records.undo.history.present().is_zero()
+        || notes.any(|file| {
+            file.until > Some(records.now)
+                || file.written.plus(records.undo.retention.present()) > records.now
+        })
 }

@@ -139,7 +139,7 @@ async fn findings(store: &dyn Driver, mirrors: &MirrorScope) -> Result<Vec<Findi
     Ok(findings.collect())
 }
 
-async fn missing_in_all(
+pub(crate) async fn missing_in_all(
     store: &dyn Driver,
     mirrors: &MirrorScope,
 ) -> Result<BTreeSet<(Name, RecordedTag)>, CollectError> {

@@ -59,6 +59,9 @@ impl HoldRecords {
             dating.add_event(event);
         }
         dating.add_vanished(&facts, &notes);
+        if view.is_absent && facts.unexplained.is_empty() {
+            dating.add_vanished_uses(&facts);
+        }
         if !view.is_mirror {
             dating.add_unrecorded_pushes();
         }

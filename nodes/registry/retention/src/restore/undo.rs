@@ -333,7 +333,13 @@ impl Retention {
             }
             Selection::Digest(digest) => {
                 let last = last_loss_of(digest);
-                let tags = tags_of(losses, &last);
+                let mut tags = tags_of(losses, &last);
+                for lost in Box::pin(self.missing_tags_of(restorer.name, digest)).await? {
+                    if tags.iter().all(|known| known.tag != lost.tag) {
+                        tags.push(lost);
+                    }
+                }
+
                 let manifest = Loss { tag: None, ..last };
                 [tags, vec![manifest]].concat()
             }
@@ -357,6 +363,22 @@ impl Retention {
             }
         };
         self.still_lost(restorer, selected).await
+    }
+
+    /// The tags of an image that are gone without an entry, as after an interrupted deletion.
+    async fn missing_tags_of(
+        &self,
+        name: &Name,
+        image: &Digest,
+    ) -> Result<Vec<Loss>, RegistryError> {
+        let reader = self.content.image_reader();
+        let records = self.records().await?;
+        let journals = reader.journals().await?;
+        let missing = journals.missing_tags(self.store(), &records, name).await?;
+
+        let of_image = missing.into_iter().filter(|lost| lost.digest == *image);
+        let losses = of_image.map(|lost| Loss::new(Some(lost.tag), image, journal_time()));
+        Ok(losses.collect())
     }
 
     /// Leaves out the tags that already have their image or must not be overwritten, and the untagged manifests that are

@@ -23,7 +23,7 @@ use crate::journal::listing::{JournalListing, is_unnamed};
 
 const RECORD: JsonRecord<MissingTags> = JsonRecord::new(own::MISSING_TAGS, 16 << 20);
 
-/// Status reads all journals if there are no more than this. Each costs a few requests.
+/// Status reads all journals of a directory if there are no more than this. In a bucket, each would cost several requests.
 const FEW_JOURNALS: usize = 100;
 
 /// Status has to answer within seconds, so it waits less for the entry of a running deletion than a search does.
@@ -63,8 +63,7 @@ impl MissingTags {
 
         let looking = async {
             known = RECORD.load_lenient(store).await?.unwrap_or_default();
-            let journals = store.list(&own::JOURNAL, None, FEW_JOURNALS + 1).await;
-            let is_small = journals.optional()?.unwrap_or_default().len() <= FEW_JOURNALS;
+            let is_small = is_small_directory(store).await?;
 
             let found = reader.find((!is_small).then_some(&known)).await?;
             let is_new = found != known;
@@ -112,6 +111,14 @@ impl MissingTags {
             ..Problem::warning("missing tags", sentence)
         })
     }
+}
+
+async fn is_small_directory(store: &dyn Driver) -> Result<bool, CollectError> {
+    if store.name() != "filesystem" {
+        return Ok(false);
+    }
+    let journals = store.list(&own::JOURNAL, None, FEW_JOURNALS + 1).await;
+    Ok(journals.optional()?.unwrap_or_default().len() <= FEW_JOURNALS)
 }
 
 impl Journal {

@@ -6,7 +6,7 @@ use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 
 use super::{CLOCK_ERROR, Dating};
-use crate::dates::{DatedEvent, ImageEvent};
+use crate::dates::{DatedEvent, ImageEvent, KeptUntil};
 use crate::notes::{ImageNote, NoteKind};
 use crate::records::{HoldRecords, JournalFacts, RecordedTag};
 use crate::undo_periods::VANISHED_KEPT_FOR;
@@ -126,6 +126,16 @@ impl Dating<'_> {
         for digest in &undeleted {
             if !self.links.contains_key(digest) {
                 self.add_change(digest, date.reason, date.until);
+            }
+        }
+    }
+
+    /// A repository without tags can vanish, too. Its images in use stay until their period ends.
+    pub(super) fn add_vanished_uses(&mut self, facts: &JournalFacts) {
+        let default_period = self.records.pulls.default_period().unwrap_or_default();
+        for digest in self.undeleted(facts) {
+            for KeptUntil { until, reason } in self.uses_of(&digest) {
+                self.add_change(&digest, reason, until.max(reason.at.plus(default_period)));
             }
         }
     }
