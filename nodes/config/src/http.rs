@@ -74,7 +74,8 @@ pub enum PreviousHttpSecret {
 /// Settings under `http.debug`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DebugServer {
-    /// `addr` (address): [health, metrics and maintenance](monitoring.md#debug-address), without authentication.
+    /// `addr` (address): [health, metrics and maintenance](monitoring.md#debug-address), without authentication; other
+    /// machines can only read.
     pub addr: HostPort,
     /// `prometheus.enabled` (boolean): metrics at that address. Default: false.
     /// `prometheus.path` (path): their path. Default: `/metrics`.

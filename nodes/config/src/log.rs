@@ -8,7 +8,8 @@ use crate::secret::Secret;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSettings {
     /// `loglevel` (word): old name of `log.level`, which takes precedence.
-    /// `level` (`error`, `warn`, `info`, `debug`): lowest logged severity. Default: `info`.
+    /// `level` (`error`, `warn`, `info`, `debug`): lowest logged severity; [audit lines](monitoring.md#audit-log) are
+    /// always written. Default: `info`.
     pub level: LogLevel,
     /// `formatter` (`text`, `json`, `logstash`): format of a line. Default: `text`.
     pub formatter: LogFormat,

@@ -44,7 +44,7 @@ pub struct Endpoint {
     pub threshold: u32,
     /// `backoff` (duration): length of the pause. Default: `1s`, also for 0 or less.
     pub backoff: Duration,
-    /// `ordered` (boolean): Roadstead only; no event overtakes a [refused one](notifications.md#refused-events).
+    /// `ordered` (boolean): Roadstead only; no event overtakes a [refused change](notifications.md#refused-events).
     /// Default: false.
     pub ordered: bool,
     /// `{ignoredmediatypes,ignore.mediatypes}` (lists of texts): media types for which no event is sent.

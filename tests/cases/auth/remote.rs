@@ -234,12 +234,13 @@ fn each_node_and_the_gateway_take_commands() {
     }
     let laptops = [nodes[0], nodes[1], gateway.addr()];
     let laptops = laptops.map(|it| Laptop::of("root", &format!("http://{it}")));
-    push_twice(&laptops[2].url, "app:v1");
+    push(&laptops[2].url, "app:v1", 1);
     assert_unbuffered(&laptops[2].url);
     for (n, root) in laptops.iter().enumerate() {
+        push(&root.url, "app:v1", 2);
         root.run("restore app:v1").ok();
         let changes = &root.run("history app --json").ok().json()["changes"];
-        assert_eq!(changes.as_array().unwrap().len(), n + 3);
+        assert_eq!(changes.as_array().unwrap().len(), 2 * n + 3);
         assert_eq!(
             [&changes[0]["cause"], &changes[0]["user"]],
             ["restore", "root"]

@@ -184,8 +184,9 @@ fn a_tag_pushed_to_a_bucket_during_a_deletion_at_another_node_has_its_manifest()
     }
     let [deleting, pushing] = [0, 1].map(|n| cluster.node(n).repository("app"));
     let image = Image::new(1).layers(1).build();
-    deleting.push("old", &image);
     let digest = image.root().digest.to_string();
+    // Without a tag, since the removal of one would wait for the push.
+    deleting.push(&digest, &image);
     let is_held = |proxy: &FaultProxy| proxy.held_responses() > 0;
 
     std::thread::scope(|scope| {

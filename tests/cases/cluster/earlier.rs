@@ -192,6 +192,8 @@ fn a_cluster_opens_the_storage_of_each_earlier_release() {
             "  filesystem: {{rootdirectory: {}}}\n  maintenance: {NO_PURGE}\n",
             root.display()
         ));
+        // Some of these clusters last ran with a login.
+        cluster.command(&["allow-auth", "none"]).ok();
         let keys = format!("http:\n  addr: 127.0.0.1:0\n{GC}");
         for _ in 0..2 {
             cluster.add_with(&keys, None);

@@ -153,9 +153,8 @@ fn one_wrong_digit_or_a_lost_link_costs_no_layer() {
 #[test]
 fn the_last_deleted_repository_is_collected_and_an_empty_directory_refused() {
     let mut registry = Registry::roadstead(Options::default().yaml(AT_ONCE));
-    registry
-        .repository("last")
-        .push("v1", &Image::new(88).build());
+    let (last, image) = (registry.repository("last"), Image::new(88).build());
+    last.push("v1", &image);
     let (root, config) = (registry.root().to_owned(), registry.config());
     let repository = root.join("docker/registry/v2/repositories/last");
     std::fs::rename(&repository, root.join("unmounted")).expect("a repository");
@@ -163,6 +162,8 @@ fn the_last_deleted_repository_is_collected_and_an_empty_directory_refused() {
     let output = collecting.deadline(DEADLINE).fails().printed();
     assert!(output.contains("is mounted"), "{output}");
     std::fs::rename(root.join("unmounted"), &repository).expect("a repository");
+    last.delete_manifest(&image.root().digest.to_string())
+        .expect_status(202);
     std::fs::remove_dir_all(repository.join("_manifests")).expect("manifests");
     collect_both_ways(&mut registry);
     assert_eq!(blobs(&root), 0);

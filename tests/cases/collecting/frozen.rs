@@ -56,9 +56,10 @@ fn the_upload_purge_waits_while_the_registry_is_switched_to_read_only() {
     let purging = "{enabled: true, age: 5s, interval: 1s, dryrun: false}";
     let options = Options::default().env("REGISTRY_STORAGE_MAINTENANCE_UPLOADPURGING", purging);
     let (registry, debug) = observed_with(options);
-    let client = registry.client();
-    let begun = client.post("/v2/app/blobs/uploads/").expect_status(202);
+    let (client, app) = (registry.client(), registry.repository("app"));
+    let begun = app.patch(&app.open_upload(), b"part").expect_status(202);
     let upload = path_of(begun.location());
 
-    assert_removed_only_afterwards(&debug, || client.get(upload).status == 404);
+    assert_removed_only_afterwards(&debug, || registry.log().contains("ended=1"));
+    client.get(upload).expect_status(404);
 }

@@ -8,18 +8,28 @@ tag_new() {
 }
 
 configure top
-tag_new ci/app latest v1 pr-1 test other
+# The week has passed.
+sed --in-place s/168h/1ms/ config.yml
+restart
+tag_new ci/app latest v1 pr-{1..7}
 follow top.2
-printed other pr-1
+printed pr-1 pr-2
 follow top.3
-same "$(tags ci/app)" "latest pr-1 test v1"
+same "$(tags ci/app)" "latest pr-1 pr-3 pr-4 pr-5 pr-6 pr-7 v1"
 
 configure rules
 tag_new apps/web v1.0 v2.0 v3.0 latest stable
 roadstead retention run --config config.yml
-same "$(tags apps/web)" "latest v1.0 v2.0 v3.0"
+same "$(tags apps/web)" "latest stable v1.0 v2.0 v3.0"
 
 configure rules.2
+sed --in-place s/24h/1ms/ config.yml
+restart
+tag_new ci/tool latest v1 test
+roadstead retention run --config config.yml
+same "$(tags ci/tool)" "latest v1"
+
+configure rules.3
 tag_new copies/app old new
 roadstead retention run --config config.yml
 same "$(tags copies/app)" "new old"

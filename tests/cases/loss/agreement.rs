@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use roadstead_tests::registry::command;
-use roadstead_tests::{Content, Family, Image, Options, Registry, Run, scratch, wait_until};
+use roadstead_tests::{
+    Content, Family, Image, Options, Registry, Run, scratch, wait_for, wait_until,
+};
 use serde_json::Value;
 
 use super::DEADLINE;
@@ -72,12 +74,20 @@ fn list(value: &Value) -> &[Value] {
 
 /// Returns the states of the untagged images.
 fn assert_agreement(config: &Path) -> Vec<Value> {
-    let [report, plain, untagged] = [
-        "usage --untagged",
-        "garbage-collect -d",
-        "garbage-collect -d -m",
-    ]
-    .map(|it| json(command(), it, config).remove(0));
+    let read = |arguments| json(command(), arguments, config).remove(0);
+    let states = |report: &Value| {
+        let images = list(&report["images"]).iter();
+        images.map(|it| it["state"].clone()).collect::<Vec<_>>()
+    };
+
+    // A period that a client's change has recorded may end between two commands.
+    let (report, plain, untagged) = wait_for("no period ends meanwhile", DEADLINE, || {
+        let report = read("usage --untagged");
+        let plain = read("garbage-collect -d");
+        let untagged = read("garbage-collect -d -m");
+        (states(&report) == states(&read("usage --untagged"))).then_some((report, plain, untagged))
+    });
+
     let images = list(&report["images"]);
     for image in images {
         let goes = |run: &Value| {
@@ -90,7 +100,7 @@ fn assert_agreement(config: &Path) -> Vec<Value> {
         let is_held = state == "restorable" || state == "inuse" || state == "damage";
         assert!(!(is_held && goes(&untagged)), "{image}: {untagged}");
     }
-    images.iter().map(|it| it["state"].clone()).collect()
+    states(&report)
 }
 
 #[test]
@@ -115,13 +125,13 @@ fn a_released_image_is_reported_as_the_collector_treats_it_after_a_copy_and_besi
         .root()
         .join("docker/registry/v2/repositories/team/app/_manifests");
     let revision = format!("revisions/sha256/{}/link", kept.root().digest.hex());
-    for link in [revision.as_str(), "tags/v1/current/link"] {
+    // The history knows the image of a torn tag, and keeps it like that of a missing one.
+    for (link, expected) in [
+        (revision.as_str(), &["damage"][..]),
+        ("tags/v1/current/link", &["damage", "restorable"]),
+    ] {
         fs::write(manifests.join(link), "").expect("a torn link");
-        let states = assert_agreement(&config);
-        assert!(
-            !states.is_empty() && states.iter().all(|it| it == "damage"),
-            "{states:?}"
-        );
+        assert_eq!(assert_agreement(&config), expected);
         fs::write(manifests.join(link), kept.root().digest.to_string()).expect("a link");
     }
 }

@@ -67,14 +67,14 @@ fn push_until_accepted(client: &Client, content: &Content) {
 }
 
 /// Clients of the process that deletes, and of the one that takes the push.
-struct Scene<'a> {
-    bucket: &'a Bucket,
+struct Scene {
+    bucket: Bucket,
     deleter: Client,
     pusher: Client,
     config: PathBuf,
 }
 
-impl Scene<'_> {
+impl Scene {
     fn delete(&self, reference: &str) {
         let app = self.deleter.repository("app");
         app.delete_manifest(reference).expect_status(202);
@@ -106,7 +106,7 @@ impl Scene<'_> {
         app.push("v1", &image(1));
         app.push("other", &image(2));
 
-        let Bucket { store, proxy } = self.bucket;
+        let Bucket { store, proxy } = &self.bucket;
         let stalled = proxy.stall_next("DELETE", TAG, StallEnd::BrokenConnection);
         thread::scope(|scope| {
             scope.spawn(|| self.delete("v1"));
@@ -122,8 +122,8 @@ impl Scene<'_> {
     }
 }
 
-fn at_a_single_registry(play: impl FnOnce(&Scene<'_>)) {
-    let bucket = &Bucket::start();
+fn at_a_single_registry(play: impl FnOnce(&Scene)) {
+    let bucket = Bucket::start();
     let registry = Registry::roadstead(Options::default().storage(bucket.storage()).yaml(RULES));
     play(&Scene {
         bucket,
@@ -133,8 +133,8 @@ fn at_a_single_registry(play: impl FnOnce(&Scene<'_>)) {
     });
 }
 
-fn in_a_cluster(play: impl FnOnce(&Scene<'_>)) {
-    let bucket = &Bucket::start();
+fn in_a_cluster(play: impl FnOnce(&Scene)) {
+    let bucket = Bucket::start();
     let mut cluster = Cluster::start(0);
     cluster.store_in(bucket.storage());
     let keys = format!("http:\n  addr: 127.0.0.1:0\n{RULES}");
@@ -153,27 +153,27 @@ fn in_a_cluster(play: impl FnOnce(&Scene<'_>)) {
 
 #[test]
 fn retention_takes_no_push_along_at_a_single_registry() {
-    at_a_single_registry(|scene| scene.pushes_survive_retention());
+    at_a_single_registry(Scene::pushes_survive_retention);
 }
 
 #[test]
 fn retention_takes_no_push_along_in_a_cluster() {
-    in_a_cluster(|scene| scene.pushes_survive_retention());
+    in_a_cluster(Scene::pushes_survive_retention);
 }
 
 #[test]
 fn a_deletion_takes_no_push_along_at_a_single_registry() {
-    at_a_single_registry(|scene| scene.pushes_survive_deletions());
+    at_a_single_registry(Scene::pushes_survive_deletions);
 }
 
 #[test]
 fn a_deletion_takes_no_push_along_in_a_cluster() {
-    in_a_cluster(|scene| scene.pushes_survive_deletions());
+    in_a_cluster(Scene::pushes_survive_deletions);
 }
 
 #[test]
 fn a_late_first_attempt_takes_no_push_along_in_a_cluster() {
-    in_a_cluster(|scene| scene.a_push_survives_an_attempt_that_arrives_after_its_retry());
+    in_a_cluster(Scene::a_push_survives_an_attempt_that_arrives_after_its_retry);
 }
 
 #[test]
@@ -195,12 +195,8 @@ fn a_followed_deletion_takes_no_push_along() {
     });
 
     let delete = || {
-        drop(
-            source
-                .repository("app")
-                .delete_manifest("v1")
-                .expect_status(202),
-        )
+        let app = source.repository("app");
+        app.delete_manifest("v1").expect_status(202);
     };
     bucket.delay(delete, &here, &image(2));
     wait_until("the deletion is in the history", DEADLINE, || {

@@ -80,7 +80,8 @@ fn usage_shows_the_quotas_of_the_running_registry() {
     let usage = || command().args(["usage", "--json"]).arg(&config).ok();
     let limits = || {
         let quotas = usage().json()["quotas"].as_array().expect("a list").clone();
-        json!(Vec::from_iter(quotas.iter().map(|quota| &quota["limit"])))
+        let limits: Vec<_> = quotas.iter().map(|quota| &quota["limit"]).collect();
+        json!(limits)
     };
 
     edit(&config, |text| {

@@ -195,7 +195,7 @@ fn images_are_ordered_and_filtered_as_the_visitor_chooses() {
 #[test]
 fn immutable_tags_and_those_that_retention_removes_are_marked() {
     let yaml = "immutable: [{repositories: ['**'], tags: ['v*']}]
-retention: {interval: 0, rules: [{repositories: [a], tags: [latest], keep: {always: true}}, {repositories: [a], tags: ['*'], keep: {pushedwithin: 1ms}}]}";
+retention: {interval: 0, rules: [{repositories: [a], tags: [latest], keep: {always: true}}, {repositories: [a], tags: ['pr-*'], keep: {pushedwithin: 1ms}}]}";
     let registry = Registry::roadstead(Options::default().yaml(yaml));
     for (tag, seed) in [("v1", 1), ("pr-1", 2), ("pr-2", 3), ("latest", 3)] {
         registry.repository("a").push(tag, &image(seed));

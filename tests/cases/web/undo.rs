@@ -123,8 +123,9 @@ fn a_restoration_that_fails_after_its_answer_shows_in_the_history_and_in_status(
     let site = Site::start("undo-failing");
     let deleted = site.delete("repository", ProxyFault::None);
     let app = site.cluster.node(0).repository("app");
-    wait_for_work("the repository is gone", RESTORED_WITHIN, || {
-        app.client().catalog().is_empty()
+    wait_for_work("the images are gone", RESTORED_WITHIN, || {
+        let mut digests = site.images.iter().map(|image| image.root().digest.as_str());
+        digests.all(|digest| app.manifest(digest).status == 404)
     });
 
     site.proxy.set(SLOW);

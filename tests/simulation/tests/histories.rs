@@ -106,24 +106,30 @@ fn the_promises_hold_when_the_bucket_carries_out_writes_late() {
     }
 }
 
+/// The log of a history in which the bucket and the network fail.
+fn log_with_outages(seed: &str) -> String {
+    let faults = "--faults=failing-bucket,partition,pause,slow-bucket";
+    simulate(&[seed, "--nodes=2", faults, "--show=logs"])
+}
+
 /// The leader cannot read the schedule, begins a purge that is not due, and fails. It does not purge again for hours.
 #[test]
 fn the_status_forgets_a_purge_that_an_outage_has_started_early() {
-    let printed = simulate(&["--seed=3577900480", "--show=logs"]);
+    let printed = log_with_outages("--seed=36");
     assert!(printed.contains("could not purge"), "{printed}");
 }
 
 /// Collections run only on request there, so the former leader never runs another one.
 #[test]
 fn the_status_forgets_the_failed_collection_of_a_former_leader() {
-    let printed = simulate(&["--seed=4186245928", "--show=logs"]);
+    let printed = log_with_outages("--seed=53");
     assert!(printed.contains("garbage collection failed"), "{printed}");
 }
 
 /// The node fails as the leader, and is then one of the nodes that count only each quarter of an hour.
 #[test]
 fn the_status_forgets_a_failed_count_of_the_quotas() {
-    let printed = simulate(&["--seed=1315004327", "--show=logs"]);
+    let printed = log_with_outages("--seed=5");
     assert!(printed.contains("could not be counted"), "{printed}");
 }
 
@@ -150,7 +156,8 @@ fn background_work_costs_no_more_with_more_nodes() {
             ("history of 60 pushes", 120..=400),
             ("bytes to record 270 pulls", 1..=1_000_000),
             ("the leader's merge", 1..=1_500_000),
-            ("calls to the members for a deletion", 1..=2 * nodes + 10),
+            // Two announcements: that of the manifest, and the removal fence of its tags.
+            ("calls to the members for a deletion", 1..=4 * nodes + 10),
             ("bytes of that deletion", 1..=2_000),
             ("collections in three hours", 1..=1),
             ("requests of `status`", 1..=10),

@@ -31,9 +31,12 @@ fn rule(rule: &str) -> Result<(Option<AccessSettings>, Vec<String>), Vec<String>
 }
 
 #[test]
-fn an_empty_access_section_differs_from_none() {
-    assert_eq!(load(""), Ok((None, Vec::new())));
-    assert_eq!(load("~"), Ok((None, Vec::new())));
+fn an_access_section_without_rules_is_a_mistake() {
+    let blank =
+        ["access (line 5): is empty, so every user could do everything; write rules, or remove it"];
+    assert_eq!(mistakes(""), blank);
+    assert_eq!(mistakes("~"), blank);
+
     let expected =
         ["access.rules (line 5): is missing; without rules every request would be denied"];
     for empty in ["{}", "{rules: []}", "{rules: ~}", "{groups: {a: [b]}}"] {

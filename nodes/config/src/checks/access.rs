@@ -221,7 +221,7 @@ mod tests {
             (with("ref: main"), ""),
             (with("claims: {c: d}"), ""),
             (format!("{plain}\nblocked: [a]"), ""),
-            (plain.clone(), "REGISTRY_ACCESS_IDENTITIES_0_REF"),
+            (plain, "REGISTRY_ACCESS_IDENTITIES_0_REF"),
         ] {
             let refused = load(&yaml, variable).unwrap_err().to_string();
             assert!(refused.contains("may allow more"), "{yaml}: {refused}");

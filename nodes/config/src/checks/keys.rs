@@ -34,11 +34,7 @@ impl StrictSection {
             Self::Gc => &["garbage"],
             Self::History => &["histor"],
             Self::UploadPurging => &["upload", "purg"],
-            Self::Proxy
-            | Self::Mirrors
-            | Self::Auth
-            | Self::Secret
-            | Self::Protection(_) => &[],
+            Self::Proxy | Self::Mirrors | Self::Auth | Self::Secret | Self::Protection(_) => &[],
         };
 
         let name = name.to_lowercase();

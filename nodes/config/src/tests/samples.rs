@@ -32,11 +32,14 @@ fn nosniff() -> Vec<(String, Vec<String>)> {
 
 /// The settings of a file without any: the defaults of the CNCF registry.
 pub(super) fn plain() -> Config {
-    Config {
+    let mut config = Config {
         storage: storage_at(root()),
         http: HttpSettings::default(),
         ..super::default_for(root())
-    }
+    };
+    config.ui.enabled = false;
+    config.omitted.ui_enabled = true;
+    config
 }
 
 /// The health checks of both images.

@@ -189,7 +189,7 @@ impl NotificationOptions {
         let tally = |key: &QueueKey| Arc::new(EndpointCounters::new(shown_name(&key.0)));
         let tallies: Vec<Arc<EndpointCounters>> = keys.iter().map(tally).collect();
         let limits = self.limits.at(&home);
-        let (outbox, thread) = Outbox::open(home, keys.clone(), limits, tallies.clone())?;
+        let (outbox, thread) = Outbox::open(home, keys, limits, tallies.clone())?;
         for (index, (url, headers)) in destinations.into_iter().enumerate() {
             let options = &endpoints[index];
             let endpoint = Arc::new(HttpEndpoint {

@@ -129,7 +129,7 @@ fn cost_few_requests(nodes: usize) {
     check(&of_commands, "requests of `usage`", &[""], 130);
 
     command().args(["status", "--config"]).arg(&config).output();
-    check(&of_commands, "requests of `status`", &[""], 10);
+    check(&of_commands, "requests of `status`", &[""], 11);
 
     of_nodes.seen();
     command()

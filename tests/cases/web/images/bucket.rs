@@ -20,7 +20,8 @@ const DEADLINE: Duration = Duration::from_mins(1);
 fn a_view_of_a_bucket_needs_few_requests_and_a_push_stops_a_deletion() {
     let seaweed = Seaweed::start();
     let proxy = FaultProxy::to(seaweed.addr());
-    let rules = "retention: {interval: 0, rules: [{repositories: [many], tags: ['pr-*'], keep: {newest: 1}}]}";
+    let rules = "retention: {interval: 0, rules: [{repositories: [many], tags: ['pr-*'], keep: {newest: 1}}, \
+        {repositories: [many], tags: [other], keep: {pushedwithin: 1ms}}]}";
     let storage = seaweed::storage(&proxy.addr().to_string(), "ui") + seaweed::NO_PURGE;
     let registry = Registry::roadstead(Options::default().storage(storage).yaml(rules));
     a_repeated_view_reads_no_tag_and_no_manifest(&registry, &proxy);

@@ -40,6 +40,7 @@ fn htpasswd() {
     let (config, reported) = read(include_str!("../../../samples/htpasswd.yml"));
     assert_eq!(reported, Vec::<String>::new());
     let mut expected = in_memory();
+    expected.ui.enabled = true;
     expected.auth = AuthSettings::Htpasswd {
         realm: "Registry Realm".to_owned(),
         path: PathBuf::from("/auth/htpasswd"),
@@ -53,6 +54,7 @@ fn token() {
     let (config, reported) = read(include_str!("../../../samples/token.yml"));
     assert_eq!(reported, Vec::<String>::new());
     let mut expected = in_memory();
+    expected.ui.enabled = true;
     expected.auth = AuthSettings::Token(Box::new(TokenSettings {
         realm: "https://auth.example/token".to_owned(),
         service: "registry.example".to_owned(),
@@ -70,6 +72,7 @@ fn the_silly_controller() {
     let (config, reported) = read(include_str!("../../../samples/silly.yml"));
     assert_eq!(reported, Vec::<String>::new());
     let mut expected = in_memory();
+    expected.ui.enabled = true;
     expected.auth = AuthSettings::Silly {
         realm: "here".to_owned(),
         service: "registry".to_owned(),
@@ -172,6 +175,7 @@ fn access() {
     let group = |name: &str, users: &[&str]| (name.to_owned(), texts(users));
     let mut expected = in_memory();
     expected.http.host = Some("https://registry.example".to_owned());
+    expected.ui.enabled = true;
     expected.auth = AuthSettings::Htpasswd {
         realm: "Images".to_owned(),
         path: PathBuf::from("/auth/htpasswd"),

@@ -218,7 +218,8 @@ async fn an_image_stays_while_one_of_its_platforms_is_in_use() {
         let listed = removed(&store, &index, -1, &[&index, &child]).await;
         let now = listed.removed;
         store.remove_tag(listed).await;
-        for (until, removable) in [(now.minus(HOUR), 1), (now.plus(HOUR), 0)] {
+        let long_ago = now.minus(PullTimes::DEFAULT_PERIOD + HOUR);
+        for (until, removable) in [(long_ago, 1), (now.plus(HOUR), 0)] {
             let used = ManifestUse {
                 pinned_until: Some(until),
                 ..ManifestUse::default()

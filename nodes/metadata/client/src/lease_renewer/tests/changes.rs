@@ -25,10 +25,20 @@ async fn join(
     LeaseRenewer::join(metadata, NodeId([n; 16]), description, elapsed(), hooks).await
 }
 
+async fn allow_no_auth(service: &Service) {
+    let kind = "none".to_owned();
+    let allow = Command::Cluster(ClusterCommand::AllowAuth { kind });
+    service.local.propose(allow).await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_weaker_auth_needs_all_other_nodes_stopped() {
+async fn a_weaker_auth_needs_a_permission_and_all_other_nodes_stopped() {
     let service = Service::new();
     join(&service, 1, "htpasswd", false).await.expect("alone");
+    let told = join(&service, 1, "none", false).await.unwrap_err();
+    assert!(told.to_string().contains("allow-auth none"), "{told}");
+
+    allow_no_auth(&service).await;
     let told = join(&service, 2, "none", false).await.unwrap_err();
     assert!(told.to_string().contains("stop all nodes"), "{told}");
     join(&service, 1, "none", false).await.expect("alone");
@@ -61,6 +71,7 @@ async fn a_protected_node_that_returns_closes_a_cluster_that_an_open_node_has_be
     auth.begin_serving();
     let expire = Command::Cluster(ClusterCommand::Leave { node, epoch: 1 });
     service.local.propose(expire).await.unwrap();
+    allow_no_auth(&service).await;
     let open = join(&service, 1, "none", false).await.expect("alone");
     let open_auth = open.hooks.changes.auth.clone();
 
