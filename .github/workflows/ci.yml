@@ -32,7 +32,7 @@ jobs:
       contents: read
     container: &debian
       # This pins the toolchain. The tests need Debian, and root for their namespaces, mounts and Docker engines.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
       # Docker's overlays need a real file system below them.
       volumes: [/tmp, /var/tmp]

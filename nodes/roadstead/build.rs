@@ -27,7 +27,7 @@ fn main() {
     let commit = abbreviated(&given)
         .or_else(|| abbreviated(ARCHIVED))
         .or_else(checked_out);
-    let commit = commit.map(|it| format!("+{it}")).unwrap_or_default();
+    let commit = commit.map_or_default(|it| format!("+{it}"));
     let number = env!("CARGO_PKG_VERSION");
     println!("cargo::rustc-env=ROADSTEAD_VERSION={number}{commit}");
 }

@@ -32,7 +32,6 @@ fn digest(bytes: &[u8]) -> Digest {
 
 /// Prints a figure to the test log.
 pub(crate) fn report(words: &str) {
-    #[expect(clippy::print_stderr, reason = "a figure for the test log")]
     {
         eprintln!("{words}");
     }

@@ -39,7 +39,6 @@ fn flag(name: &str) -> Option<u64> {
 }
 
 /// An error has the steps, and then the failure.
-#[expect(clippy::print_stdout, reason = "the counts of a history")]
 fn live(deployment: Box<dyn Deployment>, seed: u64) -> Result<(), String> {
     let steps = steps::shuffled(seed, deployment.directory().is_some());
     let mut world = World::new(deployment, seed);

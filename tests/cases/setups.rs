@@ -3,8 +3,6 @@
 //!
 //! Each set-up is one test, because a machine takes seconds to start. Its steps are functions.
 
-#![expect(clippy::panic, reason = "a failed step fails its case")]
-
 mod cluster;
 mod deploying;
 mod home;

@@ -57,7 +57,7 @@ fn of_two_chunks_for_one_offset_one_is_stored_and_the_other_gets_the_offset() {
         } else {
             (two, one, b)
         };
-        won.clone().expect_status(202);
+        won.expect_status(202);
         lost.clone().expect_status(416);
         let range = format!("0-{}", bytes.len() - 1);
         assert_eq!(

@@ -1,7 +1,5 @@
 //! The web UI at `/ui/`.
 
-#![expect(clippy::panic, reason = "a missing text fails the test")]
-
 mod access;
 pub(crate) mod administration;
 mod answers;

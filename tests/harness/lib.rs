@@ -30,8 +30,6 @@
 //!
 //! Errors in the harness panic, with all information that helps to find the cause.
 
-#![expect(clippy::panic, reason = "a failure in the harness fails the test")]
-
 pub mod azurite;
 pub mod browser;
 pub mod client;

@@ -168,7 +168,7 @@ impl Pebble {
     }
 
     pub fn log(&self) -> String {
-        self.process.as_ref().map(Process::log).unwrap_or_default()
+        self.process.as_ref().map_or_default(Process::log)
     }
 
     /// The name server, which can be paused.

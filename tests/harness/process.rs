@@ -144,7 +144,6 @@ impl Drop for Process {
         self.kill();
         let output = self.log();
         if std::thread::panicking() {
-            #[expect(clippy::print_stderr, reason = "shown beside the test that failed")]
             {
                 eprintln!(
                     "--- {} ({}) said at last:\n{}--- of a case that failed: {}",

@@ -28,6 +28,7 @@ pub(crate) enum RequestSender {
 
 impl RequestSender {
     /// Sends a request and returns the response. If the node cannot have seen the request, the error contains it.
+    #[expect(clippy::result_large_err, reason = "hyper's own error type")]
     pub(crate) fn send(
         &mut self,
         request: Request<Body>,

@@ -354,7 +354,7 @@ impl OrderAttempt<'_> {
     async fn issued(&mut self, chain: String) -> Result<(), OrderFailure> {
         let order = self.document.order.take();
         let mut certificate =
-            IssuedCertificate::of(chain, order.map(|order| order.key).unwrap_or_default())?;
+            IssuedCertificate::of(chain, order.map_or_default(|order| order.key))?;
         if !certificate.is_for(&self.settings.hosts) {
             return Err(InvalidCertificate::Malformed.into());
         }

@@ -182,7 +182,7 @@ fn chain(pair: &Pair) -> Checked {
             top = Some(next);
         }
     }
-    let issuer = top.map(|it| it.issuer().to_string()).unwrap_or_default();
+    let issuer = top.map_or_default(|it| it.issuer().to_string());
     let is_complete = top.is_some_and(|it| it.issuer() == it.subject());
     match trusted(&pair.chain) {
         Ok(()) => Ok(format!("leads to {issuer}, which this machine trusts")),

@@ -167,7 +167,7 @@ async fn discover(
     settings: &GatewaySettings,
     view: Option<&ClusterView>,
 ) -> (Vec<NodeInfo>, Vec<Finding>) {
-    let mut nodes = view.map(ClusterNodes::listed).unwrap_or_default();
+    let mut nodes = view.map_or_default(ClusterNodes::listed);
     let mut findings = Vec::new();
     // The fallback is used only without a quorum, but must be right by then.
     let upstreams = || settings.upstreams.iter().chain(&settings.fallback);

@@ -68,7 +68,7 @@ impl fmt::Display for Mistake {
             ValueOrigin::Variable(_) | ValueOrigin::BuiltIn => String::new(),
         };
         let key = shown_name(&self.key);
-        let value = self.value.as_deref().map(shown_value).unwrap_or_default();
+        let value = self.value.as_deref().map_or_default(shown_value);
         // The reason may repeat a value.
         let words: Vec<_> = self.reason.split(' ').map(without_password).collect();
         let (reason, meant) = (words.join(" "), did_you_mean(self.suggestion.as_deref()));
@@ -201,7 +201,7 @@ fn shown_value(value: &str) -> String {
 /// The end of a message; empty without a suggestion.
 pub(crate) fn did_you_mean(meant: Option<&str>) -> String {
     let question = |meant| format!("; did you mean {}?", without_password(meant));
-    meant.map(question).unwrap_or_default()
+    meant.map_or_default(question)
 }
 
 #[cfg(test)]

@@ -125,7 +125,7 @@ impl RedisSettings {
         // Without a server, the other settings are still checked.
         let has_servers = servers.is_some();
         let servers = servers.unwrap_or(RedisServers::Cluster(Vec::new()));
-        Some(Self::read_for(servers, login.unwrap_or_default(), redis)).filter(|_| has_servers)
+        has_servers.then_some(Self::read_for(servers, login.unwrap_or_default(), redis))
     }
 
     fn read_for(servers: RedisServers, login: RedisLogin, redis: &mut SettingReader<'_>) -> Self {

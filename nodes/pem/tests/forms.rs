@@ -241,7 +241,7 @@ fn errors_never_contain_key_material() {
                 let message = format!("{error} {error:?}");
                 assert!(message.len() < 600, "{message}");
                 for line in &lines {
-                    for piece in line.as_bytes().chunks_exact(8) {
+                    for piece in line.as_bytes().as_chunks::<8>().0 {
                         assert!(
                             !message.contains(str::from_utf8(piece).unwrap()),
                             "{message}"

@@ -65,9 +65,7 @@ pub(crate) fn start(log: &LogSettings, hooks: &[MailHook], instance: &str) -> Re
     if let Some(error) = untraced {
         tracing::error!(%error, "traces are disabled");
     }
-    let ignored = collector
-        .map(|collector| collector.ignored)
-        .unwrap_or_default();
+    let ignored = collector.map_or_default(|collector| collector.ignored);
     if !ignored.is_empty() {
         tracing::warn!(
             "traces are exported by OTLP over HTTP; these variables or their values have no effect: {}",

@@ -384,7 +384,7 @@ async fn open_backend(
     telemetry: &Telemetry,
 ) -> Result<Backend> {
     let lease = store.claim_lease.clone();
-    let wakeup = lease.clone().map(Wakeup::of).unwrap_or_default();
+    let wakeup = lease.clone().map_or_default(Wakeup::of);
     let metrics = telemetry.metrics.clone();
     let cache = wiring::cache::build(config, metrics, lease, role, platform.boot_clock()).await?;
     let driver = telemetry.metered_storage(Arc::clone(&store.driver));

@@ -51,9 +51,9 @@ fn a_piped_standard_error_gets_the_text_format() {
         .lines()
         .map(|line| line.split_once(' ').expect("a time").1)
         .collect::<Vec<_>>();
-    let own = "go.version=rust1.95 instance.id=one version=1.2.3";
+    let own = "go.version=rust1.100 instance.id=one version=1.2.3";
     let own_and_place =
-        "go.version=rust1.95 instance.id=one place=\"nodes/telemetry/tests/process.rs:";
+        "go.version=rust1.100 instance.id=one place=\"nodes/telemetry/tests/process.rs:";
     assert_eq!(lines.len(), 4, "{text}");
     assert_eq!(
         lines[0],

@@ -17,7 +17,7 @@ pub fn open_database(builder: &Builder, path: &Path) -> Result<Database, Databas
     reserve.create();
     let opened = reserve.lend(0, is_disk_full, || open_private(path))?;
     let is_new = opened.metadata()?.len() == 0;
-    let file = FileBackend::new(opened.try_clone()?)?;
+    let file = FileBackend::new(opened.try_clone()?);
     let database = builder.create_with_backend(DatabaseFile { file, reserve });
     // Half of a new database could never be opened.
     if is_new && matches!(database, Err(DatabaseError::Storage(_))) {
@@ -40,22 +40,22 @@ macro_rules! forward {
 
 #[deny(clippy::missing_trait_methods, reason = "the defaults take no locks")]
 impl StorageBackend for DatabaseFile {
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let write = || self.file.write(offset, data);
-        self.reserve.lend(data.len(), is_disk_full, write)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        let write = || self.file.write(offset, data).map_err(io::Error::from);
+        Ok(self.reserve.lend(data.len(), is_disk_full, write)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.file.set_len(length)?;
         let _as_far_as_it_shrank = self.reserve.refill();
         Ok(())
     }
 
     forward! {
-        len() -> io::Result<u64>;
-        read(offset: u64, out: &mut [u8]) -> io::Result<()>;
-        sync_data() -> io::Result<()>;
-        close() -> io::Result<()>;
+        len() -> Result<u64, BackendError>;
+        read(offset: u64, out: &mut [u8]) -> Result<(), BackendError>;
+        sync_data() -> Result<(), BackendError>;
+        close() -> Result<(), BackendError>;
         try_lock_range(start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError>;
         try_lock_shared_range(start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError>;
         query_lock_range(start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError>;

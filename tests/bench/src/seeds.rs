@@ -63,8 +63,7 @@ impl Seeds {
         let small_blob = image
             .blobs
             .first()
-            .map(|(digest, _)| digest.clone())
-            .unwrap_or_default();
+            .map_or_default(|(digest, _)| digest.clone());
         let manifest = content::digest(&image.manifest);
         if !client.has(&format!("/v2/{SMALL}/manifests/{TAG}"))? {
             client.push_image_whole(SMALL, TAG, &image)?;

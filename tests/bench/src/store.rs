@@ -47,7 +47,7 @@ impl Store {
         fs::create_dir(home.path().join("data"))?;
         fs::write(home.path().join("s3.json"), identities())?;
         let mut arguments: Vec<String> = ARGUMENTS.iter().map(|&word| word.to_owned()).collect();
-        for (name, ports) in SERVERS.iter().zip(ports.chunks_exact(2)) {
+        for (name, ports) in SERVERS.iter().zip(ports.as_chunks::<2>().0) {
             for (port, what) in ports.iter().zip(["port", "port.grpc"]) {
                 arguments.push(format!("-{name}.{what}={port}"));
             }
@@ -100,7 +100,7 @@ impl Drop for Store {
     /// It stops slowly. It creates sockets in a fixed directory, and does not remove them.
     fn drop(&mut self) {
         let _gone = self.process.signal(rustix::process::Signal::KILL);
-        for (name, ports) in SERVERS.iter().zip(self.ports.chunks_exact(2)) {
+        for (name, ports) in SERVERS.iter().zip(self.ports.as_chunks::<2>().0) {
             for (port, what) in ports.iter().zip(["", "grpc-"]) {
                 // Some of the sockets may not exist.
                 let _absent = fs::remove_file(format!("/tmp/seaweedfs-{name}-{what}{port}.sock"));

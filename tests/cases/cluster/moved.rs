@@ -64,7 +64,6 @@ fn stopped_in_push(cluster: &mut Cluster, image: &Content) -> bool {
     is_in_time
 }
 
-#[expect(clippy::panic, reason = "a failed helper fails its case")]
 /// The client of the stopped node gives up: it pushes its image at another node, and moves the tag there.
 fn moved_on_while_stopped(cluster: &mut Cluster, first: u64, for_longer_than_its_lease: bool) {
     let repository = |cluster: &Cluster, n: usize| cluster.node(n).repository(REPOSITORY);

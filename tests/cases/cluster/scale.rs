@@ -21,7 +21,6 @@ const DEADLINE: Duration = Duration::from_mins(4);
 /// Longer than several rounds of health checks.
 const QUIET: Duration = Duration::from_secs(8);
 
-#[expect(clippy::print_stdout, reason = "the figures of the manual")]
 fn compacts_once(nodes: usize) {
     let seaweed = Seaweed::start();
     let proxy = FaultProxy::to(seaweed.addr());

@@ -178,7 +178,6 @@ fn pause_leader(cluster: &mut Cluster, toll: &mut FailureCounts) {
     toll.leaders_paused += 1;
 }
 
-#[expect(clippy::print_stderr, reason = "figures for the test log")]
 fn report(counts: &Counts, toll: &FailureCounts, kept: usize, runs: usize) {
     let of = |count: &AtomicUsize| count.load(Ordering::Relaxed);
     eprintln!(

@@ -134,7 +134,6 @@ impl Shell {
         wait_for_work(&sentence, DEADLINE, || condition(&self.query(line)));
     }
 
-    #[expect(clippy::print_stdout, reason = "shown if the case fails")]
     fn record(&mut self, outcome: Outcome) {
         let Outcome {
             command,

@@ -37,7 +37,6 @@ pub(super) fn room_for(connections: usize) -> usize {
     let current = getrlimit(Resource::Nofile).current.unwrap_or(wanted);
     let room = usize::try_from(current.saturating_sub(BESIDES) / EACH).expect("small");
     if room < connections {
-        #[expect(clippy::print_stderr, reason = "reports the reduced load")]
         {
             eprintln!(
                 "{room} connections and not {connections}: the limit of open files (ulimit -Hn) is {current}"

@@ -287,7 +287,7 @@ impl World {
     }
 
     fn write_settings(&mut self) {
-        let rules = self.written.map(Rules::yaml).unwrap_or_default();
+        let rules = self.written.map_or_default(Rules::yaml);
         let (mirror, undo) = (self.mirror_settings(), self.undo_settings());
         let settings = format!("gc: {{grace: 0s, window: 1s}}\n{rules}{mirror}{undo}");
         self.deployment.write_settings(&settings);

@@ -244,7 +244,6 @@ impl Stream {
         let sentence = format!("the group acknowledges proposals after {what}");
         wait_until_async(&sentence, DEADLINE, async || self.acknowledged() >= goal).await;
         let longest = self.longest.swap(0, Ordering::Relaxed);
-        #[expect(clippy::print_stderr, reason = "a measurement for the test's output")]
         {
             eprintln!("{what}: the longest wait for an answer was {longest} ms");
         }

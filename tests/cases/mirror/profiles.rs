@@ -141,7 +141,7 @@ impl Service {
         self.upstream.tag_again(PRIVATE, "v1", &expected);
         expected.push("v1".to_owned());
         expected.sort();
-        assert!(nodes[0].tags() == expected);
+        assert_eq!(nodes[0].tags(), expected);
         let mut paged: Vec<String> = Vec::new();
         let mut next = Some(nodes[0].path("tags/list?n=500"));
         for node in nodes.iter().cycle() {

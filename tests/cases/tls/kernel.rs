@@ -10,6 +10,7 @@ use std::time::Duration;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::noise;
 use roadstead_tests::{Registry, scratch};
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
@@ -88,7 +89,9 @@ impl KernelTlsRegistry {
         &self,
         version: &'static SupportedProtocolVersion,
     ) -> StreamOwned<ClientConnection, TcpStream> {
-        let client = ClientConfig::builder_with_protocol_versions(&[version])
+        let client = ClientConfig::builder_with_provider(default_provider().into())
+            .with_protocol_versions(&[version])
+            .expect("a supported version")
             .with_root_certificates(self.trusted.clone());
         let addr = self.registry.addr();
         let socket = TcpStream::connect(addr).expect("a connection");

@@ -67,7 +67,7 @@ fn answer(request: &Request) -> Response {
     let token = encode(
         &Header::default(),
         &claims,
-        &EncodingKey::from_secret(b"any"),
+        &EncodingKey::from_secret(b"any").expect("a key"),
     );
     let token = token.expect("a token");
     let answer = json!({

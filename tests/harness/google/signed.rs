@@ -60,7 +60,7 @@ pub(super) fn misfit(request: &GateRequest, key: &DecodingKey) -> Option<(u16, &
 /// The emulator knows no conditions in headers.
 pub(super) fn become_upload(request: &mut GateRequest) {
     let name = request.path.trim_start_matches('/').split_once('/');
-    let name = name.map(|(_, name)| name.to_owned()).unwrap_or_default();
+    let name = name.map_or_default(|(_, name)| name.to_owned());
     let name = decoded(&name);
     if let Some(md5) = request.header("content-md5") {
         let hash = format!("md5={md5}");

@@ -70,7 +70,7 @@ impl Signer {
     pub fn hs256(secret: &[u8], named: Value) -> Self {
         Self {
             algorithm: Algorithm::HS256,
-            key: EncodingKey::from_secret(secret),
+            key: EncodingKey::from_secret(secret).expect("a secret that is not empty"),
             named,
             root: None,
             public: String::new(),

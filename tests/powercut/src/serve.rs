@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite, Request,
+    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, Mode, Owner, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite,
 };
 use rustix::io::Errno;
 
@@ -130,9 +130,9 @@ fn introduce(disk: &mut Disk, ino: u64) -> Result<FileAttr> {
     Ok(attributes(ino, disk.node(ino)?))
 }
 
-fn make_file(disk: &mut Disk, spot: Spot<'_>, mode: u32, by: &Request) -> Result<u64> {
+fn make_file(disk: &mut Disk, spot: Spot<'_>, mode: Mode, owner: Owner) -> Result<u64> {
     let body = Body::File(File::default());
-    disk.make(spot, permissions(mode), body, caller(by))
+    disk.make(spot, mode.bits(), body, caller(owner))
 }
 
 fn set(disk: &mut Disk, ino: u64, size: Option<u64>, change: AttrChange) -> Result<()> {
@@ -152,10 +152,10 @@ pub(crate) fn mounter() -> Caller {
     }
 }
 
-fn caller(request: &Request) -> Caller {
+fn caller(owner: Owner) -> Caller {
     Caller {
-        uid: request.uid(),
-        gid: request.gid(),
+        uid: owner.uid,
+        gid: owner.gid,
         now: now(),
     }
 }
@@ -170,10 +170,6 @@ fn now() -> SystemTime {
 
 fn fuse(error: Errno) -> fuser::Errno {
     fuser::Errno::from_i32(error.raw_os_error())
-}
-
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or_default()
 }
 
 fn kind(node: &Node) -> FileType {

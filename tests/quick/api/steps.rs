@@ -1,7 +1,5 @@
 //! Shared helpers of the API tests.
 
-#![expect(clippy::panic, reason = "a failed step fails its case")]
-
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::{Answer, Document, Options, Registry, Repository};
 use serde_json::{Value, json};

@@ -166,8 +166,7 @@ impl Cluster {
         let machines = self.machines.borrow();
         machines
             .get(&node)
-            .map(|machine| machine.node_settings)
-            .unwrap_or_default()
+            .map_or_default(|machine| machine.node_settings)
     }
 
     /// The choice of a balancer that only checks ports. It sends a push to no read-only node.

@@ -1,11 +1,5 @@
 //! Runs real members and nodes in one process, from a seed, under faults, and checks their promises. See `README.md`.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a command for developers"
-)]
-
 mod bucket;
 mod client;
 mod cluster;

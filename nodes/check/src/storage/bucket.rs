@@ -34,9 +34,7 @@ async fn all(config: &Config, limit: Duration) -> Vec<Finding> {
     } else {
         Writers::Command
     };
-    let location = BucketLocation::of(kind)
-        .map(|it| it.to_string())
-        .unwrap_or_default();
+    let location = BucketLocation::of(kind).map_or_default(|it| it.to_string());
     let driver = match crate::within(limit, Box::pin(bucket::checked(kind, writers))).await {
         Ok(Some(driver)) => driver,
         Ok(None) => return Vec::new(),

@@ -118,7 +118,7 @@ pub(crate) fn ignored(
 ) {
     let switch = match path {
         "database" => value.get("enabled"),
-        _ => Some(value).filter(|_| path == "database.enabled"),
+        _ => (path == "database.enabled").then_some(value),
     };
     if switch.is_some_and(|it| it.is_set() && !is_false(it)) {
         let mistake = Mistake::new(name, value.origin.clone(), IN_DATABASE);

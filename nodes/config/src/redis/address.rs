@@ -69,7 +69,7 @@ fn parse(text: &str) -> Result<RedisAddress, InvalidValue> {
     let server = server(authority).ok_or_else(invalid)?;
     let db = path.split(['?', '#']).next().unwrap_or_default();
     let login = RedisLogin {
-        credentials: user.map(credentials).unwrap_or_default(),
+        credentials: user.map_or_default(credentials),
         db: db.trim_matches('/').parse().ok(),
         tls,
     };

@@ -51,7 +51,7 @@ pub use remote::{
     RemoteStats, nodes_digest, wrong_clocks,
 };
 pub use roadstead_machine::{
-    AUTH_ALLOWED_FOR, MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, NO_AUTH, SecretId,
+    AUTH_ALLOWED_FOR, EncodeError, MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, NO_AUTH, SecretId,
     decode_access_tokens, decode_command, decode_nodes, decode_outcome, encode_access_tokens,
     encode_command, encode_nodes, encode_outcome, is_weaker_auth,
 };

@@ -266,7 +266,7 @@ impl ClusterState {
         others.retain(|other, at| *other != id && at.address != node.address);
         let shared = self.shared.as_ref();
         let differences = |shared| self.changes.differences(&settings, (shared, &others), now);
-        let differences = shared.map(differences).unwrap_or_default();
+        let differences = shared.map_or_default(differences);
         if !differences.is_empty() {
             return ClusterOutcome::Refused {
                 settings: differences,

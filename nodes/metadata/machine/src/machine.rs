@@ -17,6 +17,7 @@ use crate::command::{Command, LogEntry, Outcome};
 use crate::invalidation::Invalidations;
 use crate::renounced::Renounced;
 use crate::session::{Session, SessionId};
+use crate::snapshot::DecodeError;
 use crate::time::{TimeJump, Timestamp};
 pub use time_jump::SET_BACK_FROM;
 
@@ -215,7 +216,7 @@ impl Machine {
     }
 
     /// Reads a snapshot of any version: each appended fields to the one before.
-    pub(crate) fn read(version: u8, mut bytes: &[u8]) -> postcard::Result<Self> {
+    pub(crate) fn read(version: u8, mut bytes: &[u8]) -> Result<Self, DecodeError> {
         let (mut state, bytes) = (Self::default(), &mut bytes);
         (state.now, state.sessions, state.forget, state.secret) = take(bytes, true)?;
         (state.cluster, state.renounced) = take(bytes, version >= 2)?;
@@ -255,7 +256,10 @@ impl Machine {
 }
 
 /// The next fields of a snapshot; blank ones if its version lacks them.
-fn take<T: DeserializeOwned + Default>(bytes: &mut &[u8], is_there: bool) -> postcard::Result<T> {
+fn take<T: DeserializeOwned + Default>(
+    bytes: &mut &[u8],
+    is_there: bool,
+) -> Result<T, DecodeError> {
     let mut value = T::default();
     if is_there {
         (value, *bytes) = postcard::take_from_bytes(bytes)?;

@@ -3,6 +3,9 @@
 //! An encoding that was written once stays readable; a new one gets a new version. `tests/golden` holds the bytes of
 //! each.
 
+use std::convert::Infallible;
+
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 use serde::Serialize;
 
 use crate::access_tokens::{AccessTokenCommand, AccessTokens};
@@ -26,13 +29,21 @@ pub const ENTRY_FORMAT: u32 = ENTRY as u32;
 pub const SET_BACK_FORMAT: u8 = 10;
 pub const LIST_FORMAT: u8 = 11;
 
-/// Why bytes cannot be decoded.
+/// postcard's errors for bytes in memory.
+pub type DecodeError = DeserializerError<UnexpectedEnd, Infallible>;
+pub type EncodeError = SerializerError<Infallible, Infallible>;
+
+/// Why bytes cannot be decoded, or a value encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     #[error("written by a newer release (format {found}; this release reads up to {known})")]
     Newer { found: u8, known: u8 },
     #[error("damaged: {0}")]
-    Damaged(#[from] postcard::Error),
+    Damaged(#[from] DecodeError),
+    #[error("damaged: there is no format 0")]
+    NoVersion,
+    #[error("cannot be encoded: {0}")]
+    Unencodable(#[from] EncodeError),
     #[error("empty")]
     Empty,
 }
@@ -178,7 +189,9 @@ impl Machine {
 }
 
 fn encode<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, FormatError> {
-    Ok(postcard::to_extend(value, vec![version])?)
+    let mut bytes = vec![version];
+    postcard::to_extend(value, &mut bytes)?;
+    Ok(bytes)
 }
 
 fn split(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), FormatError> {
@@ -187,7 +200,7 @@ fn split(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), FormatError> {
             found: *found,
             known,
         }),
-        [0, ..] => Err(postcard::Error::DeserializeBadEncoding.into()),
+        [0, ..] => Err(FormatError::NoVersion),
         [version, rest @ ..] => Ok((*version, rest)),
         [] => Err(FormatError::Empty),
     }

@@ -62,10 +62,7 @@ pub(crate) fn status(own: &RaftMember) -> wire::StatusResponse {
         incarnation: store.incarnation().to_vec(),
         // Nodes in memory can always be encoded, and an operator could not act on an error here.
         nodes: encode_nodes(machine.nodes()).unwrap_or_default(),
-        cluster: machine
-            .cluster()
-            .map(|id| id.to_string())
-            .unwrap_or_default(),
+        cluster: machine.cluster().map_or_default(|id| id.to_string()),
         up_seconds: own.started.elapsed().as_secs(),
         present: machine.present(clock).0,
         certificates: certificates(machine),

@@ -1,6 +1,8 @@
 //! Replicated types and their encoding: a version byte, then postcard.
 
-use roadstead_machine::{LogEntry, Outcome, Timestamp, decode_entry, encode_entry};
+use roadstead_machine::{
+    DecodeError, EncodeError, LogEntry, Outcome, Timestamp, decode_entry, encode_entry,
+};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -89,16 +91,18 @@ pub enum EncodingError {
     #[error("contains a command of a newer release, or is damaged: start the newer release again")]
     Command,
     #[error("damaged: {0}")]
-    Damaged(postcard::Error),
+    Damaged(DecodeError),
+    #[error("cannot be encoded: {0}")]
+    Unencodable(#[from] EncodeError),
     #[error("empty")]
     Empty,
 }
 
-impl From<postcard::Error> for EncodingError {
-    fn from(error: postcard::Error) -> Self {
+impl From<DecodeError> for EncodingError {
+    fn from(error: DecodeError) -> Self {
         match error {
             // Raised by `from_versioned`; postcard drops the message.
-            postcard::Error::SerdeDeCustom => Self::Command,
+            DecodeError::Custom(_) => Self::Command,
             other => Self::Damaged(other),
         }
     }
@@ -106,7 +110,9 @@ impl From<postcard::Error> for EncodingError {
 
 /// Encodes a value for storage or transfer.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, EncodingError> {
-    Ok(postcard::to_extend(value, vec![VERSION])?)
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(value, &mut bytes)?;
+    Ok(bytes)
 }
 
 /// Decodes the output of [`encode`].

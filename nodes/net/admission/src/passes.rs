@@ -35,7 +35,7 @@ impl Passes {
     pub(crate) fn take(&self, client: u64, now: Instant) -> bool {
         let (cell, owner) = self.cell(client, now);
         let take = |it: u64| (it >> 16 == owner && it & 0xff > 0).then(|| it + 0x100 - 1);
-        cell.fetch_update(Relaxed, Relaxed, take).is_ok()
+        cell.try_update(Relaxed, Relaxed, take).is_ok()
     }
 
     /// Sets the number of the client's passes. Returns how many of the earlier ones it has used.

@@ -53,7 +53,7 @@ impl Proxies {
         let set = variables.into_iter().filter(|(_, text)| !text.is_empty());
         set.map(|(name, text)| {
             let probe = Uri::from_static("http://host.example/");
-            let matcher = Matcher::builder().http(text.as_str()).build();
+            let matcher = Matcher::builder().http(text.as_str()).build_lossy();
             (name, matcher.intercept(&probe).map(|found| shown(&found)))
         })
     }
@@ -70,7 +70,7 @@ impl Proxies {
             .http(self.0.http.as_str())
             .https(self.0.https.as_str())
             .no(exceptions(&self.0.no, port))
-            .build();
+            .build_lossy();
         let intercept = matcher.intercept(url)?;
         Some(OutgoingProxy { intercept })
     }

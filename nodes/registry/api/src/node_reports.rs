@@ -164,11 +164,7 @@ impl NodeDetails {
 }
 
 pub(crate) fn mirror_prefix(settings: &MirrorSettings) -> String {
-    settings
-        .prefix
-        .as_ref()
-        .map(ToString::to_string)
-        .unwrap_or_default()
+    settings.prefix.as_ref().map_or_default(ToString::to_string)
 }
 
 /// The settings that decide a client's answer, but which the cluster does not enforce when a node joins.

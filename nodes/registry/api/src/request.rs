@@ -143,11 +143,11 @@ impl RequestContext {
         let host = authority.or_else(|| parts.headers.get(header::HOST)?.to_str().ok());
         let via = ClientOrigin::of(&parts.headers, host, other_end, &config.proxies.trusted);
         let is_direct = via.client == other_end.address.map(|it| it.ip().to_canonical());
-        let client = || via.client.map(|it| it.to_string()).unwrap_or_default();
+        let client = || via.client.map_or_default(|it| it.to_string());
         let context = Arc::new(Self {
             received_at: receipts.and_then(|key| received_at(key, arrived_at, &parts)),
             decoded: path.contains('%').then(|| decode().into_owned()),
-            query: parts.uri.query().map(Query::parse).unwrap_or_default(),
+            query: parts.uri.query().map_or_default(Query::parse),
             forwarded_for: (!is_direct).then(client),
             id: id(),
             method: parts.method,

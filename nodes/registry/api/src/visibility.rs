@@ -73,7 +73,7 @@ impl Viewer {
     fn listed(&self) -> &ListedRepositories {
         let granted = self.granted.as_ref();
         self.listed
-            .get_or_init(|| granted.map(Granted::listed).unwrap_or_default())
+            .get_or_init(|| granted.map_or_default(Granted::listed))
     }
 }
 

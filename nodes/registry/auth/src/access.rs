@@ -3,7 +3,7 @@
 use roadstead_config::AccessAction;
 use roadstead_oci::Name;
 use serde::Serialize;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// The object of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, derive_more::Display)]
@@ -37,7 +37,7 @@ impl Resource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct RequiredAccess(
     /// Each resource once, with its actions: at least one, sorted, without duplicates.
-    SmallVec<[(Resource, SmallVec<[AccessAction; 4]>); 1]>,
+    SmallVec<(Resource, SmallVec<AccessAction, 4>), 1>,
 );
 
 impl RequiredAccess {
@@ -63,10 +63,10 @@ impl RequiredAccess {
 
     /// `_catalog`.
     pub fn catalog() -> Self {
-        Self(smallvec![(
+        Self(SmallVec::from([(
             Resource::Catalog,
-            smallvec![AccessAction::Catalog]
-        )])
+            SmallVec::from([AccessAction::Catalog]),
+        )]))
     }
 
     /// This access and `other`, as for a push to one repository with a mount from another.
@@ -119,10 +119,10 @@ impl RequiredAccess {
     }
 
     fn repository(name: &Name, actions: &[AccessAction]) -> Self {
-        Self(smallvec![(
+        Self(SmallVec::from([(
             Resource::Repository(name.clone()),
-            actions.into()
-        )])
+            actions.into(),
+        )]))
     }
 }
 

@@ -80,5 +80,5 @@ pub async fn linked_at(
 ) -> Result<Option<Timestamp>, StoreError> {
     let link = layout::revision_link(name, digest);
     let stat = backend.store.stat_optional(&link).await?;
-    Ok(stat.map(|stat| stat.modified.map(Timestamp::from).unwrap_or_default()))
+    Ok(stat.map(|stat| stat.modified.map_or_default(Timestamp::from)))
 }

@@ -42,7 +42,7 @@ impl ObjectFilter for CollectionView {
 
 /// A hash of an object and its file time, so it changes with each push. Keys are stored: never change the function.
 pub fn object_key(object: &GcObject, modified: Option<SystemTime>) -> u64 {
-    let Timestamp(time) = modified.map(Timestamp::from).unwrap_or_default();
+    let Timestamp(time) = modified.map_or_default(Timestamp::from);
     let hash = Sha256::digest(match object {
         GcObject::Revision { repository, digest } => {
             format!("manifest {repository} {digest} {time}")

@@ -80,7 +80,7 @@ impl LastKnown {
     }
 
     pub fn stamp(&self) -> ReadStamp {
-        self.state.as_ref().map(|it| it.stamp()).unwrap_or_default()
+        self.state.as_ref().map_or_default(|it| it.stamp())
     }
 
     /// Records the answer to a pull.

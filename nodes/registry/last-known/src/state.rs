@@ -91,7 +91,7 @@ impl LastKnownState {
         let (backend, clock) = (&content.backend, system_clock());
         let settings = backend.config.storage.disk_cache.as_ref();
         let limits = settings.map_or(TableLimits::IN_MEMORY, |_| TableLimits::ON_DISK);
-        let patterns = settings.map(|it| it.pinned.as_slice()).unwrap_or_default();
+        let patterns = settings.map_or_default(|it| it.pinned.as_slice());
         Self {
             content: Arc::clone(content),
             disk: backend.caches().disk.clone(),

@@ -348,7 +348,7 @@ impl LinkTable {
         read: impl FnOnce(&RepositoryTable) -> T,
     ) -> T {
         let shard = self.shard(name).read();
-        shard.repositories.get(name).map(read).unwrap_or_default()
+        shard.repositories.get(name).map_or_default(read)
     }
 
     pub(crate) fn names(&self) -> Vec<Name> {

@@ -26,7 +26,7 @@ pub enum CollectEvent {
     NeededManifest(String, Digest),
     #[display("{_0}: marking blob {_1}")]
     NeededBlob(String, Digest),
-    #[display("{}manifest {}", _2.as_ref().map(|_| format!("{_0}: ")).unwrap_or_default(), eligible(_1, _2.as_ref()))]
+    #[display("{}manifest {}", _2.as_ref().map_or_default(|_| format!("{_0}: ")), eligible(_1, _2.as_ref()))]
     UnneededManifest(String, Digest, Option<String>),
     #[display("{_0}: layer link {}", eligible(_1, _2.as_ref()))]
     UnneededLink(String, Digest, Option<String>),

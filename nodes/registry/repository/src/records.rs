@@ -146,9 +146,7 @@ impl HoldRecords {
             period => period,
         };
         let uses = uses.iter().map(|unsaved| {
-            let pulled = self
-                .now
-                .minus(unsaved.at.map(|at| at.elapsed()).unwrap_or_default());
+            let pulled = self.now.minus(unsaved.at.map_or_default(|at| at.elapsed()));
             (
                 unsaved.key,
                 ManifestUse {

@@ -246,9 +246,7 @@ struct Crash(AtomicUsize);
 impl Interceptor for Crash {
     async fn before(&self, _call: &DriverCall<'_>) -> Result<(), StoreError> {
         let left = |left: usize| left.checked_sub(1);
-        let left = self
-            .0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, left);
+        let left = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, left);
         left.map(drop).map_err(|_none| StoreError::Vanished)
     }
 }

@@ -163,7 +163,7 @@ impl Authorizer {
             self.source.login_state.check()?;
         }
         let is_new = refused.is_none_or(|refused| refused.header != access.header);
-        Ok(Some(access).filter(|_| is_new))
+        Ok(is_new.then_some(access))
     }
 
     /// Fails if the registry's last word on an authorized request is due to the login, and not to the name.

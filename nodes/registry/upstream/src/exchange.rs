@@ -376,8 +376,7 @@ async fn error_of(
     let is_registry = has_token || response.headers().contains_key(API_VERSION);
     let sent = authorization
         .as_ref()
-        .map(SentSecrets::of_header)
-        .unwrap_or_default();
+        .map_or_default(SentSecrets::of_header);
     let refusal = refusal::of_response(response, &sent).await;
     // Registries on static hosting redirect all requests for manifests.
     let is_missing =

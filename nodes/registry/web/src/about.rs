@@ -94,7 +94,7 @@ pub(crate) struct About {
 impl About {
     /// Annotations count before labels, which an image may have inherited from its base.
     pub(crate) fn new(annotations: &[&[ImageProperty]], config: Option<&ImageConfig>) -> Self {
-        let mut facts = config.map(|it| it.facts.clone()).unwrap_or_default();
+        let mut facts = config.map_or_default(|it| it.facts.clone());
         let labels = config.iter().flat_map(|it| &it.labels);
         let all = annotations.iter().copied().flatten().chain(labels);
         let all = all.filter(|it| !it.value.trim().is_empty());

@@ -35,7 +35,7 @@ pub(crate) struct Frame {
 
 impl Frame {
     pub(crate) fn asset(&self, name: &str) -> String {
-        let version = Asset::find(name).map(Asset::version).unwrap_or_default();
+        let version = Asset::find(name).map_or_default(Asset::version);
         format!("{}/-/{name}?v={version}", self.base)
     }
 }

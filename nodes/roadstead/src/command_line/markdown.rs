@@ -70,7 +70,7 @@ fn chapter(command: &Command, all: &[Section]) -> Vec<String> {
     let mut blocks = vec![
         format!("{level} {name}"),
         format!("```text\n{}\n```", usage_line(command)),
-        about.map(ToString::to_string).unwrap_or_default(),
+        about.map_or_default(ToString::to_string),
     ];
     let is_own = |it: &&Arg| {
         name == PROGRAM

@@ -249,7 +249,7 @@ impl DiskCache {
     /// Begins to copy the chunk of an upload that starts at `offset`.
     pub fn copy_chunk(&self, session: &str, offset: u64, algorithm: Algorithm) -> UploadCopy {
         let copy = |cache: &Arc<SharedCache>| cache.copy_chunk(session, offset, algorithm);
-        self.0.as_ref().map(copy).unwrap_or_default()
+        self.0.as_ref().map_or_default(copy)
     }
 
     /// Adds the blob of an upload that the bucket has, in the background: from its copy, or else from the bucket.

@@ -67,7 +67,7 @@ async fn remove_in_batch(store: &Arc<S3Service>, keys: &[String]) -> bool {
 async fn remove_all(store: Arc<S3Service>, sender: watch::Sender<Option<bool>>) {
     tokio::time::sleep(LINGER).await;
     let batch = store.discards.lock().take();
-    let keys = batch.map(|batch| batch.keys).unwrap_or_default();
+    let keys = batch.map_or_default(|batch| batch.keys);
     let removed = store.delete_all(&keys).await;
     if let Err(failure) = &removed {
         tracing::debug!(

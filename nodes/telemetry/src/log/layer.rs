@@ -80,7 +80,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             Some((_, text)) => Value::Text(text),
             None => recorded.value(index - self.own.len()),
         };
-        let mut fields = SmallVec::<[_; 32]>::new();
+        let mut fields = SmallVec::<_, 32>::new();
         // The text format needs only its template.
         if self.format != LogFormat::Text || self.is_terminal || !self.mailers.is_empty() {
             fields.extend(order.sorted.iter().map(|it| (it.0.as_str(), value(it.1))));

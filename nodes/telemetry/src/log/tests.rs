@@ -107,7 +107,7 @@ fn text_lines_equal_the_cncf_registrys() {
         fatal(&"cannot listen");
         tracing::error!(target: PANIC, place = "a.rs:1", "gone");
     });
-    let own = "go.version=rust1.95 instance.id=884e7567-a782-48c0-a19a-cb0faf6a1e32 service=registry version=1.2.3";
+    let own = "go.version=rust1.100 instance.id=884e7567-a782-48c0-a19a-cb0faf6a1e32 service=registry version=1.2.3";
     let time = "time=\"2026-11-21T10:32:54.1578252Z\"";
     let expected = [
         format!("{time} level=info msg=\"redis not configured\" {own}\n"),
@@ -118,7 +118,7 @@ fn text_lines_equal_the_cncf_registrys() {
         format!("{time} level=fatal msg=\"cannot listen\" {own}\n"),
         format!(
             "{time} level=panic msg=gone {} place=\"a.rs:1\" {}\n",
-            "go.version=rust1.95 instance.id=884e7567-a782-48c0-a19a-cb0faf6a1e32",
+            "go.version=rust1.100 instance.id=884e7567-a782-48c0-a19a-cb0faf6a1e32",
             "service=registry version=1.2.3"
         ),
     ];
@@ -161,7 +161,7 @@ fn startup_messages_are_the_cncf_registrys() {
 #[test]
 fn each_line_of_a_request_has_its_fields() {
     let lines = logged(&options(LogFormat::Text), whole_request);
-    let request = "go.version=rust1.95 http.request.host=\"127.0.0.1:5987\" http.request.id=c77808d9 \
+    let request = "go.version=rust1.100 http.request.host=\"127.0.0.1:5987\" http.request.id=c77808d9 \
         http.request.method=GET http.request.referer=\"ref\\\"é\" http.request.remoteaddr=\"127.0.0.1:51090\" \
         http.request.uri=\"/v2/a/blobs/uploads/1?_state=REDACTED&digest=sha256:00\" \
         http.request.useragent=\"x\\\"y\\\\z\\tt\"";
@@ -203,7 +203,7 @@ fn json_has_the_names_and_types_of_logrus() {
     });
     assert_eq!(
         lines,
-        "{\"fields.level\":1,\"fields.msg\":\"mine\",\"go.version\":\"rust1.95\",\"http.response.status\":200,\
+        "{\"fields.level\":1,\"fields.msg\":\"mine\",\"go.version\":\"rust1.100\",\"http.response.status\":200,\
          \"instance.id\":\"884e7567-a782-48c0-a19a-cb0faf6a1e32\",\"is\":true,\"left\":-1,\"level\":\"info\",\
          \"msg\":\"said <&>\",\"service\":\"registry\",\"time\":\"2026-11-21T10:32:54.1578252Z\",\
          \"version\":\"1.2.3\"}\n"
@@ -223,7 +223,7 @@ fn logstash_lines_have_the_names_of_logstash() {
     };
     assert_eq!(
         logged(&options, act),
-        "{\"@timestamp\":\"2026-11-21T10:32:54.1578252Z\",\"@version\":\"1\",\"go.version\":\"rust1.95\",\
+        "{\"@timestamp\":\"2026-11-21T10:32:54.1578252Z\",\"@version\":\"1\",\"go.version\":\"rust1.100\",\
          \"instance.id\":\"884e7567-a782-48c0-a19a-cb0faf6a1e32\",\"level\":\"info\",\
          \"message\":\"redis not configured\",\"message_id\":1,\"msg\":\"kept\",\"service\":\"registry\",\
          \"type\":\"mine\",\"version\":\"1.2.3\"}\n"

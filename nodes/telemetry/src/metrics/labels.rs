@@ -129,14 +129,9 @@ pub(crate) type Pairs<'a> = &'a [(&'static str, &'a str)];
 /// do not hash the names either.
 pub(crate) type FixedLabels<const N: usize> = [(&'static str, &'static str); N];
 
-/// The values are escaped here, since the library writes them as they are.
 pub(crate) fn labels(pairs: Pairs<'_>) -> Labels {
-    let escape = |value: &str| {
-        let value = value.replace('\\', "\\\\");
-        value.replace('"', "\\\"").replace('\n', "\\n")
-    };
-    let escaped = pairs.iter().map(|(name, value)| (*name, escape(value)));
-    escaped.collect()
+    let owned = pairs.iter().map(|&(name, value)| (name, value.to_owned()));
+    owned.collect()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -53,7 +53,6 @@ fn stay_idle(time: Duration) {
 }
 
 /// Prints the requests of an hour, and the listings by their directory. Returns the listings.
-#[expect(clippy::print_stdout, reason = "the figures of the manual")]
 fn report(server: &str, requests: &[String]) -> u64 {
     let (mut kinds, mut listed) = (BTreeMap::new(), BTreeMap::new());
     let hourly = 3600 / COUNTED.as_secs();

@@ -56,7 +56,6 @@ fn fill(seaweed: &Seaweed) -> Vec<String> {
     needed
 }
 
-#[expect(clippy::print_stdout, reason = "the figures of the manual")]
 fn cost_few_requests(nodes: usize) {
     let seaweed = &Seaweed::dedicated();
     let needed = fill(seaweed);

@@ -144,7 +144,7 @@ impl World {
         if left == 0 {
             return self.release(term, version, reaping);
         }
-        let object = left & left.wrapping_neg();
+        let object = left.isolate_lowest_one();
         if flaw == Some(Flaw::ReleasesEarly) {
             self.release(term, version, object);
         }

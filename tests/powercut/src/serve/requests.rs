@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use fuser::{
-    BsdFileFlags, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, KernelConfig, LockOwner,
-    OpenAccMode, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, KernelConfig, LockOwner,
+    Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, TimeOrNow, WriteFlags,
 };
-use rustix::fs::{FallocateFlags, FileType as ModeType, RawMode};
 use rustix::io::Errno;
 
-use super::{Served, caller, fuse, kind, make_file, now, permissions, set};
+use super::{Served, caller, fuse, kind, make_file, now, set};
 use crate::content::BLOCK;
 use crate::disk::{AttrChange, Body, NAME_MAX, Spot};
 
@@ -54,28 +54,19 @@ impl Filesystem for Served {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        to: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let change = AttrChange {
-            permissions: mode.map(permissions),
-            uid,
-            gid,
-            accessed: atime.map(time),
-            modified: mtime.map(time),
+            permissions: to.mode.map(|mode| mode.bits()),
+            uid: to.uid,
+            gid: to.gid,
+            accessed: to.atime.map(time),
+            modified: to.mtime.map(time),
         };
-        self.attr(reply, ino.0, |disk| set(disk, ino.0, size, change));
+        self.attr(reply, ino.0, |disk| set(disk, ino.0, to.size, change));
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
@@ -87,45 +78,54 @@ impl Filesystem for Served {
 
     fn mknod(
         &self,
-        by: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        if ModeType::from_raw_mode(RawMode::from(mode)) != ModeType::RegularFile {
+        if kind != FileType::RegularFile {
             // Sockets, pipes and devices are not supported, because servers store no data in them.
             return reply.error(fuse(Errno::PERM));
         }
         let spot = Spot::new(parent.0, name);
-        self.entry(reply, |disk| make_file(disk, spot, mode, by));
+        self.entry(reply, |disk| make_file(disk, spot, mode, owner));
     }
 
     fn mkdir(
         &self,
-        by: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let (spot, mode) = (Spot::new(parent.0, name), permissions(mode));
-        self.entry(reply, |disk| disk.make_directory(spot, mode, caller(by)));
+        let spot = Spot::new(parent.0, name);
+        self.entry(reply, |disk| {
+            disk.make_directory(spot, mode.bits(), caller(owner))
+        });
     }
 
     fn symlink(
         &self,
-        by: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let (spot, body) = (Spot::new(parent.0, name), Body::Symlink(Arc::from(target)));
-        self.entry(reply, |disk| disk.make(spot, 0o777, body, caller(by)));
+        self.entry(reply, |disk| disk.make(spot, 0o777, body, caller(owner)));
     }
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -151,6 +151,7 @@ impl Filesystem for Served {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if !(flags - RenameFlags::RENAME_NOREPLACE).is_empty() {
@@ -161,23 +162,26 @@ impl Filesystem for Served {
         self.done(reply, |disk| disk.rename(from, to, flags.is_empty(), now()));
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let for_writing = flags.acc_mode() != OpenAccMode::O_RDONLY;
         self.opened(reply, |disk| disk.open(ino.0, for_writing));
     }
 
     fn create(
         &self,
-        by: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let spot = Spot::new(parent.0, name);
-        self.created(reply, |disk| make_file(disk, spot, mode, by));
+        self.created(reply, |disk| make_file(disk, spot, mode, owner));
     }
 
     fn release(
@@ -236,12 +240,11 @@ impl Filesystem for Served {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        flags: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let flags = FallocateFlags::from_bits_retain(mode.cast_unsigned());
-        let keep_size = flags.contains(FallocateFlags::KEEP_SIZE);
-        if !(flags - FallocateFlags::KEEP_SIZE).is_empty() {
+        let keep_size = flags.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
+        if !(flags - FallocateFlags::FALLOC_FL_KEEP_SIZE).is_empty() {
             return reply.error(fuse(Errno::OPNOTSUPP));
         }
         let range = (offset, length);

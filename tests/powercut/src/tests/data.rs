@@ -49,7 +49,7 @@ fn truncated_bytes_are_zero_when_the_file_grows_again() {
     expected[..10].fill(7);
     expected[60_000..].fill(8);
     assert!(on_disk(&bench) == expected);
-    assert!(bench.read(Cut::All, "file") == Some(expected));
+    assert_eq!(bench.read(Cut::All, "file"), Some(expected));
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn the_same_seed_has_the_same_outcome() {
     let again = bench.image(Cut::Some(7));
     assert_eq!(image.paths(), again.paths());
     for path in image.paths() {
-        assert!(image.read(&path) == again.read(&path));
+        assert_eq!(image.read(&path), again.read(&path));
     }
     let others = SEEDS.filter(|seed| bench.left(Cut::Some(*seed)) != super::names(&image));
     assert!(others.count() > 300, "another seed has another outcome");

@@ -243,7 +243,7 @@ impl GroupClient {
         // A silent member costs a whole timeout, so it is asked only when all others are silent too.
         let responsive = in_turn().find(|addr| !state.suspects.contains_key(**addr));
         let next = responsive.or_else(|| in_turn().next());
-        next.map(|addr| (*addr).clone()).unwrap_or_default()
+        next.map_or_default(|addr| (*addr).clone())
     }
 
     /// Takes over the members that the leader reports.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use redb::{Database, ReadableDatabase as _, TableDefinition};
+use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use roadstead_machine::Machine;
 use roadstead_util::{open_database, random_bytes};
 
@@ -138,7 +138,7 @@ impl Disk {
 
     fn bytes(&self, name: &str) -> Result<Option<Vec<u8>>, MemberStoreError> {
         let read = self.database.begin_read()?;
-        let found = read.open_table(META)?.get(name)?;
+        let found = read.open_table(META)?.get_owned(name)?;
         Ok(found.map(|bytes| bytes.value().to_vec()))
     }
 }

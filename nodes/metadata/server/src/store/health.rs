@@ -43,11 +43,7 @@ impl WriteTimes {
 
     /// Returns the duration of the write.
     pub(super) fn end(&mut self) -> Duration {
-        let took = self
-            .pending_since
-            .take()
-            .map(|it| it.elapsed())
-            .unwrap_or_default();
+        let took = self.pending_since.take().map_or_default(|it| it.elapsed());
         self.slow_in_a_row = if took < SLOW {
             0
         } else {

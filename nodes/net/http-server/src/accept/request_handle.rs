@@ -99,7 +99,7 @@ impl RequestHandle {
 
     pub fn connection(&self) -> ConnectionInfo {
         let peer = self.0.connection.peer.get();
-        peer.map(|it| it.0).unwrap_or_default()
+        peer.map_or_default(|it| it.0)
     }
 
     /// The address and port of the connection's other end, for logs.

@@ -59,9 +59,7 @@ pub(super) fn read(path: &StorePath, content: &[u8]) -> Option<(Uuid, Envelope)>
 
     let file: RequestFile = from_slice(content).ok()?;
     let command = match file.retention {
-        Some(text) => read_retention(&text)
-            .map(AdminCommand::Retention)
-            .unwrap_or_default(),
+        Some(text) => read_retention(&text).map_or_default(AdminCommand::Retention),
         None if file.repairs.is_empty() => AdminCommand::Collect(CollectOptions {
             dry_run: file.dry_run,
             delete_untagged: file.untagged,

@@ -126,7 +126,7 @@ async fn cancel(handler: &impl Handler, store: &dyn Driver) -> Result<(), StopRe
     };
     let request = CommandFile::read(store, COLLECT_REQUEST).await?;
     let written = store.modified(&COLLECT_REQUEST).await?;
-    let at = written.map(latest_time).unwrap_or_default();
+    let at = written.map_or_default(latest_time);
     let earlier = request.filter(|_| written <= cancelled.modified);
     let earlier = earlier.map(|it| PostedCommand { id: it.id, at });
     let mut replies = handler.start(AdminCommand::CancelCollection.into(), earlier);

@@ -88,8 +88,7 @@ impl ClusterReport {
     pub fn expecting(mut self, config: &Config) -> Self {
         self.machines = config
             .machines()
-            .map(|machines| machines.all.clone())
-            .unwrap_or_default();
+            .map_or_default(|machines| machines.all.clone());
         self
     }
 

@@ -41,7 +41,7 @@ impl Status {
             "login": self.setup.login,
             "tls": self.setup.has_tls,
             "quotas": self.quotas_in_force(),
-            "machines": self.cluster.as_ref().map(machines).unwrap_or_default(),
+            "machines": self.cluster.as_ref().map_or_default(machines),
             "parts": self.parts(),
         })
     }

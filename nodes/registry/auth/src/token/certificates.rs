@@ -195,7 +195,7 @@ fn libtrust_id(public_key_info: &[u8]) -> String {
     let digest = Sha256::digest(public_key_info);
     let mut id = String::new();
     // Five bytes make eight letters.
-    for (at, five) in digest.chunks_exact(5).enumerate() {
+    for (at, five) in digest.as_chunks::<5>().0.iter().enumerate() {
         let bits = five
             .iter()
             .fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));

@@ -60,7 +60,7 @@ pub(crate) fn quoted_list<S: AsRef<str>>(texts: impl ExactSizeIterator<Item = S>
 pub(super) fn claim_texts(claim: Option<&Value>) -> Vec<String> {
     let items = match claim {
         Some(Value::Array(items)) => items.as_slice(),
-        other => other.map(std::slice::from_ref).unwrap_or_default(),
+        other => other.map_or_default(std::slice::from_ref),
     };
     let text = |item: &Value| match item {
         Value::String(text) => Some(text.clone()),

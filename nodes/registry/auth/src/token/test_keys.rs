@@ -67,7 +67,7 @@ impl Signer {
             _ => Some(RSA.clone()),
         };
         let encoding = match (algorithm, &pkcs8) {
-            (_, None) => Some(EncodingKey::from_secret(&[7; 64])),
+            (_, None) => Some(EncodingKey::from_secret(&[7; 64]).unwrap()),
             (SignatureAlgorithm::ES256 | SignatureAlgorithm::ES384, Some(der)) => {
                 Some(EncodingKey::from_ec_der(der))
             }

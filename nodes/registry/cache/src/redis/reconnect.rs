@@ -55,7 +55,7 @@ async fn stay_connected(
         format!("redis cannot be used: {servers}; continuing without it, and trying again"),
     );
 
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         match worker
             .attempt(Box::pin(connect_checked(&mut options)))
             .await

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use roadstead_metadata_client::{GcObject, ListFile};
+use roadstead_metadata_client::{EncodeError, GcObject, ListFile};
 use roadstead_oci::{Algorithm, Digest, Hasher, Name};
 use roadstead_storage_driver::layout::own::CONDEMNED;
 use roadstead_storage_driver::{Driver, StoreError};
@@ -156,7 +156,7 @@ fn has_hash<const WIDTH: usize>(sorted: &[u8], digest: &Digest) -> bool {
         && sorted.as_chunks().0.binary_search(&hash).is_ok()
 }
 
-fn encode(run: u64, objects: &[&GcObject]) -> postcard::Result<Vec<u8>> {
+fn encode(run: u64, objects: &[&GcObject]) -> Result<Vec<u8>, EncodeError> {
     let mut groups = BTreeMap::<Group, Vec<u8>>::new();
     for (group, digest) in objects.iter().copied().map(Group::of) {
         groups
@@ -174,7 +174,7 @@ fn encode(run: u64, objects: &[&GcObject]) -> postcard::Result<Vec<u8>> {
     let groups = groups
         .iter()
         .map(|(group, hashes)| (group.clone(), hashes.as_slice()));
-    postcard::to_stdvec(&StoredList {
+    postcard::to_vec(&StoredList {
         format: FORMAT,
         run,
         groups: groups.collect(),

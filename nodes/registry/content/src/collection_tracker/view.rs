@@ -39,7 +39,7 @@ impl CollectionView {
             listed,
             awaited: run.map(CollectionRun::awaited).cloned().unwrap_or_default(),
             holder: collection.holder(),
-            wait: run.map(CollectionRun::wait).unwrap_or_default(),
+            wait: run.map_or_default(CollectionRun::wait),
         }
     }
 

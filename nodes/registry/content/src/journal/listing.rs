@@ -40,10 +40,7 @@ impl JournalListing {
     /// `own` is the journal of this process, which may have unsaved changes.
     pub async fn read(store: &dyn Driver, own: Option<&Journal>) -> Result<Self, StoreError> {
         let mut listing = Self::default();
-        for note in own
-            .map(|journal| journal.unsaved_notes.lock().clone())
-            .unwrap_or_default()
-        {
+        for note in own.map_or_default(|journal| journal.unsaved_notes.lock().clone()) {
             listing
                 .unsaved_notes
                 .entry(note.repository.clone())
@@ -51,7 +48,7 @@ impl JournalListing {
                 .push(note);
         }
 
-        let queued = own.map(|journal| journal.queue.edits()).unwrap_or_default();
+        let queued = own.map_or_default(|journal| journal.queue.edits());
         let unknown = KnownBatches::default();
         let known = own.map_or(&unknown, |journal| &journal.known);
         let batches = known.read(store, None, usize::MAX).await?;

@@ -259,7 +259,7 @@ impl RepositorySubjects {
         let named = References::of(bytes);
         let parsed = manifest.map(|it| it.subject.as_ref().map(|it| &it.digest));
         let subject = parsed.unwrap_or_else(|| named.subjects.last()).cloned();
-        let mut layers = manifest.map(Manifest::children).unwrap_or_default();
+        let mut layers = manifest.map_or_default(Manifest::children);
         layers.retain(|it| MediaType::of_manifest(&it.descriptor().media_type).is_none());
         let is_usual = named.blobs.len() <= layers.len() && named.subjects == subject.as_slice();
         let entries = Some(named.manifests).filter(|it| is_usual && it.len() <= ENTRIES);

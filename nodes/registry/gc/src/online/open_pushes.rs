@@ -58,9 +58,7 @@ pub(super) async fn links(
         if let GcObject::Layer { repository, digest } | GcObject::Revision { repository, digest } =
             object
         {
-            let written = written
-                .map(|time| Timestamp::from(time).minus(CLOCK_SKEW))
-                .unwrap_or_default();
+            let written = written.map_or_default(|time| Timestamp::from(time).minus(CLOCK_SKEW));
             let used = written.max(requested(object).unwrap_or_default());
             let link = Link {
                 object,

@@ -63,7 +63,7 @@ impl MirrorCache {
                 max_size: settings.max_size,
             },
             pinned: Globs::new(GlobKind::Repository, &settings.pinned),
-            prefix: prefix.map(Name::to_string).unwrap_or_default(),
+            prefix: prefix.map_or_default(Name::to_string),
             upstream: settings.remote_url.to_string(),
             space: SpaceAccount::new(settings.max_size),
             traffic: TrafficAccount::default(),

@@ -181,8 +181,7 @@ impl MirroredRepository {
         let stored = WaitRecord::read(store, &WaitRecord::path(&image)?).await?;
         let mut earlier = stored
             .as_ref()
-            .map(|record| record.after(served))
-            .unwrap_or_default();
+            .map_or_default(|record| record.after(served));
 
         // If the tag has gone back, its owner has rejected the images in between.
         let mut next = Sighting {

@@ -198,7 +198,7 @@ impl Queue {
         new_until: Option<Instant>,
     ) -> bool {
         let attached = self.attached.get(&(name.clone(), subject.clone()));
-        let referrers = attached.map(|it| it.referrers.clone()).unwrap_or_default();
+        let referrers = attached.map_or_default(|it| it.referrers.clone());
         let mut is_awaited = false;
         for referrer in &referrers {
             if let Some(item) = self.items.get_mut(referrer) {

@@ -123,7 +123,7 @@ impl ReplicationWriter {
             let mut step = self.step().await;
             for image in together {
                 let record = step.get(image);
-                let used = record.digest().map(use_of).unwrap_or_default();
+                let used = record.digest().map_or_default(use_of);
                 step.set(image, Record { used, ..record });
             }
             step.save().await?;

@@ -215,7 +215,7 @@ impl<'a> Dating<'a> {
                 .history
                 .end(recorded.at, recorded.at.plus(period))
         };
-        let until = recorded.undo.map(end).unwrap_or_default();
+        let until = recorded.undo.map_or_default(end);
         self.add_change(
             &recorded.digest,
             DatedEvent {

@@ -158,7 +158,7 @@ pub(super) async fn download(visit: &Visit, web: &Web, name: &Name, digest: &Dig
     visit
         .api
         .notify_blob_pulled(&visit.request, name, digest, size);
-    let opened = Some(opened).filter(|_| !visit.request.is_head());
+    let opened = (!visit.request.is_head()).then_some(opened);
     let mut response = roadstead_api::blob_response(roadstead_oci::ByteRange::Whole, size, opened)?;
     response.headers_mut().remove(header::ACCEPT_RANGES);
     let file = file_name(visit.parameter("as"));

@@ -53,7 +53,7 @@ pub(super) async fn preview(visit: &Visit, web: &Web) -> Result<String, PageErro
             None => RetentionSchedule::OnRequest,
             Some(run) => RetentionSchedule::Run(run),
         },
-        undo: settings.map(|it| it.undo).unwrap_or_default(),
+        undo: settings.map_or_default(|it| it.undo),
         outlook: None,
         later: None,
         filter: filter.to_owned(),
@@ -106,7 +106,7 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
     let confirmed = form.field("sure").parse::<usize>();
     if !confirmed.is_ok_and(|named| to_remove.total() <= named) {
         let settings = visit.config().retention.as_ref();
-        let undo = settings.map(|it| it.undo).unwrap_or_default();
+        let undo = settings.map_or_default(|it| it.undo);
         let question = RetentionQuestion {
             frame: &visit.frame,
             all,

@@ -412,8 +412,7 @@ impl TokenPage<'_> {
         let limit = self.max_days(record.token.owner.is_none());
         let most = u64::from(limit.unwrap_or(MAX_DAYS));
         let days = days.or_else(|| limit.map(u64::from));
-        days.map(|days| days.min(most).to_string())
-            .unwrap_or_default()
+        days.map_or_default(|days| days.min(most).to_string())
     }
 
     fn question(

@@ -323,7 +323,7 @@ impl ImageView<'_> {
             ("Annotations", manifest.map(|it| &it.annotations)),
         ];
         lists.map(|(title, list)| {
-            let list = list.map(Vec::as_slice).unwrap_or_default();
+            let list = list.map_or_default(Vec::as_slice);
             (title.to_owned(), &list[..list.len().min(ROWS)])
         })
     }

@@ -220,10 +220,13 @@ impl RepositoryView<'_> {
             format::number(self.page.detached)
         );
         let all = [
-            Some((ImageSet::Tagged, "Tagged".to_owned()))
-                .filter(|_| self.page.counts.is_none_or(|(images, _)| images > 0)),
-            Some((ImageSet::Untagged, "Untagged".to_owned())).filter(|_| self.shows_untagged),
-            Some((ImageSet::Detached, detached)).filter(|_| self.page.detached > 0),
+            self.page
+                .counts
+                .is_none_or(|(images, _)| images > 0)
+                .then_some((ImageSet::Tagged, "Tagged".to_owned())),
+            self.shows_untagged
+                .then_some((ImageSet::Untagged, "Untagged".to_owned())),
+            (self.page.detached > 0).then_some((ImageSet::Detached, detached)),
         ];
         let all = all.into_iter().flatten().map(|(set, label)| Choice {
             label,

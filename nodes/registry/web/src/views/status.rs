@@ -60,12 +60,11 @@ impl<'a> StatusView<'a> {
         let seconds = cluster.and_then(|cluster| cluster.joined_for(node));
         seconds
             .map(Duration::from_secs)
-            .map(format::duration)
-            .unwrap_or_default()
+            .map_or_default(format::duration)
     }
 
     fn lag(peer: &PeerReport) -> String {
         let lag = peer.lag_seconds.map(Duration::from_secs);
-        lag.map(format::duration).unwrap_or_default()
+        lag.map_or_default(format::duration)
     }
 }

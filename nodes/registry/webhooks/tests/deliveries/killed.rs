@@ -17,7 +17,7 @@ async fn record_until_killed() {
     assert!(!told.is_empty(), "the test below says where");
     let home = on_disk(Path::new(told.trim_end()));
     let running = Running::start(options(home, [endpoint("a", "http://127.0.0.1:1")]));
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         running.record([number]).await;
         println!("recorded {number}");
     }

@@ -25,7 +25,7 @@ pub(super) fn list(
     limit: usize,
 ) -> Result<Vec<DirectoryEntry>, Errno> {
     let listed = read(directory, after, limit, false)?;
-    Ok(listed.map(|listed| listed.entries).unwrap_or_default())
+    Ok(listed.map_or_default(|listed| listed.entries))
 }
 
 /// The same, but `None` if any name may be a link, whose target changes without a trace in the directory.

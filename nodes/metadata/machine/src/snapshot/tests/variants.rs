@@ -122,7 +122,7 @@ fn frozen(golden: &[(String, String)]) -> BTreeSet<(u8, Vec<u32>)> {
 
 /// The variant number of the command, and that of the nested command if it has one.
 fn numbers(entry: &LogEntry) -> Vec<u32> {
-    let bytes = postcard::to_stdvec(&entry.command).unwrap();
+    let bytes = postcard::to_vec(&entry.command).unwrap();
     let (command, rest) = postcard::take_from_bytes::<u32>(&bytes).unwrap();
     match nested_enum(&entry.command) {
         None => vec![command],

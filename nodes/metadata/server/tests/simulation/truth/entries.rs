@@ -66,7 +66,7 @@ impl Truth {
         self.event(format_args!("the group: {votes:?} of {:?}", disks.keys()));
         let mut wrong = None;
         for (id, disk) in &disks {
-            let known = self.disks.get(id).map(Vec::as_slice).unwrap_or_default();
+            let known = self.disks.get(id).map_or_default(Vec::as_slice);
             let age = |disk| known.iter().position(|known| known == disk);
             if age(disk) < self.group.disks.get(id).and_then(age) {
                 wrong = Some(format!(

@@ -1,8 +1,8 @@
 //! Attacks with all knowledge except a trusted private key.
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::EncodingKey;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -52,10 +52,10 @@ async fn a_public_key_is_not_accepted_as_a_secret() {
         Vec::new(),
     ];
     for secret in secrets {
-        for algorithm in [
-            SignatureAlgorithm::HS256,
-            SignatureAlgorithm::HS384,
-            SignatureAlgorithm::HS512,
+        for (algorithm, mac) in [
+            (SignatureAlgorithm::HS256, hmac::HMAC_SHA256),
+            (SignatureAlgorithm::HS384, hmac::HMAC_SHA384),
+            (SignatureAlgorithm::HS512, hmac::HMAC_SHA512),
         ] {
             let mut headers = vec![kid("k"), json!({"x5c": x5c(&[&root])}), json!({})];
             headers.push(json!({"jwk": jwk}));
@@ -65,13 +65,8 @@ async fn a_public_key_is_not_accepted_as_a_secret() {
             for mut header in headers {
                 header["alg"] = json!(algorithm.to_string());
                 let signed = format!("{}.{}", part(&header), part(&claims()));
-                let key = EncodingKey::from_secret(&secret);
-                let signature = jsonwebtoken::crypto::sign(
-                    signed.as_bytes(),
-                    &key,
-                    algorithm.of_library().unwrap(),
-                );
-                let forged = format!("{signed}.{}", signature.unwrap());
+                let signature = hmac::sign(&hmac::Key::new(mac, &secret), signed.as_bytes());
+                let forged = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature));
                 assert!(it.refuses(&forged).await, "{header}");
             }
         }

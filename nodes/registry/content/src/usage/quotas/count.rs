@@ -9,7 +9,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_config::QuotaSettings;
-use roadstead_metadata_client::Timestamp;
+use roadstead_metadata_client::{EncodeError, Timestamp};
 use roadstead_oci::Name;
 use serde::{Deserialize, Serialize};
 
@@ -56,8 +56,10 @@ impl QuotaCount {
         file.strip_prefix("count-")?.parse().ok()
     }
 
-    pub(super) fn encode(&self) -> postcard::Result<Vec<u8>> {
-        postcard::to_extend(self, vec![FORMAT])
+    pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
+        let mut content = vec![FORMAT];
+        postcard::to_extend(self, &mut content)?;
+        Ok(content)
     }
 
     pub(super) fn decode(content: &[u8]) -> Option<Self> {

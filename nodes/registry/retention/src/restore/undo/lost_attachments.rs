@@ -67,7 +67,7 @@ impl Retention {
 
         let entries = recorded.history.of(&Reference::Tag(tag.clone()));
         let last_move = entries.iter().rfind(|entry| !entry.is_repetition());
-        let moved = last_move.map(|entry| entry.at).unwrap_or_default();
+        let moved = last_move.map_or_default(|entry| entry.at);
         let image = Loss::new(None, &present, moved);
 
         let mut deleted = self.attachments(&image, &recorded.losses).await?;

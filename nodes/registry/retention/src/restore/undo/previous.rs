@@ -45,8 +45,7 @@ impl TagHistory<'_> {
         let pushed = entries
             .iter()
             .rfind(|entry| entry.new.as_ref() == Some(previous))
-            .map(|entry| entry.at)
-            .unwrap_or_default();
+            .map_or_default(|entry| entry.at);
         let recorded = losses.rfind(|loss| loss.digest == *previous && loss.at >= pushed);
         let unrecorded = || Loss::new(Some(self.tag.clone()), previous, pushed);
         Some(recorded.cloned().unwrap_or_else(unrecorded))
@@ -55,7 +54,7 @@ impl TagHistory<'_> {
     /// Whether a restoration has mended the present image since the tag's last change.
     fn is_mended(&self, present: &Digest) -> bool {
         let mut recorded = self.changes.iter().filter(|change| change.time().is_some());
-        let changed = recorded.next().map(|change| change.at).unwrap_or_default();
+        let changed = recorded.next().map_or_default(|change| change.at);
 
         let entries = self.history.of(&Reference::Digest(present.clone()));
         entries

@@ -1,9 +1,8 @@
 //! Queues keep their events in order and within limits, over restarts and power cuts.
 
-use std::io;
 use std::sync::{Arc, Mutex};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::*;
 
@@ -203,29 +202,29 @@ impl Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().unwrap().now.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let from = usize::try_from(offset).unwrap();
         out.copy_from_slice(&self.0.lock().unwrap().now[from..from + out.len()]);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let len = usize::try_from(len).unwrap();
         self.0.lock().unwrap().now.resize(len, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut disk = self.0.lock().unwrap();
         disk.synced = disk.now.clone();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let from = usize::try_from(offset).unwrap();
         self.0.lock().unwrap().now[from..from + data.len()].copy_from_slice(data);
         Ok(())

@@ -32,7 +32,7 @@ impl CheckedService {
         let time = now() + self.ahead;
         let (parts, body) = request.into_parts();
         let body = body.collect().await;
-        let body = body.map_err(|broken| HttpError::new(Box::new(broken)))?;
+        let body = body.map_err(|broken| HttpError::from_std_error(broken.into()))?;
         let body = body.to_bytes();
         let md5 = parts.headers.get("content-md5");
         let in_header = parts.headers.get("x-amz-date");

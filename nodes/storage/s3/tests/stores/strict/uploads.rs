@@ -119,7 +119,7 @@ impl Strict {
         state.write(input.key, held.clone())?;
         state.uploads.remove(&input.upload_id);
         let (relaxed, less) = (Ordering::Relaxed, |n: usize| n.checked_sub(1));
-        if self.0.lose.fetch_update(relaxed, relaxed, less).is_ok() {
+        if self.0.lose.try_update(relaxed, relaxed, less).is_ok() {
             return Err(s3_error!(InternalError, "the answer is lost"));
         }
         answer!(CompleteMultipartUploadOutput {
