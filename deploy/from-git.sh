@@ -9,7 +9,7 @@ install_from_git() {
     local commit source="file://$PWD" builds="$target/from-git"
     commit="$(git rev-parse "$1^{commit}")"
     # Cargo would reuse this project's crates from another commit of the same version.
-    rm -rf "$builds"/target/debug/.fingerprint/roadstead-*
+    rm -rf "$builds"/target/debug/build/roadstead{,-*}
     (cd / && CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo install --locked --debug --git "$source" --rev "$commit" \
         --root "$builds/$commit" --target-dir "$builds/target" roadstead)
     installed="$builds/$commit/bin/roadstead"

@@ -48,6 +48,10 @@ jobs:
         with:
           init-shell: none
           generate-run-shell: false
+      - &node
+        uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - &tools
         name: Install tools
         run: |
@@ -72,6 +76,7 @@ jobs:
     steps:
       - *checkout
       - *micromamba
+      - *node
       - *tools
       - run: tests/run --all ${{ matrix.part }}
 
@@ -86,6 +91,7 @@ jobs:
     steps:
       - *checkout
       - *micromamba
+      - *node
       - *tools
       - name: Make and test the release
         run: |

@@ -342,7 +342,7 @@ fn in_directory(root: &Path) -> String {
     )
 }
 
-/// The program `name` of the current build, from the directory above `deps`.
+/// The program `name` of the current build.
 pub fn built(name: &str) -> PathBuf {
     if let Some(named) = std::env::var_os("ROADSTEAD_BIN") {
         return named.into();
@@ -359,8 +359,9 @@ pub fn built(name: &str) -> PathBuf {
 /// `target/debug`, or the directory of the profile that built this test.
 pub(crate) fn target_profile() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
-    let profile = test.ancestors().skip(1).find(|it| !it.ends_with("deps"));
-    profile.expect("a directory").to_owned()
+    let has_lock = |directory: &&Path| directory.join(".cargo-lock").exists();
+    let profile = test.ancestors().find(has_lock);
+    profile.expect("a directory of cargo").to_owned()
 }
 
 /// `PATH` with the `sbin` directories, which some shells omit.

@@ -4,12 +4,13 @@
 //! thread, and the bytes are seeded there too.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read as _;
 use std::ops::Range;
 use std::time::Duration;
 
-use rand_core::{RngCore, impls};
+use rand_core::{Rng as _, TryRng};
 
 thread_local! {
     static STATE: Cell<Option<u64>> = const { Cell::new(None) };
@@ -71,16 +72,18 @@ pub fn bytes<const N: usize>() -> [u8; N] {
 #[derive(Debug)]
 pub struct Seeded;
 
-impl RngCore for Seeded {
-    fn next_u32(&mut self) -> u32 {
-        impls::next_u32_via_fill(self)
+impl TryRng for Seeded {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(u32::from_le_bytes(bytes()))
     }
 
-    fn next_u64(&mut self) -> u64 {
-        impls::next_u64_via_fill(self)
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(u64::from_le_bytes(bytes()))
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         if is_seeded() {
             for piece in bytes.chunks_mut(8) {
                 piece.copy_from_slice(&next().to_le_bytes()[..piece.len()]);
@@ -89,10 +92,6 @@ impl RngCore for Seeded {
             let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
             read.expect("randomness");
         }
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_core::Error> {
-        self.fill_bytes(bytes);
         Ok(())
     }
 }

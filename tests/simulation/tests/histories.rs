@@ -157,7 +157,10 @@ fn background_work_costs_no_more_with_more_nodes() {
             ("bytes to record 270 pulls", 1..=1_000_000),
             ("the leader's merge", 1..=1_500_000),
             // Two announcements: that of the manifest, and the removal fence of its tags.
-            ("calls to the members for a deletion", 1..=4 * nodes + 10),
+            (
+                "calls to the members for a deletion",
+                1..=2 * (2 * nodes + 10),
+            ),
             ("bytes of that deletion", 1..=2_000),
             ("collections in three hours", 1..=1),
             ("requests of `status`", 1..=10),

@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use openraft::Membership;
-use openraft::error::{InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use roadstead_metadata_client::LEADER;
 use roadstead_proto::metadata::v1 as wire;
@@ -58,7 +59,7 @@ impl MemberList {
 /// The progress of a member's admission.
 #[derive(Default)]
 pub(crate) struct Admission {
-    /// A leader has begun to replace a lost disk with this member.
+    /// A leader has begun to replace a lost disk with this member, which is no voter yet.
     pub(crate) is_invited: AtomicBool,
     /// Why the last attempt to become a voter at the configured address has failed; empty if it has not.
     waiting: Mutex<String>,
@@ -99,7 +100,7 @@ impl RaftMember {
 
     /// Why the member is not a voter at its configured address; empty if it is.
     pub(crate) fn waiting_reason(&self) -> String {
-        let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
 
         // An operator may have added the member since its last attempt was refused.
         if self.is_settled_in(membership.membership()) {
@@ -149,10 +150,16 @@ impl RaftMember {
 
     /// Tells the others its address unless all is well, and asks the leader for a vote there. A removed member does not ask.
     async fn stay(&self) -> Result<(), String> {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let (group, own) = (metrics.membership_config.membership(), self.member());
-        let recorded = group.get_node(&self.store.id());
         let is_settled = self.is_settled_in(group);
+        if is_settled {
+            self.admission.is_invited.store(false, Ordering::Relaxed);
+        }
+        // The log of an invited member may end before the entry that adds it.
+        let is_invited = self.admission.is_invited.load(Ordering::Relaxed);
+        let recorded = group.get_node(&self.store.id());
+        let recorded = recorded.or_else(|| is_invited.then_some(&own));
         if is_settled && self.network.contacts.leader(&metrics).is_some() {
             return Ok(());
         }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Membership;
+use openraft::rt::{Instant as _, WatchReceiver as _};
+use openraft_rt_tokio::TokioInstant;
 use roadstead_util::jitter;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +33,7 @@ pub(crate) struct VoterState {
     pub(crate) leads: bool,
     pub(crate) last_log: Option<LogId>,
     /// When the member last heard its leader, voted, or started.
-    heard: Option<Instant>,
+    heard: Option<TokioInstant>,
     membership: Membership<u64, Member>,
 }
 
@@ -44,7 +46,7 @@ impl VoterState {
             Self {
                 vote: *state.vote_ref(),
                 leads: state.server_state.is_leader(),
-                last_log: data.borrow().last_log,
+                last_log: data.borrow_watched().last_log,
                 heard: state.vote_last_modified(),
                 membership: membership.membership().clone(),
             }
@@ -102,7 +104,7 @@ impl RaftMember {
     async fn start_election(&self, before: &VoterState) {
         let now = VoterState::of(&self.raft).await;
         if now.is_some_and(|now| (now.vote, now.heard) == (before.vote, before.heard))
-            && let Err(error) = self.raft.trigger().elect().await
+            && let Err(error) = self.raft.trigger().elect(false).await
         {
             tracing::debug!(%error, "could not start an election");
         }

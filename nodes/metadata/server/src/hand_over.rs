@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use openraft::CommittedLeaderId;
 use openraft::raft::VoteRequest;
+use openraft::rt::WatchReceiver as _;
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::{sleep, timeout};
 
 use crate::peer_network::{Lane, addressee};
 use crate::raft_config::FOLLOWER_LEASE;
 use crate::raft_member::RaftMember;
-use crate::types::{LogId, Raft, RaftMetrics, Vote};
+use crate::types::{Raft, RaftMetrics, Vote, log_id};
 
 /// Followers lag by a round trip. Slower ones are not awaited.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ const CATCH_UP_WITHIN: Duration = Duration::from_millis(500);
 /// The last heartbeat may still be in flight.
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 
-/// Members refuse to vote within the lease of a leader that they have just heard, and a leader within its first one.
+/// Members refuse to vote within the lease of a leader that they have just heard.
 const LEASE_OVER: Duration = FOLLOWER_LEASE.saturating_add(ROUND_TRIP);
 
 /// An election while all members are running.
@@ -29,26 +29,26 @@ const TWO_SUFFICE: usize = 3;
 
 /// Ends this member's leadership of `term`. Returns whether it has ended.
 ///
-/// openraft 0.9 has no call for that, but a leader follows as soon as it grants a higher vote. Votes are ordered by term,
+/// openraft has no call for that, but a leader follows as soon as it grants a higher vote. Votes are ordered by term,
 /// then by id: this one is for no real member, and lower than every vote of the next term, so it deposes no successor.
 /// Granting a vote that is never counted is safe whatever the log.
 pub(crate) async fn resign(raft: &Raft, term: u64) -> bool {
+    let me = raft.server_metrics().borrow_watched().id;
     let vote = Vote::new(term, u64::MAX);
-    let any_log = LogId::new(CommittedLeaderId::new(u64::MAX, u64::MAX), 0);
-    for pause in [Duration::ZERO, LEASE_OVER] {
-        sleep(pause).await;
-        let answer = raft.vote(VoteRequest::new(vote, Some(any_log))).await;
-        if answer.is_ok_and(|answer| answer.vote >= vote) {
-            return true;
-        }
-    }
-    false
+    let request = VoteRequest {
+        vote,
+        last_log_id: Some(log_id(u64::MAX, u64::MAX, 0)),
+        // Otherwise a leader grants no vote within its lease.
+        leadership_transfer_from: Some(Vote::new_committed(term, me)),
+    };
+    let answer = raft.vote(request).await;
+    answer.is_ok_and(|answer| answer.vote >= vote)
 }
 
 /// Hands over to a follower that answers and passes `is_heir`. Returns when another member leads, or when none can.
 pub(crate) async fn hand_over(leader: &RaftMember, is_heir: impl Fn(u64) -> bool) {
     let RaftMember { raft, network, .. } = leader;
-    let metrics = raft.metrics().borrow().clone();
+    let metrics = raft.metrics().borrow_watched().clone();
     let (me, term) = (metrics.id, metrics.current_term);
     let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
     let mut heirs = voters.clone();
@@ -76,7 +76,7 @@ pub(crate) async fn hand_over(leader: &RaftMember, is_heir: impl Fn(u64) -> bool
         async move {
             let term = Some(term);
             peer.stand(wire::StandRequest { to, term }).await?;
-            let elected = seen.wait_for(|now| now.current_leader.is_some_and(|id| id != me));
+            let elected = seen.wait_until(|now| now.current_leader.is_some_and(|id| id != me));
             let _elected_or_stopped = elected.await.is_ok();
             Ok::<_, tonic::Status>(())
         }
@@ -112,7 +112,7 @@ async fn caught_up(raft: &Raft, others: &[u64]) -> Option<u64> {
         let best = others.iter().copied().max_by_key(has)?;
         Some((best, has(&best) >= metrics.last_log_index))
     };
-    let complete = seen.wait_for(|metrics| matches!(best(metrics), Some((_, true))));
+    let complete = seen.wait_until(|metrics| matches!(best(metrics), Some((_, true))));
     let _in_time = timeout(CATCH_UP_WITHIN, complete).await.is_ok();
-    best(&seen.borrow()).map(|(id, _)| id)
+    best(&seen.borrow_watched()).map(|(id, _)| id)
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::ReadPolicy;
+use openraft::rt::WatchReceiver as _;
 use roadstead_machine::Machine;
 
 use crate::raft_member::RaftMember;
-use crate::types::{EntryOutcomes, LogPayload, Raft};
+use crate::types::{EntryOutcomes, LogPayload, Raft, TypeConfig};
 
 const IMPORT_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
@@ -32,7 +34,7 @@ impl RaftMember {
     /// `None` while the import has to wait; then the index of its log entry, if the state was imported.
     async fn try_import(&self, state: &[u8]) -> Option<Option<u64>> {
         // Applies all entries that were committed before.
-        if let Err(error) = self.raft.ensure_linearizable().await {
+        if let Err(error) = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
             tracing::debug!(%error, "the import waits until this member leads");
             return None;
         }
@@ -64,9 +66,9 @@ impl RaftMember {
 
 /// Removes an entry and all before it from the log. New members receive a snapshot instead: the imported state may
 /// exceed the size of an append.
-async fn forget(raft: &Raft, index: u64) -> Result<(), openraft::error::Fatal<u64>> {
+async fn forget(raft: &Raft, index: u64) -> Result<(), openraft::errors::Fatal<TypeConfig>> {
     let is_in_snapshot = || {
-        let taken = raft.metrics().borrow().snapshot;
+        let taken = raft.metrics().borrow_watched().snapshot;
         taken.is_some_and(|taken| taken.index >= index)
     };
     while !is_in_snapshot() {

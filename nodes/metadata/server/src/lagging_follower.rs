@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::raft_config::MESSAGE_ENTRIES;
 use crate::types::TypeConfig;
 
-/// Several entries of a busy group, and far less than the timeout of a call, which includes this time.
+/// Several entries of a busy group, and far less than a heartbeat.
 const BATCH_EVERY: Duration = Duration::from_millis(20);
 
 /// A follower that gets larger messages is catching up, and must not be slowed down.
@@ -49,13 +49,13 @@ pub(crate) fn is_just_behind(call: &AppendEntriesRequest<TypeConfig>, bytes: usi
 mod tests {
     use std::ops::Range;
 
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::types::{LogId, RaftEntry, Vote};
+    use crate::types::{RaftEntry, Vote, log_id};
 
     fn call(entries: Range<u64>, committed: u64) -> AppendEntriesRequest<TypeConfig> {
-        let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+        let id = |index| log_id(1, 1, index);
         let entry = |index| RaftEntry {
             log_id: id(index),
             payload: EntryPayload::Blank,

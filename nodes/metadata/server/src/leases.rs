@@ -11,6 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use roadstead_machine::{ClusterCommand, Command, Node, NodeId, Nodes, Timestamp};
 use roadstead_metadata_client::{BootClock, LEASE, LEASE_MARGIN};
@@ -146,7 +147,7 @@ impl RaftMember {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let lead = || {
                 let metrics = self.raft.metrics();
-                let metrics = metrics.borrow();
+                let metrics = metrics.borrow_watched();
                 let leads = metrics.current_leader == Some(metrics.id);
                 leads.then_some(metrics.current_term)
             };

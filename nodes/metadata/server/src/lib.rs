@@ -15,6 +15,7 @@ mod leases;
 mod lost_nodes;
 mod membership;
 mod monitor;
+mod peer_messages;
 mod peer_network;
 mod propose;
 mod raft_config;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers::{self, AddVoterIds, RemoveNodes, RemoveVoters};
+use openraft::rt::WatchReceiver as _;
 use roadstead_proto::metadata::v1 as wire;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
@@ -98,7 +99,9 @@ impl MembershipAdmin {
                     "{id} is no member: run `roadstead cluster apply` with the new list, or `roadstead cluster add {id} {addr}`"
                 )));
             }
-            self.make_room(&lock, id, &member, found.blank).await?;
+            // An invited member was blank, but a leader that failed may have begun to send it the log.
+            let is_new = found.blank || found.invited;
+            self.make_room(&lock, id, &member, is_new).await?;
         }
         self.add_member(lock, id, member).await
     }
@@ -109,10 +112,10 @@ impl MembershipAdmin {
         lock: &ChangeLock,
         id: u64,
         member: &Member,
-        is_blank: bool,
+        is_new: bool,
     ) -> Result<(), Status> {
         let addr = &member.addr;
-        if !is_blank {
+        if !is_new {
             let text = format!(
                 "the member at {addr} has belonged to a group: empty its metadata.dir first"
             );
@@ -213,7 +216,7 @@ impl MembershipAdmin {
                 || metrics.current_leader != Some(metrics.id)
                 || members.get_node(&id).is_none()
         };
-        let waited = timeout(CATCHES_UP_WITHIN, seen.wait_for(is_over)).await;
+        let waited = timeout(CATCHES_UP_WITHIN, seen.wait_until(is_over)).await;
         let ended = |_ended| Status::unavailable("this member is stopping");
         match waited {
             Ok(over) => over.map(drop).map_err(ended),
@@ -254,7 +257,7 @@ impl MembershipAdmin {
     /// The answer of a member, if it runs with its disk. This leader does, whether or not it can call itself.
     async fn answer_of(&self, id: u64) -> Option<wire::IdentifyResponse> {
         let member = self.member(id)?;
-        if id == self.raft.metrics().borrow().id {
+        if id == self.raft.metrics().borrow_watched().id {
             return Some(wire::IdentifyResponse::default());
         }
         self.network
@@ -281,8 +284,8 @@ impl MembershipAdmin {
         let busy = |_elapsed| Status::unavailable("another change of the group is under way");
         let lock = lock.map_err(busy)?;
         self.reads.confirm().await?;
-        // A leader that has removed itself leads until openraft's next tick, but must not change the group again.
-        let me = self.raft.metrics().borrow().id;
+        // A leader that has removed itself leads for a moment longer, but must not change the group again.
+        let me = self.raft.metrics().borrow_watched().id;
         if self.member(me).is_none() {
             return Err(LeaderError::NotLeader(None).into());
         }
@@ -306,7 +309,7 @@ impl MembershipAdmin {
     }
 
     fn group(&self) -> Arc<GroupMembership> {
-        Arc::clone(&self.raft.metrics().borrow().membership_config)
+        Arc::clone(&self.raft.metrics().borrow_watched().membership_config)
     }
 
     fn member(&self, id: u64) -> Option<Member> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use openraft::ServerState;
+use openraft::rt::WatchReceiver as _;
 use roadstead_telemetry::metrics::{RaftRole, RaftStatus};
 
 use crate::raft_member::RaftMember;
@@ -27,7 +28,7 @@ impl MemberMonitor {
         if self.0.store.hangs() {
             return Some(DiskTrouble::Hangs.to_string());
         }
-        let metrics = self.0.raft.metrics().borrow().clone();
+        let metrics = self.0.raft.metrics().borrow_watched().clone();
         if let Err(stopped) = &metrics.running_state {
             return Some(stopped.to_string());
         }
@@ -48,7 +49,7 @@ impl MemberMonitor {
     }
 
     fn status(&self) -> RaftStatus {
-        let metrics = self.0.raft.metrics().borrow().clone();
+        let metrics = self.0.raft.metrics().borrow_watched().clone();
         let failed = self.0.store.failure().borrow().is_some() || self.0.store.hangs();
         let leader = self.0.network.contacts.leader(&metrics).filter(|_| !failed);
         let last_log = metrics.last_log_index.unwrap_or(0);

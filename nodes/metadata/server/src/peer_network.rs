@@ -7,17 +7,18 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-use futures::stream;
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, Stream};
+use openraft::OptionalSend;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{
+    Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
-use openraft::{AnyError, OptionalSend};
+use openraft::rt::WatchReceiver as _;
 use parking_lot::Mutex;
 use roadstead_metadata_client::transport::{Connect, MemberConnection};
 use roadstead_proto::PEER_MESSAGE_BYTES;
@@ -31,13 +32,14 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::Status;
 
-use crate::commit_notice::SentCommands;
+use crate::commit_notice::without_commit_notices;
 use crate::contacts::Contacts;
 use crate::lagging_follower::{FollowerLag, is_just_behind};
+use crate::peer_messages::{AppendAnswer, VoteCall};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::store::MemberStore;
-use crate::types::{Incarnation, Member, Raft, TypeConfig, Vote, decode, encode};
+use crate::types::{Incarnation, Member, Raft, Snapshot, TypeConfig, Vote, decode, encode};
 
 /// Pause between attempts to reach an unavailable member.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -51,7 +53,7 @@ const RELEASE_EVERY: Duration = Duration::from_secs(1);
 /// A connection and a round trip on a busy machine.
 const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 
-type CallError = RPCError<u64, Member, RaftError<u64>>;
+type CallError = RPCError<TypeConfig>;
 
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -137,7 +139,7 @@ impl PeerNetwork {
     /// Keeps the releases of the other members known, since raft's calls name none. Never ends.
     pub(crate) async fn follow_releases(self, raft: Raft) {
         loop {
-            let metrics = raft.server_metrics().borrow().clone();
+            let metrics = raft.server_metrics().borrow_watched().clone();
             let others = metrics
                 .membership_config
                 .nodes()
@@ -180,7 +182,6 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
             network: self.clone(),
             member: node.clone(),
             to: addressee(target, node),
-            acknowledged: None,
             lag: FollowerLag::default(),
         }
     }
@@ -192,12 +193,9 @@ pub(crate) struct PeerConnection {
     network: PeerNetwork,
     member: Member,
     to: wire::Addressee,
-    /// The last call, if the member acknowledged commands in it.
-    acknowledged: Option<SentCommands>,
     lag: FollowerLag,
 }
 
-#[expect(clippy::result_large_err, reason = "openraft's signature")]
 impl PeerConnection {
     fn request(&self, request: &impl Serialize) -> Result<wire::RaftRequest, CallError> {
         let request =
@@ -213,10 +211,18 @@ impl PeerConnection {
 
 /// The member is unavailable, or has another identity: openraft retries later.
 fn away(status: &Status) -> CallError {
-    RPCError::Unreachable(Unreachable::new(&AnyError::error(status.message())))
+    RPCError::Unreachable(Unreachable::from_string(status.message()))
 }
 
-#[expect(clippy::result_large_err, reason = "openraft's signature")]
+/// openraft ends no call by itself, and sends nothing else on its stream meanwhile. It repeats this one at once.
+async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, CallError> {
+    let late = |elapsed| RPCError::Network(NetworkError::new(&elapsed));
+    timeout(limit, call).await.map_err(late)?
+}
+
 fn answer<T: DeserializeOwned>(
     called: Result<tonic::Response<wire::RaftResponse>, Status>,
 ) -> Result<T, CallError> {
@@ -227,49 +233,61 @@ fn answer<T: DeserializeOwned>(
     decode(&response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
 }
 
-impl RaftNetwork<TypeConfig> for PeerConnection {
+impl RaftNetworkV2<TypeConfig> for PeerConnection {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        let last = self.acknowledged.take();
-        if last.is_some_and(|last| last.answers(&rpc)) {
-            return Ok(AppendEntriesResponse::Success);
-        }
-        let (request, commands) = (self.request(&rpc)?, SentCommands::of(&rpc));
+        option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
+        let request = self.request(&rpc)?;
         let may_lag = is_just_behind(&rpc, request.request.len())
             && self.network.store.first_follower() == Some(self.to.id);
         let next_batch = may_lag.then(|| self.lag.next_batch()).flatten();
-        let response = self.append(request).await?;
-        if response.is_success() {
-            self.acknowledged = commands;
-            if let Some(next_batch) = next_batch {
-                sleep_until(next_batch).await;
-            }
+
+        let answer = within(option.hard_ttl(), self.append(request)).await?;
+        if answer == AppendAnswer::Success
+            && let Some(next_batch) = next_batch
+        {
+            sleep_until(next_batch).await;
         }
-        Ok(response)
+
+        let unfit = || RPCError::Network(NetworkError::from_string("a conflict before the log"));
+        answer.result_of(&rpc).ok_or_else(unfit)
+    }
+
+    fn stream_append<S>(
+        &mut self,
+        calls: S,
+        option: RPCOption,
+    ) -> BoxFuture<'_, Result<BoxStream<'_, Result<AppendResult<TypeConfig>, CallError>>, CallError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        stream_append_sequential(self, without_commit_notices(calls), option)
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<u64>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<u64>, CallError> {
-        let request = self.request(&rpc)?;
-        answer(async { self.client(Lane::Raft)?.vote(request).await }.await)
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, CallError> {
+        let request = self.request(&VoteCall::from(rpc))?;
+        let call = async { self.client(Lane::Raft)?.vote(request).await };
+        within(option.hard_ttl(), call.map(answer)).await
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sent = timeout(option.hard_ttl(), self.send(vote, snapshot));
         let unreachable = |status: &Status| {
-            StreamingError::Unreachable(Unreachable::new(&AnyError::error(status.message())))
+            StreamingError::Unreachable(Unreachable::from_string(status.message()))
         };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -281,16 +299,13 @@ impl RaftNetwork<TypeConfig> for PeerConnection {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_AFTER))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_AFTER)))
     }
 }
 
 impl PeerConnection {
-    async fn append(
-        &self,
-        request: wire::RaftRequest,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
+    async fn append(&self, request: wire::RaftRequest) -> Result<AppendAnswer, CallError> {
         let (contacts, id) = (&self.network.contacts, self.to.id);
         contacts.record_append(id, &self.member.addr);
         let mut called = async { self.client(Lane::Raft)?.append(request).await }.await;
@@ -307,8 +322,8 @@ impl PeerConnection {
     async fn send(
         &self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
-    ) -> Result<SnapshotResponse<u64>, Status> {
+        snapshot: Snapshot,
+    ) -> Result<SnapshotResponse<TypeConfig>, Status> {
         let Snapshot { meta, snapshot } = snapshot;
         let unfit = |error: crate::types::EncodingError| Status::internal(error.to_string());
         let first = wire::SnapshotPiece {

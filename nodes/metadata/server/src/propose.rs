@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use openraft::TryAsRef;
-use openraft::error::{ForwardToLeader, RaftError};
+use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
+use openraft::rt::WatchReceiver as _;
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
 use roadstead_metadata_client::LEADER;
 use roadstead_telemetry::metrics::MemberMetrics;
@@ -15,7 +16,7 @@ use tonic::Status;
 use crate::raft_member::MemberSettings;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{BatchedCommand, LogPayload, Member, Raft};
+use crate::types::{BatchedCommand, LogPayload, Raft, TypeConfig};
 
 /// Queued proposals at most; further proposers wait.
 const QUEUE: usize = 1024;
@@ -98,7 +99,7 @@ impl Proposer {
 
     /// Redirects to another leader, if there is one.
     fn importing(&self) -> LeaderError {
-        let seen = self.log.raft.metrics().borrow().clone();
+        let seen = self.log.raft.metrics().borrow_watched().clone();
         let members = seen.membership_config.membership();
         let leader = seen.current_leader.filter(|leader| *leader != seen.id);
         match leader.and_then(|leader| members.get_node(&leader)) {
@@ -157,7 +158,7 @@ struct RaftLog {
     pauses: AtomicUsize,
 }
 
-/// One log entry is in flight at a time. openraft syncs one after the other, so more would only make batches smaller.
+/// One log entry is in flight at a time. Each member syncs one after the other, so more would only make batches smaller.
 async fn batches(log: Arc<RaftLog>, clock: Clock, mut proposals: mpsc::Receiver<Proposal>) {
     while let Some(first) = proposals.recv().await {
         let (mut bytes, mut batch) = (first.bytes, vec![first]);
@@ -193,7 +194,13 @@ async fn commit(log: &RaftLog, at: Timestamp, batch: Vec<Proposal>) {
         Err(LeaderError::NotLeader(None))
     } else {
         let written = log.raft.client_write(LogPayload::Commands(commands)).await;
-        written.map_err(|error| refusal(&error))
+        written.map_err(|error| match error.api_error() {
+            // Another leader may still commit the entry.
+            Some(ClientWriteError::LogEntryDiscarded(_)) => {
+                LeaderError::Unavailable("it has lost its leadership".to_owned())
+            }
+            _ => refusal(&error),
+        })
     };
     match written {
         Ok(written) => {
@@ -211,9 +218,9 @@ async fn commit(log: &RaftLog, at: Timestamp, batch: Vec<Proposal>) {
 }
 
 /// Converts openraft's error.
-pub(crate) fn refusal<E>(error: &RaftError<u64, E>) -> LeaderError
+pub(crate) fn refusal<E>(error: &RaftError<TypeConfig, E>) -> LeaderError
 where
-    E: std::error::Error + TryAsRef<ForwardToLeader<u64, Member>>,
+    E: std::error::Error + TryAsRef<ForwardToLeader<TypeConfig>>,
 {
     match error.forward_to_leader() {
         Some(to) => LeaderError::NotLeader(to.leader_node.clone().map(|it| it.addr)),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-/// Interval of heartbeats in milliseconds, and the timeout of each append: openraft cancels and repeats a call that
-/// takes longer. If all calls are too slow, followers still hear the leader, but nothing can be committed. So the value
+/// Interval of heartbeats in milliseconds, and the timeout of each append: a call that takes longer is cancelled
+/// and repeated. If all calls are too slow, followers still hear the leader, but nothing can be committed. So the value
 /// is as large as an election timeout of three heartbeats allows.
 const HEARTBEAT: u64 = 250;
 
@@ -29,7 +29,6 @@ const KEEP: u64 = 128;
 /// Timeout for the transfer of a snapshot, in milliseconds.
 const SNAPSHOT_WITHIN: u64 = 120_000;
 
-#[expect(clippy::result_large_err, reason = "openraft's own error type")]
 pub(crate) fn raft_config() -> Result<Config, ConfigError> {
     Config {
         cluster_name: "roadstead".to_owned(),
@@ -38,6 +37,7 @@ pub(crate) fn raft_config() -> Result<Config, ConfigError> {
         election_timeout_max: ELECTION_MAX,
         // `election.rs` starts them, after a pre-vote.
         enable_elect: false,
+        enable_leader_restore: Some(false),
         max_payload_entries: MESSAGE_ENTRIES,
         install_snapshot_timeout: SNAPSHOT_WITHIN,
         max_in_snapshot_log_to_keep: KEEP,

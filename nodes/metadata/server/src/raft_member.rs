@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::rt::WatchReceiver as _;
 use roadstead_machine::Machine;
 use roadstead_metadata_client::transport::Connect;
 use roadstead_metadata_client::{BootClock, CLUSTER};
@@ -35,7 +36,7 @@ use crate::server::{MemberFailure, MemberStartError};
 use crate::services::LastKnownState;
 use crate::store::MemberStore;
 use crate::tag_relay::TagRelay;
-use crate::types::Raft;
+use crate::types::{Raft, RaftMetrics};
 
 /// A silent member delays each start by this time, and a machine must serve within five seconds.
 const COPY_ANSWERS_WITHIN: Duration = Duration::from_millis(1500);
@@ -83,7 +84,8 @@ impl RaftMember {
         let network = PeerNetwork::new(connector, store.clone(), metrics.clone());
         let (logs, states) = (store.logs(), store.states());
         let config = Arc::new(raft_config()?);
-        let raft = Raft::new(store.id(), config, network.clone(), logs, states).await?;
+        let raft = Raft::new(store.id(), config, network.clone(), logs, states).await;
+        let raft = raft.map_err(|error| MemberStartError::Raft(error.to_string()))?;
 
         let problems = Problems::default();
         let reads = problems
@@ -194,12 +196,12 @@ impl RaftMember {
 
 /// Waits until raft has stopped, also by a panic.
 ///
-/// Tasks that run as long as the member wait for `server_metrics`, which change with the role. `metrics` change several
-/// times with each log entry, and would wake another thread each time.
+/// Tasks that run as long as the member wait for `server_metrics`, which change with the role and with a leader's calls.
+/// `metrics` change several times with each log entry, and would wake another thread each time.
 async fn stop_reason(raft: &Raft) -> String {
     let mut running = raft.server_metrics();
     while running.changed().await.is_ok() {}
-    match &raft.metrics().borrow().running_state {
+    match &raft.metrics().borrow_watched().running_state {
         Err(stopped) => stopped.to_string(),
         Ok(()) => "it has stopped".to_owned(),
     }
@@ -240,14 +242,12 @@ fn check_cluster(
 /// Starts an election at once if this member is the only voter.
 async fn elect_single_voter(raft: Raft) {
     let mut seen = raft.metrics();
-    let has_voters = |metrics: &openraft::RaftMetrics<u64, _>| {
-        metrics.membership_config.voter_ids().next().is_some()
-    };
-    let is_alone = match seen.wait_for(has_voters).await {
+    let has_voters = |metrics: &RaftMetrics| metrics.membership_config.voter_ids().next().is_some();
+    let is_alone = match seen.wait_until(has_voters).await {
         Ok(metrics) => metrics.membership_config.voter_ids().eq([metrics.id]),
         Err(_ended) => false,
     };
-    if is_alone && let Err(error) = raft.trigger().elect().await {
+    if is_alone && let Err(error) = raft.trigger().elect(false).await {
         tracing::debug!(%error, "could not start an election");
     }
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use openraft::error::{CheckIsLeaderError, RaftError};
+use openraft::ReadPolicy;
+use openraft::errors::{LinearizableReadError, RaftError};
+#[cfg(test)]
+use openraft::rt::WatchReceiver as _;
 use roadstead_util::spawn_worker;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -10,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::propose::{LeaderError, refusal};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{Member, Raft};
+use crate::types::{Raft, TypeConfig};
 
 /// Waiting readers at most.
 const QUEUE: usize = 1024;
@@ -54,12 +57,12 @@ impl ReadBarrier {
 
 async fn confirm(raft: &Raft) -> Result<(), LeaderError> {
     #[cfg(test)]
-    if is(Mutant::ReadsUnconfirmed) && raft.metrics().borrow().state.is_leader() {
+    if is(Mutant::ReadsUnconfirmed) && raft.metrics().borrow_watched().state.is_leader() {
         return Ok(());
     }
     let asking = async {
         loop {
-            match raft.ensure_linearizable().await {
+            match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
                 Err(error) if is_unanswered(&error) => sleep(AGAIN_AFTER).await,
                 answered => return answered,
             }
@@ -72,9 +75,9 @@ async fn confirm(raft: &Raft) -> Result<(), LeaderError> {
     }
 }
 
-fn is_unanswered(error: &RaftError<u64, CheckIsLeaderError<u64, Member>>) -> bool {
+fn is_unanswered(error: &RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> bool {
     matches!(
         error.api_error(),
-        Some(CheckIsLeaderError::QuorumNotEnough(_))
+        Some(LinearizableReadError::QuorumNotEnough(_))
     )
 }

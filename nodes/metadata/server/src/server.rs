@@ -84,7 +84,7 @@ pub enum MemberStartError {
     #[error("raft: {0}")]
     Config(#[from] openraft::ConfigError),
     #[error("raft: {0}")]
-    Raft(#[from] openraft::error::Fatal<u64>),
+    Raft(String),
 }
 
 /// Why a member stopped.

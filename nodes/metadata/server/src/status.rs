@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use roadstead_machine::{Machine, NodeChange, Timestamp, encode_nodes};
 use roadstead_metadata_client::{LEASE, LEASE_MARGIN};
 use roadstead_proto::metadata::v1 as wire;
@@ -15,7 +16,7 @@ const ABANDONED_AFTER: Duration = Duration::from_hours(1);
 pub(crate) fn status(own: &RaftMember) -> wire::StatusResponse {
     let (store, contacts) = (&own.store, &own.network.contacts);
     let clock = Timestamp::from((own.settings.clock)());
-    let metrics = own.raft.metrics().borrow().clone();
+    let metrics = own.raft.metrics().borrow_watched().clone();
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
     let matched = metrics.replication.as_ref();

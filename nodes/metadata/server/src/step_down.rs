@@ -1,9 +1,10 @@
-//! A leader steps down if it has no quorum, or if a follower would serve more nodes than it does.
+//! A leader steps down if it has no quorum, if its disk hangs, or if a follower would serve more nodes than it does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::rt::{Instant as _, WatchReceiver as _};
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::sleep;
 
@@ -16,7 +17,7 @@ use crate::types::RaftMetrics;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// A quorum is missing after two heartbeats without its answer.
-const QUORUM_WITHIN_MILLIS: u64 = 1_000;
+const QUORUM_WITHIN: Duration = Duration::from_secs(1);
 
 /// Longer than a slow sync, and short enough that the next leader can renew the leases in time.
 const WITHOUT_QUORUM_FOR: Duration = Duration::from_secs(2);
@@ -54,7 +55,7 @@ impl RaftMember {
         loop {
             sleep(CHECK_EVERY).await;
             let own = self.callers.recent();
-            let metrics = self.raft.metrics().borrow().clone();
+            let metrics = self.raft.metrics().borrow_watched().clone();
             if !metrics.state.is_leader() {
                 continue;
             }
@@ -64,12 +65,22 @@ impl RaftMember {
                     ..Term::default()
                 };
             }
-            let acknowledged = metrics.millis_since_quorum_ack;
-            let lacks_quorum = acknowledged.is_none_or(|since| since > QUORUM_WITHIN_MILLIS);
+            // The only voter gets no answers, and needs none.
+            let is_alone = metrics.membership_config.voter_ids().eq([metrics.id]);
+            let acknowledged = metrics.last_quorum_acked;
+            let lacks_quorum =
+                !is_alone && acknowledged.is_none_or(|at| at.elapsed() > QUORUM_WITHIN);
             if count(&mut term.without_quorum, lacks_quorum) >= WITHOUT_QUORUM_FOR {
                 tracing::warn!(
                     term = term.number,
                     "too few members answer this leader: giving up leadership"
+                );
+                resign(&self.raft, term.number).await;
+            } else if !is_alone && self.store.hangs() {
+                // Raft then waits for its new vote to be written, and sends no heartbeat.
+                tracing::warn!(
+                    term = term.number,
+                    "this leader cannot write: giving up leadership"
                 );
                 resign(&self.raft, term.number).await;
             } else if count(&mut term.led, true) >= CALLED_WITHIN {

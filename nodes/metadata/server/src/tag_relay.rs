@@ -6,6 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use roadstead_machine::Machine;
 use roadstead_metadata_client::{MAX_CHANGED_TAGS, TAG_LEASE_WAIT};
 use roadstead_proto::metadata::v1 as wire;
@@ -167,7 +168,7 @@ impl TagRelay {
         self.reads.confirm().await?;
         let (leadership, leader) = {
             let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             ((metrics.current_term, metrics.id), metrics.current_leader)
         };
         if leader != Some(leadership.1) {

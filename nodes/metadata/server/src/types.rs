@@ -1,11 +1,15 @@
 //! Replicated types and their encoding: a version byte, then postcard.
 
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::type_config::alias;
 use roadstead_machine::{
     DecodeError, EncodeError, LogEntry, Outcome, Timestamp, decode_entry, encode_entry,
 };
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::store::StateStore;
 
 openraft::declare_raft_types!(
     /// Types of the group's raft.
@@ -14,24 +18,32 @@ openraft::declare_raft_types!(
         R = EntryOutcomes,
         NodeId = u64,
         Node = Member,
-        SnapshotData = Vec<u8>,
         AsyncRuntime = Runtime,
 );
 
 #[cfg(not(test))]
-type Runtime = openraft::TokioRuntime;
+type Runtime = openraft_rt_tokio::TokioRuntime;
 /// The same runtime, with seeded randomness.
 #[cfg(test)]
 type Runtime = crate::simulation::Runtime;
 
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
-pub(crate) type RaftMetrics = openraft::RaftMetrics<u64, Member>;
-pub(crate) type LogId = openraft::LogId<u64>;
-pub(crate) type Vote = openraft::Vote<u64>;
-pub(crate) type RaftEntry = openraft::Entry<TypeConfig>;
-pub(crate) type GroupMembership = openraft::StoredMembership<u64, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateStore>;
+pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type RaftEntry = alias::EntryOf<TypeConfig>;
+pub(crate) type GroupMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Vec<u8>>;
+
+/// The id of the entry that this leader has written at this index.
+pub(crate) fn log_id(term: u64, leader: u64, index: u64) -> LogId {
+    let leader = LeaderId {
+        term,
+        node_id: leader,
+    };
+    LogId::new(leader, index)
+}
 
 /// Random id of a data directory: a member with a new disk is a new member, even under the same id.
 pub(crate) type Incarnation = [u8; 16];
@@ -45,7 +57,10 @@ pub(crate) struct Member {
 }
 
 /// The payload of a log entry.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[derive(
+    Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug, derive_more::Display,
+)]
+#[display("{self:?}")]
 pub(crate) enum LogPayload {
     /// Proposals that share one sync.
     #[debug("Commands({})", _0.len())]

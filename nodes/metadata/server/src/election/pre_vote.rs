@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use openraft::CommittedLeaderId;
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::timeout;
 use tonic::Status;
@@ -15,7 +14,7 @@ use crate::membership::incarnation;
 use crate::peer_network::{Lane, PeerNetwork, addressee};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{LogId, Member, Raft};
+use crate::types::{LogId, Member, Raft, log_id};
 
 /// A member grants pre-votes this long after the lease of its leader: later than a single lost heartbeat would cause, and
 /// a little before the first member asks.
@@ -108,7 +107,7 @@ pub(crate) async fn answer_pre_vote(
     network.contacts.record_call_from(from.id);
     let last_log = request
         .last_log
-        .map(|last| LogId::new(CommittedLeaderId::new(last.term, last.leader), last.index));
+        .map(|last| log_id(last.term, last.leader, last.index));
     let answer = decide(raft, last_log).await?;
     if !answer.granted {
         return Ok(answer);

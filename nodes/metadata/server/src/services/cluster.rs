@@ -1,5 +1,6 @@
 //! Status of a member, and changes of the group.
 
+use openraft::rt::WatchReceiver as _;
 use roadstead_metadata_client::transport::SecretUse;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::Cluster;
@@ -90,7 +91,10 @@ impl Cluster for RaftMember {
         request: Request<wire::RetireRequest>,
     ) -> Result<Response<wire::RetireResponse>, Status> {
         if request.into_inner().incarnation == self.store.incarnation() {
-            let leader = self.network.contacts.leader(&self.raft.metrics().borrow());
+            let leader = self
+                .network
+                .contacts
+                .leader(&self.raft.metrics().borrow_watched());
             if leader.is_some() {
                 return Err(Status::already_exists("its group has a leader again"));
             }

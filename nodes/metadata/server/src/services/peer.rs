@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::storage::Snapshot;
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
+use openraft::rt::WatchReceiver as _;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::peer_server::Peer;
 use serde::Serialize;
@@ -13,10 +13,11 @@ use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::election::{VoterState, answer_pre_vote};
+use crate::peer_messages::{AppendAnswer, VoteCall};
 use crate::raft_member::RaftMember;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{SnapshotMeta, TypeConfig, Vote, decode, encode};
+use crate::types::{Snapshot, SnapshotMeta, TypeConfig, Vote, decode, encode};
 
 /// Bytes of a snapshot at most: it is held in memory.
 const SNAPSHOT_BYTES: usize = 1 << 30;
@@ -78,7 +79,7 @@ impl Peer for RaftMember {
             addr,
             invites,
         } = request.into_inner();
-        let group = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let group = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         if let Some(from) = from
             && let Some(caller) = group.membership().get_node(&from.id)
             && from.incarnation == caller.incarnation
@@ -106,8 +107,10 @@ impl Peer for RaftMember {
     ) -> Result<Response<wire::RaftResponse>, Status> {
         let rpc: AppendEntriesRequest<TypeConfig> = self.received(request)?;
         self.network.check_caller(&rpc.vote)?;
+        let last = rpc.last_log_id();
         let appended = self.raft.append_entries(rpc).await.map_err(failed)?;
-        if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+        let appended = AppendAnswer::of(&appended, last);
+        if !matches!(appended, AppendAnswer::HigherVote(_)) {
             self.network.contacts.record_call_from_leader();
         }
         let mut response = answer(&appended)?;
@@ -129,15 +132,19 @@ impl Peer for RaftMember {
         &self,
         request: Request<wire::RaftRequest>,
     ) -> Result<Response<wire::RaftResponse>, Status> {
-        let rpc: VoteRequest<u64> = self.received(request)?;
+        let rpc: VoteCall = self.received(request)?;
         self.network.check_caller(&rpc.vote)?;
-        // openraft's lease binds only followers, and a request may arrive long after its pre-vote.
+        // openraft's lease may have run out, and a request may arrive long after its pre-vote.
         if let Some(state) = VoterState::of(&self.raft).await
             && state.leads
         {
-            return answer(&VoteResponse::new(state.vote, state.last_log, false));
+            return answer(&VoteResponse::<TypeConfig>::new(
+                state.vote,
+                state.last_log,
+                false,
+            ));
         }
-        answer(&self.raft.vote(rpc).await.map_err(failed)?)
+        answer(&self.raft.vote(rpc.into()).await.map_err(failed)?)
     }
 
     async fn snapshot(
@@ -150,7 +157,7 @@ impl Peer for RaftMember {
         self.check(first.to.as_ref())?;
         let (vote, meta): (Vote, SnapshotMeta) = parse(&first.request)?;
         self.network.check_caller(&vote)?;
-        let mut snapshot = Box::new(first.content);
+        let mut snapshot = first.content;
         while let Some(piece) = pieces.message().await? {
             if snapshot.len() + piece.content.len() > SNAPSHOT_BYTES {
                 return Err(Status::resource_exhausted("the snapshot is too large"));
@@ -168,11 +175,11 @@ impl Peer for RaftMember {
     ) -> Result<Response<wire::StandResponse>, Status> {
         let wire::StandRequest { to, term } = request.into_inner();
         self.check(to.as_ref())?;
-        let vote = self.raft.server_metrics().borrow().vote;
+        let vote = self.raft.server_metrics().borrow_watched().vote;
         let has_successor =
             vote.is_committed() && term.is_some_and(|term| term < vote.leader_id.term);
         if !has_successor {
-            self.raft.trigger().elect().await.map_err(failed)?;
+            self.raft.trigger().elect(false).await.map_err(failed)?;
         }
         Ok(Response::new(wire::StandResponse {}))
     }

@@ -1,10 +1,10 @@
-//! Whether the disk keeps up. Raft waits for each write, so its own state shows nothing while one hangs.
+//! Whether the disk keeps up. Raft's own state shows nothing while a write hangs.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The others have elected another leader long before.
+/// A leader gives up its leadership then.
 pub(super) const HANGS_AFTER: Duration = Duration::from_secs(3);
 
 /// Two heartbeats: calls to this member time out.

@@ -1,9 +1,11 @@
 //! openraft's state machine interface: applies entries, takes and installs snapshots.
 
+use std::io;
 use std::sync::Arc;
 
-use openraft::storage::{RaftStateMachine, Snapshot as RaftSnapshot};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use futures::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use roadstead_machine::Machine;
 
 use super::disk::{SNAPSHOT_META, SNAPSHOT_STATE};
@@ -12,7 +14,7 @@ use super::{MemberStoreState, StoredState, aside};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::types::{
-    EntryOutcomes, GroupMembership, LogId, LogPayload, RaftEntry, SnapshotMeta, StorageError,
+    EntryOutcomes, GroupMembership, LogId, LogPayload, RaftEntry, Snapshot, SnapshotMeta,
     TypeConfig, encode,
 };
 
@@ -59,65 +61,59 @@ impl StoredState {
     }
 }
 
+impl StateStore {
+    /// Readers see the entry's effect before its proposer gets the outcomes.
+    pub(super) fn apply_entry(&self, entry: RaftEntry) -> EntryOutcomes {
+        let mut state = self.0.state.write();
+        #[cfg(test)]
+        let applied = entry.clone();
+        let outcomes = state.apply(entry);
+        #[cfg(test)]
+        crate::simulation::applied(&applied, &outcomes, &state.machine);
+        drop(state);
+        self.0.signal_changes();
+        outcomes
+    }
+}
+
 impl RaftStateMachine<TypeConfig> for StateStore {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = SnapshotSource;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, GroupMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, GroupMembership)> {
         let state = self.0.state.read();
         Ok((state.applied, state.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<EntryOutcomes>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = RaftEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let answers = {
-            let mut state = self.0.state.write();
-            let apply = |entry: RaftEntry| {
-                #[cfg(test)]
-                let applied = entry.clone();
-                let answer = state.apply(entry);
-                #[cfg(test)]
-                crate::simulation::applied(&applied, &answer, &state.machine);
-                answer
-            };
-            entries.into_iter().map(apply).collect()
-        };
-        self.0.signal_changes();
+        while let Some((entry, proposer)) = entries.try_next().await? {
+            let outcomes = self.apply_entry(entry);
+            if let Some(proposer) = proposer {
+                proposer.send(outcomes);
+            }
+        }
         self.0.check_length();
-        Ok(answers)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotSource {
         let state = self.0.state.read();
-        let snapshot_id = state.applied.map_or_else(
-            || "empty".to_owned(),
-            |id| format!("{}-{}", id.leader_id, id.index),
-        );
         SnapshotSource {
             machine: state.machine.clone(),
             meta: SnapshotMeta {
                 last_log_id: state.applied,
                 last_membership: state.membership.clone(),
-                snapshot_id,
             },
             shared: Arc::clone(&self.0),
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, StorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Vec<u8>>,
-    ) -> Result<(), StorageError> {
-        let damaged = |error| StorageIOError::read_snapshot(Some(meta.signature()), &error);
-        let machine = Machine::decode(&snapshot).map_err(damaged)?;
-        save(&self.0, meta, *snapshot).await?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
+        let machine = Machine::decode(&snapshot).map_err(io::Error::other)?;
+        save(&self.0, meta, snapshot).await?;
         let mut state = self.0.state.write();
         state.machine = machine;
         state.applied = meta.last_log_id;
@@ -127,50 +123,36 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<RaftSnapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let disk = Arc::clone(&self.0.disk);
-        let read = aside(move || disk.snapshot()).await;
-        let read = read.map_err(|error| StorageIOError::read_snapshot(None, &error))?;
-        let found = read.map_err(|error| StorageIOError::read_snapshot(None, &error))?;
-        Ok(found.map(|snapshot| RaftSnapshot {
+        let read = aside(move || disk.snapshot()).await?;
+        Ok(read.map_err(io::Error::other)?.map(|snapshot| Snapshot {
             meta: snapshot.meta,
-            snapshot: Box::new(snapshot.state),
+            snapshot: snapshot.state,
         }))
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotSource {
-    async fn build_snapshot(&mut self) -> Result<RaftSnapshot<TypeConfig>, StorageError> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let machine = std::mem::take(&mut self.machine);
-        let encoded = aside(move || machine.encode()).await;
-        let encoded = encoded.map_err(|error| StorageIOError::write_snapshot(None, &error))?;
-        let state = encoded.map_err(|error| StorageIOError::write_snapshot(None, &error))?;
+        let encoded = aside(move || machine.encode()).await?;
+        let state = encoded.map_err(io::Error::other)?;
         save(&self.shared, &self.meta, state.clone()).await?;
-        Ok(RaftSnapshot {
+        Ok(Snapshot {
             meta: self.meta.clone(),
-            snapshot: Box::new(state),
+            snapshot: state,
         })
     }
 }
 
-async fn save(
-    shared: &MemberStoreState,
-    meta: &SnapshotMeta,
-    state: Vec<u8>,
-) -> Result<(), StorageError> {
-    let failed = |error: &(dyn std::error::Error + 'static)| {
-        StorageIOError::write_snapshot(
-            Some(meta.signature()),
-            openraft::AnyError::from_dyn(error, None),
-        )
-    };
+async fn save(shared: &MemberStoreState, meta: &SnapshotMeta, state: Vec<u8>) -> io::Result<()> {
     let bytes = state.len();
-    let encoded = encode(meta).map_err(|error| failed(&error))?;
+    let encoded = encode(meta).map_err(io::Error::other)?;
     let task = LogWrite::Set(vec![(SNAPSHOT_META, encoded), (SNAPSHOT_STATE, state)]);
-    let written = shared.writer.write(task).await;
-    written.map_err(|error| failed(&error))?;
+    shared.writer.write(task).await?;
     shared.snapshot_taken(bytes);
     Ok(())
 }

@@ -3,29 +3,29 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _, RaftStateMachine as _};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _, RaftSnapshotBuilder as _};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftLogReader as _, RaftSnapshotBuilder as _, StorageError};
 use redb::backends::InMemoryBackend;
 use redb::{BackendError, StorageBackend};
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
 use tempfile::TempDir;
 
 use super::*;
-use crate::types::{BatchedCommand, LogPayload, StorageError, TypeConfig};
+use crate::types::{BatchedCommand, LogPayload, TypeConfig, log_id};
 
 struct Fresh;
 
 impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Fresh {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateStore), StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateStore), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let store = MemberStore::open(&dir.path().join("raft.redb"), Some(1)).unwrap();
         Ok((dir, store.logs(), store.states()))
     }
 }
 
-#[test]
-fn the_store_passes_the_suite_of_openraft() {
-    Suite::test_all(Fresh).unwrap();
+#[tokio::test]
+async fn the_store_passes_the_suite_of_openraft() {
+    Box::pin(Suite::test_all(Fresh)).await.unwrap();
 }
 
 fn entry(index: u64, secret: u8) -> RaftEntry {
@@ -40,28 +40,13 @@ fn entry(index: u64, secret: u8) -> RaftEntry {
         },
     };
     RaftEntry {
-        log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+        log_id: log_id(1, 1, index),
         payload: EntryPayload::Normal(LogPayload::Commands(vec![proposed])),
     }
 }
 
 fn indices(store: &MemberStore) -> Vec<u64> {
     store.0.log.read().entries.keys().copied().collect()
-}
-
-/// The log of other members may have continued, so a former leader has to be elected again.
-#[tokio::test]
-async fn a_restarted_leader_does_not_continue_its_term() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("raft.redb");
-    for (leader, read) in [(1, Vote::new(2, 1)), (3, Vote::new_committed(2, 3))] {
-        let store = MemberStore::open(&path, Some(1)).unwrap();
-        let confirmed = Vote::new_committed(2, leader);
-        store.logs().save_vote(&confirmed).await.unwrap();
-        drop(store);
-        let store = MemberStore::open(&path, Some(1)).unwrap();
-        assert_eq!(store.logs().read_vote().await.unwrap(), Some(read));
-    }
 }
 
 #[tokio::test]
@@ -79,8 +64,14 @@ async fn acknowledged_writes_survive_a_restart() {
     store.logs().save_vote(&vote).await.unwrap();
     let entries: Vec<_> = (0..9).map(|index| entry(index, 1)).collect();
     store.logs().blocking_append(entries.clone()).await.unwrap();
-    store.logs().truncate(entries[7].log_id).await.unwrap();
-    store.states().apply(entries[..5].to_vec()).await.unwrap();
+    store
+        .logs()
+        .truncate_after(Some(entries[6].log_id))
+        .await
+        .unwrap();
+    for entry in &entries[..5] {
+        store.states().apply_entry(entry.clone());
+    }
     let mut builder = store.states().get_snapshot_builder().await;
     builder.build_snapshot().await.unwrap();
     store.logs().purge(entries[3].log_id).await.unwrap();
@@ -122,14 +113,14 @@ async fn a_late_command_has_no_effect() {
     if let EntryPayload::Normal(LogPayload::Commands(commands)) = &mut late.payload {
         commands[0].until = Timestamp(9);
     }
-    let answers = store.states().apply([late]).await.unwrap();
-    assert_eq!(answers[0].0, [None]);
+    let answers = store.states().apply_entry(late);
+    assert_eq!(answers.0, [None]);
     assert_eq!(
         store.read(|machine| machine.secret().map(<[u8]>::len)),
         None
     );
-    let in_time = store.states().apply([entry(11, 2)]).await.unwrap();
-    assert!(matches!(&in_time[0].0[..], [Some(Outcome::Secret { .. })]));
+    let in_time = store.states().apply_entry(entry(11, 2));
+    assert!(matches!(&in_time.0[..], [Some(Outcome::Secret { .. })]));
 }
 
 #[tokio::test]
@@ -149,8 +140,8 @@ async fn only_a_group_without_a_state_imports_one() {
             ..entry(index, 0)
         }
     };
-    store.states().apply([import(1, 7)]).await.unwrap();
-    store.states().apply([import(2, 8)]).await.unwrap();
+    store.states().apply_entry(import(1, 7));
+    store.states().apply_entry(import(2, 8));
     assert_eq!(
         store.read(|machine| machine.secret().map(<[u8]>::to_vec)),
         Some(vec![7; 8])

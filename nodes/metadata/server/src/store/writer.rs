@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
 use redb::WriteTransaction;
 use roadstead_telemetry::metrics::MemberMetrics;
@@ -33,7 +33,7 @@ pub(super) enum LogWrite {
 
 /// The receiver of a write's result.
 pub(super) enum Completion {
-    Raft(LogFlushed<TypeConfig>),
+    Raft(IOFlushed<TypeConfig>),
     Caller(oneshot::Sender<io::Result<()>>),
 }
 
@@ -137,7 +137,7 @@ impl Drop for LogWriter {
 impl Completion {
     fn complete(self, result: io::Result<()>) {
         match self {
-            Self::Raft(flushed) => flushed.log_io_completed(result),
+            Self::Raft(flushed) => flushed.io_completed(result),
             Self::Caller(caller) => {
                 let _caller_gone = caller.send(result);
             }

@@ -135,3 +135,15 @@ fn the_end_of_raft_is_noticed_without_waking_for_entries() {
     assert_eq!(failure, "raft: raft stopped");
     assert!(polls < 10, "{polls} polls for {PROPOSALS} entries");
 }
+
+#[test]
+fn the_only_voter_keeps_its_term() {
+    on_a_thread(0, None, async || {
+        truth::begin(false);
+        let world = World::quiet(1).await;
+        sleep(Duration::from_secs(2)).await;
+        let leader = world.leader().expect("a leader");
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(world.leader(), Some(leader));
+    });
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver as _;
 use roadstead_machine::Timestamp;
 use roadstead_metadata_client::BootClock;
 use roadstead_util::Clock;
@@ -159,7 +160,7 @@ impl Member {
         let Some(running) = &self.running else {
             return false;
         };
-        let metrics = running.member.raft.metrics().borrow().clone();
+        let metrics = running.member.raft.metrics().borrow_watched().clone();
         let membership = &metrics.membership_config;
         let mine = membership.membership().get_node(&self.id);
         membership.voter_ids().any(|id| id == self.id)
@@ -170,20 +171,20 @@ impl Member {
         let running = self.running.as_ref();
         running.is_some_and(|running| {
             let metrics = running.member.raft.metrics();
-            let leader = metrics.borrow().current_leader;
+            let leader = metrics.borrow_watched().current_leader;
             leader == Some(self.id)
         })
     }
 
     pub(super) fn term(&self) -> Option<u64> {
         let running = self.running.as_ref()?;
-        let term = running.member.raft.metrics().borrow().current_term;
+        let term = running.member.raft.metrics().borrow_watched().current_term;
         Some(term)
     }
 
     pub(super) fn vote(&self) -> Option<Vote> {
         let running = self.running.as_ref()?;
-        let vote = running.member.raft.metrics().borrow().vote;
+        let vote = running.member.raft.metrics().borrow_watched().vote;
         Some(vote)
     }
 
@@ -208,7 +209,7 @@ impl Member {
         };
         let is_ready = self.is_ready();
         let metrics = member.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let voters = metrics.membership_config.membership().get_joint_config();
         if is_ready && !voters.iter().all(|ids| ids.contains(&self.id)) {
             truth::violated(format_args!("{} is ready, but {voters:?} vote", self.id));
@@ -225,7 +226,7 @@ impl Member {
     pub(super) fn applied(&self) -> Option<u64> {
         let running = self.running.as_ref()?;
         let metrics = running.member.raft.metrics();
-        let applied = metrics.borrow().last_applied;
+        let applied = metrics.borrow_watched().last_applied;
         applied.map(|id| id.index)
     }
 }

@@ -112,3 +112,16 @@ fn the_next_leader_finishes_the_promotion_of_a_member() {
         .await;
     });
 }
+
+/// The log of other members may have continued, so a former leader has to be elected again.
+#[test]
+fn a_restarted_leader_does_not_continue_its_term() {
+    play(async |world, _size| {
+        let (leader, term) = world.leader().expect("a leader");
+        world.lose_leader().await;
+        for _ in 0..200 {
+            assert_ne!(world.leader(), Some((leader, term)));
+            sleep(Duration::from_millis(10)).await;
+        }
+    });
+}

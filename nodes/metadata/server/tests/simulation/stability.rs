@@ -12,11 +12,19 @@ use crate::types::Vote;
 /// Earlier faults have no effect after this time: slow writes, pre-votes, and nodes that search for the leader.
 const SETTLES_WITHIN: Duration = Duration::from_secs(4);
 
-#[derive(Default)]
 pub(super) struct Stability {
     /// The highest vote so far. A member that comes back with it deposes every earlier leader.
     highest: Vote,
     healthy: Option<HealthyMajority>,
+}
+
+impl Default for Stability {
+    fn default() -> Self {
+        Self {
+            highest: Vote::new(0, 0),
+            healthy: None,
+        }
+    }
 }
 
 /// A leader, and the members that have been healthy without interruption, itself included.
