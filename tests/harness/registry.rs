@@ -359,7 +359,7 @@ pub fn built(name: &str) -> PathBuf {
 /// `target/debug`, or the directory of the profile that built this test.
 pub(crate) fn target_profile() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
-    let has_lock = |directory: &&Path| directory.join(".cargo-lock").exists();
+    let has_lock = |directory: &&Path| directory.join(".cargo-lock").is_file();
     let profile = test.ancestors().find(has_lock);
     profile.expect("a directory of cargo").to_owned()
 }

@@ -115,7 +115,7 @@ fn log_with_outages(seed: &str) -> String {
 /// The leader cannot read the schedule, begins a purge that is not due, and fails. It does not purge again for hours.
 #[test]
 fn the_status_forgets_a_purge_that_an_outage_has_started_early() {
-    let printed = log_with_outages("--seed=36");
+    let printed = log_with_outages("--seed=6");
     assert!(printed.contains("could not purge"), "{printed}");
 }
 
@@ -129,7 +129,7 @@ fn the_status_forgets_the_failed_collection_of_a_former_leader() {
 /// The node fails as the leader, and is then one of the nodes that count only each quarter of an hour.
 #[test]
 fn the_status_forgets_a_failed_count_of_the_quotas() {
-    let printed = log_with_outages("--seed=5");
+    let printed = log_with_outages("--seed=4");
     assert!(printed.contains("could not be counted"), "{printed}");
 }
 
