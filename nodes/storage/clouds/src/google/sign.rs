@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use http::{HeaderName, HeaderValue, Method};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
-use roadstead_objects::{Failure, SignatureValidity, escaped_path};
+use roadstead_objects::{Failure, SignatureValidity};
 
 use super::{GoogleService, LoginRights};
 
@@ -44,8 +44,7 @@ impl GoogleService {
         // At least a second: the signature has whole ones.
         let time = time.ok().filter(|time| time.as_secs() > 0);
         let time = time.ok_or_else(|| Failure::invalid(&what, "this machine's clock is ahead"))?;
-        // The library puts the path into the URL as it is.
-        let path = Path::parse(escaped_path(key));
+        let path = Path::parse(key);
         let path = path.map_err(|error| Failure::invalid(&what, error.to_string()))?;
         let mut options = SignedUrlOptions::new();
         if let Some(generation) = generation {
