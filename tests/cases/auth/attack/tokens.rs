@@ -109,7 +109,8 @@ fn a_public_key_is_not_accepted_as_an_hmac_secret() {
         rsa.public().trim_end().as_bytes(),
         rsa.root().as_bytes(),
         &der.expect("a certificate"),
-        b"",
+        // HMAC pads its key with zeros, so this is the empty key.
+        &[0],
     ];
     for secret in secrets {
         let forger = Signer::hs256(secret, rsa.named());
