@@ -6,7 +6,6 @@ mod connection;
 mod connection_limit;
 mod connection_service;
 mod hangup;
-mod head_timer;
 mod header_limit;
 mod http_connection;
 mod http_service;

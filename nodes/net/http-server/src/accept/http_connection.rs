@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::connection::{ARRIVAL_GRACE, Connection, HEADER_TIMEOUT};
 use super::connection_limit::ConnectionPermit;
 use super::connection_service::{ConnectionParts, ConnectionService};
-use super::head_timer::HeadTimer;
 use super::header_limit::HEADER_BYTES;
 use super::http_stream::HttpStream;
 use super::poll_on_wake::PollOnWake;
@@ -69,7 +68,7 @@ impl HttpBuilders {
 
     fn http1(&self, head_timeout: Duration) -> http1::Builder {
         let mut http1 = self.http1.clone();
-        http1.timer(HeadTimer::new(head_timeout));
+        http1.timer(TokioTimer::new());
         http1.header_read_timeout(head_timeout);
         http1
     }
