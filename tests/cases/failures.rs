@@ -32,9 +32,7 @@ fn digest(bytes: &[u8]) -> Digest {
 
 /// Prints a figure to the test log.
 pub(crate) fn report(words: &str) {
-    {
-        eprintln!("{words}");
-    }
+    eprintln!("{words}");
 }
 
 /// A number from the environment.

@@ -144,15 +144,13 @@ impl Drop for Process {
         self.kill();
         let output = self.log();
         if std::thread::panicking() {
-            {
-                eprintln!(
-                    "--- {} ({}) said at last:\n{}--- of a case that failed: {}",
-                    self.name,
-                    self.log.file_name().unwrap_or_default().display(),
-                    last(&output),
-                    REASON.with_borrow(String::clone)
-                );
-            }
+            eprintln!(
+                "--- {} ({}) said at last:\n{}--- of a case that failed: {}",
+                self.name,
+                self.log.file_name().unwrap_or_default().display(),
+                last(&output),
+                REASON.with_borrow(String::clone)
+            );
         } else {
             assert!(
                 !output.contains("panicked at"),

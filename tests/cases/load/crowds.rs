@@ -37,11 +37,9 @@ pub(super) fn room_for(connections: usize) -> usize {
     let current = getrlimit(Resource::Nofile).current.unwrap_or(wanted);
     let room = usize::try_from(current.saturating_sub(BESIDES) / EACH).expect("small");
     if room < connections {
-        {
-            eprintln!(
-                "{room} connections and not {connections}: the limit of open files (ulimit -Hn) is {current}"
-            );
-        }
+        eprintln!(
+            "{room} connections and not {connections}: the limit of open files (ulimit -Hn) is {current}"
+        );
     }
     room.min(connections)
 }

@@ -244,9 +244,7 @@ impl Stream {
         let sentence = format!("the group acknowledges proposals after {what}");
         wait_until_async(&sentence, DEADLINE, async || self.acknowledged() >= goal).await;
         let longest = self.longest.swap(0, Ordering::Relaxed);
-        {
-            eprintln!("{what}: the longest wait for an answer was {longest} ms");
-        }
+        eprintln!("{what}: the longest wait for an answer was {longest} ms");
     }
 
     /// Stops, and checks that the session has each acknowledged segment once, in order.
