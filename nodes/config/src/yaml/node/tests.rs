@@ -195,3 +195,10 @@ fn binary_values_are_refused() {
         "binary values are not supported"
     );
 }
+
+/// YAML forbids this, but the CNCF registry accepts it.
+#[test]
+fn a_quoted_item_may_continue_below_its_dash() {
+    let root = root("a:\n  - \"b\n  c\"\n");
+    assert_eq!(root.get("a").unwrap().items()[0].text(), Some("b c"));
+}
