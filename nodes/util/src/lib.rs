@@ -45,7 +45,7 @@ pub use pending_writes::{PendingWrite, PendingWrites};
 pub use plural::counted;
 pub use problems::{Alarm, Problem, Problems, Severity};
 pub use refreshed::{Freshness, Reading, Refreshed};
-pub use release::{OutdatedProcess, is_outdated};
+pub use release::{OLDEST_PEER, OutdatedProcess, Release, is_outdated};
 pub use reserve::{Reserve, is_disk_full};
 pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;

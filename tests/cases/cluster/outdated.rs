@@ -1,4 +1,4 @@
-//! Processes from before 1.1.0 are refused. The test sends what commits 1bcae64 and 8705e3d send.
+//! Processes from before the oldest peer release are refused. The tests send what 1.1.0 sends.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use tonic::{Request, Response, Status};
 use super::nodes::{Cluster, DEADLINE};
 use crate::metadata::group::{Group, SECRET};
 
-const WAY: &str = "upgrade through 1.1.0, or stop the cluster";
-const VERSION: &str = "1.0.0+8705e3d";
+const WAY: &str = "upgrade through 1.2.0, or stop the cluster";
+const VERSION: &str = "1.1.0+8bb8d02";
 
 fn identity() -> ClusterIdentity {
     ClusterIdentity::from_secrets(SECRET.as_bytes(), None).expect("an identity")
@@ -152,7 +152,7 @@ fn an_outdated_member_is_kept_out_until_it_is_upgraded() {
     group.kill(3);
     let outdated = outdated_member(3, &group.peers[&3]);
     wait_until("the others name the way", DEADLINE, || {
-        let named = |log: String| log.contains("member 3 runs a release before 1.1.0");
+        let named = |log: String| log.contains("member 3 runs a release before 1.2.0");
         group.running.values().all(|member| named(member.log()))
     });
     group.kill(2);
@@ -168,7 +168,7 @@ fn an_outdated_member_is_kept_out_until_it_is_upgraded() {
 #[test]
 fn the_health_check_of_an_outdated_gateway_fails() {
     let cluster = Cluster::start(1);
-    for (version, status) in [(VERSION, 426), ("0.1.0", 426), ("1.1.0+8bb8d02", 200)] {
+    for (version, status) in [(VERSION, 426), ("0.1.0", 426), ("1.2.0+1978eb5", 200)] {
         let report = GatewayReport {
             name: "gateway-1:443".to_owned(),
             version: version.to_owned(),

@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 
 use axum::body::{Body, Bytes, HttpBody as _};
+use axum::response::IntoResponse as _;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 pub use roadstead_http_server::responses::page_not_found;
 use roadstead_http_server::responses::set_joined;
 pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
 use roadstead_oci::Digest;
+use roadstead_util::OutdatedProcess;
 use serde::Serialize;
 
 use crate::request::{ApiRequest, SPARE_HEADERS};
@@ -108,12 +110,10 @@ pub(crate) fn frame(method: &Method, response: &mut Response<Body>) {
     }
 }
 
-/// Fails the health check of a gateway from before 1.1.0, which logs the status.
+/// Fails the health check of an outdated gateway, which logs the status.
 pub(crate) fn outdated_gateway() -> Response<Body> {
-    plain(
-        StatusCode::UPGRADE_REQUIRED,
-        "upgrade through 1.1.0, or stop the cluster\n",
-    )
+    let refusal = OutdatedProcess("the gateway".to_owned());
+    (StatusCode::UPGRADE_REQUIRED, format!("{refusal}\n")).into_response()
 }
 
 /// Redirects to another path on this host.

@@ -1,4 +1,4 @@
-//! Keeps a process from starting in a running cluster of a release before 1.1.0.
+//! Keeps a process from starting in a running cluster of an outdated release.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::last_known::{ANSWER_WITHIN, prompt_answers};
 use crate::Metadata as _;
 use crate::address::LATE_BY;
 
-/// Two renewals of a node from before 1.1.0.
+/// Two renewals of an outdated node.
 const RENEWS_WITHIN: Duration = Duration::from_secs(3);
 
 impl RemoteMetadata {
@@ -35,7 +35,7 @@ impl RemoteMetadata {
         self.outdated_node().await.map_or(Ok(()), Err)
     }
 
-    /// A node from before 1.1.0 whose lease the leader has just renewed, as one of 1.1.0 does.
+    /// An outdated node whose lease has just been renewed: a leader of the previous release still does that.
     async fn outdated_node(&self) -> Option<OutdatedProcess> {
         let view = self.cluster_view().await.ok()?;
         let renewed = view.last_renewed.iter().filter(|it| *it.1 < RENEWS_WITHIN);
@@ -60,13 +60,13 @@ mod tests {
     #[test]
     fn an_outdated_member_stops_a_start_unless_newer_members_keep_it_out() {
         for (versions, leader, expected) in [
-            (["0.1.0", "0.1.0"], None, Some(1)),
+            (["1.1.0", "1.1.0"], None, Some(1)),
             (["1.0.0+8705e3d", "0.1.0+1bcae64"], Some(1), Some(1)),
-            (["1.1.0", "0.1.0"], Some(2), Some(2)),
-            (["1.1.0", "0.1.0"], Some(1), None),
-            (["1.1.0", "0.1.0"], None, None),
-            (["1.0.0", "1.1.0"], Some(1), Some(1)),
-            (["1.1.0+8bb8d02", "1.1.0"], Some(1), None),
+            (["1.2.0", "1.1.0"], Some(2), Some(2)),
+            (["1.2.0", "1.1.0"], Some(1), None),
+            (["1.2.0", "1.1.0"], None, None),
+            (["1.1.0", "1.2.0"], Some(1), Some(1)),
+            (["1.2.0+1978eb5", "1.2.0"], Some(1), None),
         ] {
             let status = |(id, version): (u64, &str)| StatusResponse {
                 id,
