@@ -11,7 +11,7 @@ use http_body::Body;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
+use hyper_util::client::legacy::{Client as Pool, Error as PoolError, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use roadstead_util::error_chain;
 use tower::ServiceExt as _;
@@ -152,16 +152,24 @@ impl Client {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
+        let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+        Ok(self.begin(request)?.await?)
+    }
+
+    /// Neither generic nor `async`, so that hyper's client is compiled here, and not again in each crate that sends requests.
+    fn begin(
+        &self,
+        mut request: Request<UnsyncBoxBody<Bytes, BoxError>>,
+    ) -> Result<ResponseFuture, RequestError> {
         if self.https_only && request.uri().scheme() != Some(&Scheme::HTTPS) {
             return Err(RequestError::NotHttps);
         }
-        let mut request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         self.proxies.authorize(&mut request);
         request
             .headers_mut()
             .entry(USER_AGENT)
             .or_insert(HeaderValue::from_static(AGENT));
-        Ok(self.pool.request(request).await?)
+        Ok(self.pool.request(request))
     }
 
     /// Sends a request, and follows redirects. Headers that are marked as sensitive go to the first host alone.
