@@ -101,6 +101,8 @@ const ONLY_IN: &str = "
     opentelemetry_sdk: telemetry
     tracing-subscriber: telemetry
     saphyr-parser: config
+    encoding_rs: pem
+    url: config http-client
     stateright: models
     clap: roadstead
     anyhow: check roadstead server

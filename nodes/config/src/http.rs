@@ -165,27 +165,24 @@ fn socket(text: &str) -> Result<ListenAddr, InvalidValue> {
 /// As in the CNCF registry, only scheme and authority are used, and without one of them neither is.
 fn host(http: &mut SettingReader<'_>) -> Option<String> {
     const UNUSED: &str = "it is not used, and links name the host that the client asked for";
-    let mut named_user = false;
     let parse = |text: &str| {
-        let Some((scheme, rest)) = text.split_once("://") else {
+        if !text.contains("://") {
             let meant = format!("https://{}", text.trim_start_matches('/'));
             let meant = url::split(&meant).is_ok().then_some(meant);
             return Err(InvalidValue::new("does not begin with https:// or http://").suggest(meant));
-        };
-        let (user, location) = url::without_user(rest);
-        named_user = user.is_some();
-        let parts = url::split(&format!("{scheme}://{location}"));
-        parts.map_err(|invalid| if named_user { invalid.hide() } else { invalid })
+        }
+        url::parse(text)
     };
-    let (origin, path) = http.read_or_warn("host", UNUSED, parse)?;
-    if named_user {
+    let url = http.read_or_warn("host", UNUSED, parse)?;
+
+    if url.login().is_some() {
         http.warning("host", "user and password are not used; remove them");
     }
-    if !path.is_empty() {
+    if !url.path().trim_matches('/').is_empty() {
         let text = "only scheme and host are used; put the path in http.prefix";
         http.warning("host", text);
     }
-    Some(origin)
+    Some(url.origin())
 }
 
 fn metrics_path(text: &str) -> Result<String, InvalidValue> {

@@ -254,6 +254,10 @@ impl Config {
         env: impl IntoIterator<Item = (String, String)>,
         complete: impl FnOnce(&mut ConfigNode),
     ) -> Result<LoadedConfig, Mistakes> {
+        if let Some((line, reason)) = pasted::refusal(text) {
+            return Err(Mistake::new("configuration", ValueOrigin::Line(line), reason).into());
+        }
+
         let mut findings = Findings::default();
         let text = &*pasted::repaired(text, |line, warning| {
             findings.warning("configuration", &ValueOrigin::Line(line), warning);

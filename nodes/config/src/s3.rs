@@ -233,8 +233,7 @@ fn endpoint(s3: &mut SettingReader<'_>) -> Option<String> {
 /// Whether the bucket is part of the path, if `forcepathstyle` is not set. The CNCF registry 2 assumed so for every
 /// endpoint, and 3 needs the setting. Only Amazon's and Alibaba's stores demand the bucket in the host name.
 fn wants_path_style(endpoint: &str) -> bool {
-    let (_, host) = endpoint.split_once("://").unwrap_or(("", endpoint));
-    let host = host.split(['/', ':']).next().unwrap_or_default();
+    let host = crate::url::parse(endpoint).map_or_default(|url| url.host().to_string());
     !["amazonaws.com", "amazonaws.com.cn", "aliyuncs.com"]
         .iter()
         .any(|domain| host.ends_with(&format!(".{domain}")))

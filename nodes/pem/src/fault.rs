@@ -32,17 +32,22 @@ pub enum FileFault {
     /// Larger than any valid file.
     #[error("is larger than {} MiB", .0 >> 20)]
     TooLarge(u64),
-    /// Text in an unknown encoding.
-    #[error("is not UTF-8 text{}; save it as UTF-8", at_line(*.0))]
-    NotText(Option<usize>),
-    /// Damaged PEM.
-    #[error("is not PEM: {what} (line {line})")]
-    Damaged {
-        /// The cause.
-        what: &'static str,
-        /// Counted from 1.
-        line: usize,
-    },
+    /// Text in another encoding, with its first invalid line.
+    #[error(
+        "is not UTF-8 text (line {0}); save it as UTF-8, or convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`"
+    )]
+    NotText(usize),
+    /// Text from a JSON string or a variable.
+    #[error(
+        r"has the two characters \n in place of line ends; `sed 's/\\r//g; s/\\n/\n/g' FILE` converts it, or `jq -r . FILE` if it is in quotes"
+    )]
+    EscapedLineEnds,
+    /// A form that is not read, and the command that converts it.
+    #[error("must be converted: {0}")]
+    OtherForm(&'static str),
+    /// Damaged PEM, and the cause.
+    #[error("is not PEM: {0}")]
+    Damaged(&'static str),
     /// The expected content is missing.
     #[error("holds no {wanted}: {instead}")]
     Lacks {
@@ -70,9 +75,4 @@ pub enum FileFault {
     /// The key belongs to none of the certificates in the other file.
     #[error("does not belong to any certificate of {}", .0.display())]
     OtherKey(PathBuf),
-}
-
-/// ` (line 3)`, if the line is known.
-fn at_line(line: Option<usize>) -> String {
-    line.map_or_else(String::new, |line| format!(" (line {line})"))
 }

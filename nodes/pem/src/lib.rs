@@ -1,16 +1,17 @@
-//! Files that operators write: text in common encodings, certificates and keys in common formats.
+//! Files that operators write: text, and certificates and keys as PEM or DER.
 //!
 //! Every setting with such a file reads it here. Since the files contain private keys and passwords, no error and no `Debug`
 //! output of this crate contains any of their bytes.
 
 mod contents;
-mod der;
 mod fault;
+mod other_forms;
 mod pair;
-mod pem;
+mod sections;
 mod text;
 
-pub use contents::{Contents, LARGEST, authorities, certificates};
+pub use contents::{Contents, LARGEST, authorities};
 pub use fault::{FileError, FileFault};
 pub use pair::{Pair, PairError, key_to_pem, to_pem};
+pub use sections::certificates;
 pub use text::text;

@@ -45,8 +45,8 @@ impl PairError {
 }
 
 impl Pair {
-    /// Combines the certificates of one file with the key of another, or of the same. The certificates may be in any order: PKCS#7
-    /// has none, and bundles are made by hand.
+    /// Combines the certificates of one file with the key of another, or of the same. The certificates may be in any order, since
+    /// bundles are made by hand.
     pub fn of(certificates: &Contents, key: &Contents) -> Result<Self, PairError> {
         let all = certificates
             .certificates()

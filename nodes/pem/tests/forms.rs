@@ -67,38 +67,45 @@ fn pair(chain: &[u8], key: &[u8]) -> Result<Pair, String> {
     pair.map_err(|error| format!("{error}"))
 }
 
-/// One text in several encodings and escapings.
+fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes).collect()
+}
+
+/// One text as people save it.
 fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
-    let utf16 =
-        |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
     let marked = format!("\u{feff}{text}");
     let indented = format!("    {}  \n", text.trim_end().replace('\n', "  \n    "));
     vec![
         ("as it is", text.into()),
         ("byte-order mark", marked.clone().into()),
+        (
+            "marked files joined by cat",
+            text.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),
+        ),
         ("UTF-16", utf16(&marked, u16::to_le_bytes)),
         ("UTF-16, big endian", utf16(&marked, u16::to_be_bytes)),
-        ("UTF-16 without a mark", utf16(text, u16::to_le_bytes)),
         ("CRLF", text.replace('\n', "\r\n").into()),
         ("CR", text.replace('\n', "\r").into()),
-        ("lines joined by \\n", text.replace('\n', "\\n").into()),
-        (
-            "lines joined by \\r\\n",
-            text.replace('\n', "\\r\\n").into(),
-        ),
-        (
-            "a JSON string",
-            format!("\"{}\"\n", text.replace('\n', "\\n")).into(),
-        ),
-        ("lines joined by spaces", text.replace('\n', " ").into()),
-        ("lines joined", text.replace('\n', "").into()),
         ("indented", indented.into()),
         ("empty lines", text.replace('\n', "\n\n").into()),
         (
             "text around it",
             format!("# Zoë: -----BEGIN HERE\nsubject=x\n\n{text}\nend\n").into(),
         ),
-        ("base64 of it", STANDARD.encode(text).into()),
+    ]
+}
+
+/// One text in the forms that are refused, each with the beginning of the command that converts it.
+fn mangled(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+    let escaped = text.replace('\n', "\\n");
+    vec![
+        ("iconv -f UTF-16LE", utf16(text, u16::to_le_bytes)),
+        ("sed 's", text.replace('\n', "\\r\\n").into()),
+        ("jq -r", format!("\"{escaped}\"\n").into()),
+        ("sed 's", escaped.into()),
+        ("sed -E", text.replace('\n', " ").into()),
+        ("sed -E", text.replace('\n', "").into()),
+        ("base64 -di", STANDARD.encode(text).into()),
     ]
 }
 
@@ -119,6 +126,67 @@ fn a_pair_is_parsed_in_all_encodings() {
     sample.is_read_from("the issuer first", turned.as_bytes(), &sample.key_der);
 }
 
+/// Runs the command of a message on the file `FILE`, and returns the converted content.
+fn converted(directory: &Path, message: &str, command: &str, content: &[u8]) -> Vec<u8> {
+    let named = message.split('`').find(|part| part.starts_with(command));
+    let named = named.unwrap_or_else(|| panic!("{command}: {message}"));
+    std::fs::write(directory.join("FILE"), content).unwrap();
+
+    let printing = named.replace(" > NEW", "").replace(" -out PEM", "");
+    let ran = Command::new("sh")
+        .args(["-c", &printing])
+        .current_dir(directory)
+        .output()
+        .unwrap();
+    assert!(ran.status.success(), "{named}: {ran:?}");
+    ran.stdout
+}
+
+#[test]
+fn the_command_in_a_refusal_converts_the_file() {
+    let sample = Sample::new();
+    let directory = tempfile::tempdir().unwrap();
+    let both = format!("{}{}", sample.chain(), sample.key);
+    for (command, form) in mangled(&both) {
+        for message in [
+            pair(&form, sample.key.as_bytes()).unwrap_err(),
+            pair(sample.chain().as_bytes(), &form).unwrap_err(),
+        ] {
+            assert!(message.contains(command), "{message}");
+            // Not every machine has jq.
+            if command != "jq -r" {
+                let plain = converted(directory.path(), &message, command, &form);
+                sample.is_read_from(command, &plain, &plain);
+            }
+        }
+    }
+}
+
+#[test]
+fn no_block_of_a_chain_is_skipped_silently() {
+    let sample = Sample::new();
+    let (leaf, issuer) = (&sample.leaf, &sample.issuer);
+    let (unended, _) = issuer.split_once("-----END").unwrap();
+    for (chain, cause) in [
+        (format!("{leaf}{unended}{issuer}"), "cut off"),
+        (format!("{}{issuer}", leaf.trim_end()), "a line of its own"),
+        (
+            format!("{leaf}{}", issuer.replace('\n', "\\n")),
+            "line ends",
+        ),
+        (
+            format!(
+                "{leaf}{}",
+                issuer.replace("CERTIFICATE", "TRUSTED CERTIFICATE")
+            ),
+            "openssl x509",
+        ),
+    ] {
+        let message = pair(chain.as_bytes(), sample.key.as_bytes()).unwrap_err();
+        assert!(message.contains(cause), "{message}");
+    }
+}
+
 fn openssl(directory: &Path, arguments: &str) {
     let ran = Command::new("openssl")
         .args(arguments.split(' '))
@@ -133,23 +201,8 @@ fn files_from_openssl_are_parsed() {
     let sample = Sample::new();
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();
-    std::fs::write(dir.join("chain"), sample.chain()).unwrap();
-    std::fs::write(dir.join("leaf"), &sample.leaf).unwrap();
     std::fs::write(dir.join("key"), &sample.key).unwrap();
     let read = |name: &str| std::fs::read(dir.join(name)).unwrap();
-    for form in ["PEM", "DER"] {
-        openssl(
-            dir,
-            &format!("crl2pkcs7 -nocrl -certfile chain -outform {form} -out p7"),
-        );
-        sample.is_read_from("PKCS#7", &read("p7"), sample.key.as_bytes());
-    }
-    openssl(
-        dir,
-        "x509 -in leaf -trustout -addtrust serverAuth -out trusted",
-    );
-    let trusted = [read("trusted"), sample.issuer.clone().into()].concat();
-    sample.is_read_from("TRUSTED CERTIFICATE", &trusted, sample.key.as_bytes());
     openssl(dir, "ec -in key -out sec1");
     openssl(dir, "ecparam -name prime256v1 -out parameters");
     let sec1 = [read("parameters"), read("sec1")].concat();
@@ -157,6 +210,36 @@ fn files_from_openssl_are_parsed() {
     assert!(matches!(pair.key, PrivateKeyDer::Sec1(_)));
     let der = certificates(&sample.leaf_der).unwrap();
     assert_eq!(der[0].as_ref(), sample.leaf_der);
+    let with_line_end = [&sample.key_der[..], b"\n"].concat();
+    sample.is_read_from("DER", sample.chain().as_bytes(), &with_line_end);
+}
+
+#[test]
+fn wrapped_certificates_are_refused_with_their_conversion() {
+    let sample = Sample::new();
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
+    std::fs::write(dir.join("chain"), sample.chain()).unwrap();
+    let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
+    let refusal = |chain: &[u8]| pair(chain, sample.key.as_bytes()).unwrap_err();
+
+    openssl(dir, "crl2pkcs7 -nocrl -certfile chain -out p7");
+    openssl(
+        dir,
+        "x509 -in chain -trustout -addtrust serverAuth -out trusted",
+    );
+    for (command, form) in [
+        ("openssl pkcs7", read("p7")),
+        ("openssl pkcs7", read("p7").replace("PKCS7", "CERTIFICATE")),
+        ("while openssl x509", read("trusted") + &sample.issuer),
+    ] {
+        let plain = converted(dir, &refusal(form.as_bytes()), command, form.as_bytes());
+        sample.is_read_from(command, &plain, sample.key.as_bytes());
+    }
+
+    openssl(dir, "pkcs7 -in p7 -outform DER -out p7.der");
+    let binary = refusal(&std::fs::read(dir.join("p7.der")).unwrap());
+    assert!(binary.contains("-inform DER"), "{binary}");
 }
 
 #[test]
@@ -223,7 +306,7 @@ fn errors_never_contain_key_material() {
         .lines()
         .filter(|line| !line.starts_with('-'))
         .collect();
-    for (_, form) in saved(&both) {
+    for (_, form) in saved(&both).into_iter().chain(mangled(&both)) {
         for at in (0..form.len()).step_by(37) {
             let (before, after) = form.split_at(at);
             let damaged = [

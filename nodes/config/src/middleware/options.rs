@@ -53,19 +53,11 @@ fn distribution_url(text: &str) -> Result<String, InvalidValue> {
     let scheme = if text.contains("://") { "" } else { "https://" };
     let slash = if text.ends_with('/') { "" } else { "/" };
     let whole = format!("{scheme}{text}{slash}");
-    url::parse(&whole)?;
-    if without_extras(&whole) != whole {
+    if url::parse(&whole)?.has_extras() {
         let reason = "has a user, a password, ? or #; write only scheme, host and path";
         return Err(InvalidValue::new(reason).hide());
     }
     Ok(whole)
-}
-
-/// A URL without user, password, query and fragment.
-fn without_extras(text: &str) -> String {
-    let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
-    let location = url::without_user(rest).1.split(['?', '#']).next();
-    format!("{scheme}://{}", location.unwrap_or_default())
 }
 
 /// The CNCF registry ignores a number without a unit here.
@@ -111,14 +103,15 @@ pub(super) fn redirect(entry: &mut SettingReader<'_>, enabled: bool) -> Option<S
     let remedy = "write where blobs are downloaded from";
     needed(entry, enabled, "options.baseurl", remedy)?;
     let given = entry.read("options.baseurl", |text| url::parse(text.trim()))?;
-    let plain = without_extras(given.as_str());
-    if plain != given.as_str() {
+    if given.has_extras() {
         let text = "its user, password and query are left out of redirects";
         entry.warning("options.baseurl", text);
     }
-    let (origin, path) = url::split(&plain).ok()?;
-    let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
-    Some(parts.fold(origin, |url, part| url + "/" + part))
+    let parts = given
+        .path()
+        .split('/')
+        .filter(|part| !matches!(*part, "" | "."));
+    Some(parts.fold(given.origin(), |url, part| url + "/" + part))
 }
 
 pub(super) fn rewrite(entry: &mut SettingReader<'_>) -> UrlRewrite {

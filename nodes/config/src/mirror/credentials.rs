@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use crate::reader::SettingReader;
 use crate::scalar;
 use crate::secret::Secret;
-use crate::url::{self, HttpUrl};
+use crate::url::HttpUrl;
 
 /// Settings under `proxy`, a mirror or a peer: the credentials for that registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,8 +66,7 @@ impl MirrorCredentials {
 
     /// `https://user:password@host`, which works with the CNCF registry.
     fn of_url(url: &HttpUrl) -> Option<Self> {
-        let (_, rest) = url.as_str().split_once("://")?;
-        let (username, password) = url::without_user(rest).0?.split_once(':')?;
+        let (username, password) = url.login()?.split_once(':')?;
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         Some(Self::Password {
             username: decoded(username),

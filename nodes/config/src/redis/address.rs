@@ -2,13 +2,13 @@
 //! it.
 
 use percent_encoding::percent_decode_str;
+use url::{Position, Url};
 
 use super::RedisCredentials;
 use crate::address::HostPort;
 use crate::reader::SettingReader;
 use crate::scalar::InvalidValue;
 use crate::secret::Secret;
-use crate::url;
 
 /// The default port of Redis.
 const PORT: u16 = 6379;
@@ -50,27 +50,25 @@ fn parse(text: &str) -> Result<RedisAddress, InvalidValue> {
     // The text may be a URL with a password.
     let invalid =
         || InvalidValue::new("is not an address; write for example redis.example:6379").hide();
-    let Some((scheme, rest)) = text.split_once("://") else {
+    if !text.contains("://") {
         let server = server(text).ok_or_else(invalid)?;
         return Ok(RedisAddress {
             meant: Some(server.to_string()).filter(|meant| meant != text),
             server,
             login: RedisLogin::default(),
         });
-    };
-    let tls = match scheme {
+    }
+
+    let url = Url::parse(text).map_err(|_malformed| invalid())?;
+    let tls = match url.scheme() {
         "redis" | "tcp" => false,
         "rediss" | "tls" => true,
         _ => return Err(invalid()),
     };
-    let (user, rest) = url::without_user(rest);
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let (authority, path) = rest.split_at_checked(end).unwrap_or((rest, ""));
-    let server = server(authority).ok_or_else(invalid)?;
-    let db = path.split(['?', '#']).next().unwrap_or_default();
+    let server = server(&url[Position::BeforeHost..Position::AfterPort]).ok_or_else(invalid)?;
     let login = RedisLogin {
-        credentials: user.map_or_default(credentials),
-        db: db.trim_matches('/').parse().ok(),
+        credentials: credentials(&url),
+        db: url.path().trim_matches('/').parse().ok(),
         tls,
     };
     Ok(RedisAddress {
@@ -90,15 +88,14 @@ fn server(text: &str) -> Option<HostPort> {
 }
 
 /// Name and password, decoded.
-fn credentials(user: &str) -> RedisCredentials {
+fn credentials(url: &Url) -> RedisCredentials {
     let decoded = |part: &str| {
         let part = percent_decode_str(part).decode_utf8_lossy().into_owned();
         Some(part).filter(|part| !part.is_empty())
     };
-    let (name, password) = user.split_once(':').unwrap_or((user, ""));
     RedisCredentials {
-        username: decoded(name),
-        password: decoded(password).map(Secret::from),
+        username: decoded(url.username()),
+        password: url.password().and_then(decoded).map(Secret::from),
     }
 }
 

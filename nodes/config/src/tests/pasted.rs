@@ -11,33 +11,45 @@ fn load(text: &str) -> (Config, Vec<String>) {
 }
 
 #[test]
-fn joined_lines_and_pasted_indentation_are_read_with_a_warning() {
+fn escaped_line_ends_are_refused_with_their_conversion() {
+    let quoted = TEXT.replace('\\', "\\\\").replace('"', "\\\"");
+    for text in [
+        TEXT.replace('\n', "\\n"),
+        TEXT.replace('\n', "\\r\\n"),
+        format!("# comment\n{TEXT}").replace('\n', "\\n"),
+        format!("\"{}\"\n", quoted.replace('\n', "\\n")),
+    ] {
+        let refused = Config::load(&text, []).unwrap_err().to_string();
+        let expected = r"configuration (line 1): the file has the two characters \n in place of line ends; `sed 's/\\r//g; s/\\n/\n/g' FILE`";
+        assert!(refused.starts_with(expected), "{refused}");
+    }
+}
+
+#[test]
+fn a_byte_order_mark_hides_no_section() {
+    let joined = format!("{TEXT}\u{feff}auth:\n  htpasswd: {{realm: a, path: b}}\n");
+    let refused = Config::load(&joined, []).unwrap_err().to_string();
+    let expected = "configuration (line 6): the line begins with a byte-order mark";
+    assert!(refused.starts_with(expected), "{refused}");
+}
+
+#[test]
+fn carriage_returns_end_lines() {
+    for end in ["\r\n", "\r"] {
+        assert_eq!(load(&TEXT.replace('\n', end)), load(TEXT), "{end:?}");
+    }
+}
+
+#[test]
+fn pasted_indentation_is_read_with_a_warning() {
     let (expected, warnings) = load(TEXT);
     assert_eq!(warnings, [""; 0]);
-    let quoted = TEXT.replace('\\', "\\\\").replace('"', "\\\"");
-    for (text, warning) in [
-        (
-            TEXT.replace('\n', "\\n"),
-            "configuration (line 1): the lines are joined",
-        ),
-        (
-            TEXT.replace('\n', "\\r\\n"),
-            "configuration (line 1): the lines are joined",
-        ),
-        (
-            format!("\"{}\"\n", quoted.replace('\n', "\\n")),
-            "configuration (line 1): the lines are joined",
-        ),
-        (
-            TEXT.replace("  ", "\u{a0} "),
-            "configuration (line 3): the indentation has no-break spaces",
-        ),
-    ] {
-        let (read, warnings) = load(&text);
-        assert_eq!(read, expected, "{text}");
-        assert_eq!(warnings.len(), 1, "{warnings:?}");
-        assert!(warnings[0].starts_with(warning), "{warnings:?}");
-    }
+
+    let (read, warnings) = load(&TEXT.replace("  ", "\u{a0} "));
+    assert_eq!(read, expected);
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    let warning = "configuration (line 3): the indentation has no-break spaces";
+    assert!(warnings[0].starts_with(warning), "{warnings:?}");
 }
 
 #[test]

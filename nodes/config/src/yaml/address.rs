@@ -131,7 +131,7 @@ fn parse_host(text: &str) -> Result<Option<String>, HostPortError> {
 }
 
 /// DNS has no underscores, but container names of Docker Compose do.
-fn is_name_char(c: char) -> bool {
+pub(super) fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_')
 }
 

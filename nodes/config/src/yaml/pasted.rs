@@ -1,4 +1,4 @@
-//! Text that changed on its way into the file: lines that JSON or a variable joined, and indentation from a web page.
+//! Text that changed on its way into the file: by JSON or a variable, by `cat`, or on a web page.
 
 use std::borrow::Cow;
 
@@ -7,21 +7,26 @@ use crate::yaml::node::{self, NodeValue, YamlError};
 
 const NO_BREAK: char = '\u{a0}';
 
-/// The text with its line ends, and with ordinary spaces as indentation and around keys. `warn` gets a line and a text.
+const ESCAPED_LINE_ENDS: &str = r"the file has the two characters \n in place of line ends; `sed 's/\\r//g; s/\\n/\n/g' FILE` converts it, or `jq -r . FILE` if it is in quotes";
+const INNER_MARK: &str = r"the line begins with a byte-order mark, as in files that were joined; `sed 's/^\xef\xbb\xbf//' FILE` removes it";
+
+/// The line and the remedy, if the text must be converted. The parser would take a mark for a part of the key behind it, and
+/// so hide a section.
+pub(crate) fn refusal(text: &str) -> Option<(usize, &'static str)> {
+    if has_escaped_line_ends(text) {
+        return Some((1, ESCAPED_LINE_ENDS));
+    }
+
+    let mut lines = (1..).zip(text.lines());
+    let (number, _) = lines.find(|(_, line)| line.starts_with('\u{feff}'))?;
+    Some((number, INNER_MARK))
+}
+
+/// The text with ordinary spaces as indentation and around keys. `warn` gets a line and a text.
 pub(crate) fn repaired(text: &str, mut warn: impl FnMut(usize, &str)) -> Cow<'_, str> {
-    let text = match separated(text) {
-        Some(separated) => {
-            warn(
-                1,
-                "the lines are joined by the characters \\n, which are read as line ends",
-            );
-            Cow::Owned(separated)
-        }
-        None => Cow::Borrowed(text),
-    };
     let mut changed = text.lines().enumerate();
     let Some((index, line)) = changed.find(|(_, line)| spaced(line) != *line) else {
-        return text;
+        return Cow::Borrowed(text);
     };
     let warning = if line.trim_start_matches(' ').starts_with(NO_BREAK) {
         "the indentation has no-break spaces, which are read as ordinary ones"
@@ -45,19 +50,14 @@ pub(crate) fn hint(text: &str, fault: &YamlError) -> &'static str {
     }
 }
 
-/// The lines of a text that has the two characters `\n` instead of line ends. A document in one line may have them within
-/// its values.
-fn separated(text: &str) -> Option<String> {
+/// A document in one line may have the two characters `\n` within its values.
+fn has_escaped_line_ends(text: &str) -> bool {
     if text.trim_end().contains('\n') || !text.contains("\\n") {
-        return None;
+        return false;
     }
-    match node::parse(text, &ValueOrigin::Line) {
-        Ok(document) => match document.root.kind {
-            NodeValue::Scalar(lines) if lines.contains('\n') => Some(lines),
-            _ => None,
-        },
-        Err(_joined) => Some(text.replace("\\r", "").replace("\\n", "\n")),
-    }
+
+    let document = node::parse(text, &ValueOrigin::Line);
+    !document.is_ok_and(|document| matches!(document.root.kind, NodeValue::Map(_)))
 }
 
 /// A line with ordinary spaces up to its value, which stays as it is.

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use bytesize::ByteSize;
+
 use crate::yaml::address::HostPort;
 use crate::yaml::suggest;
 
@@ -153,39 +155,27 @@ where
     }
 }
 
-/// A number of bytes that is not negative: `50GB`, `1.5 TiB`, or without a unit.
+/// A number of bytes that is not negative: `50GB`, `1.5 TiB`, `50Gi` as in Kubernetes, or without a unit.
 pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
     if integer(text).is_ok() {
         return count(text);
     }
-    let invalid = || InvalidValue::new("is not a size; write for example 500MB, 50GB or 1TiB");
-    let number_ends = text.find(|c: char| !c.is_ascii_digit() && c != '.');
-    let (number, unit) = text.split_at(number_ends.unwrap_or(text.len()));
-    let unit = unit_bytes(unit.trim()).ok_or_else(invalid)?;
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let has_half_bytes = unit == 1 && !fraction.is_empty();
-    if whole.is_empty() || fraction.contains('.') || has_half_bytes {
-        return Err(invalid());
+
+    // The library rounds down, but `1.5` lacks its unit.
+    let is_fraction_of_bytes = text.contains('.')
+        && !text.contains(|c: char| c.is_alphabetic() && !matches!(c, 'B' | 'b'));
+    match text.replace(char::is_whitespace, " ").parse() {
+        Ok(ByteSize(u64::MAX)) => Err(InvalidValue::new("is too large a size")),
+        Ok(ByteSize(bytes)) if !is_fraction_of_bytes => Ok(bytes),
+        _ => Err(InvalidValue::new(
+            "is not a size; write for example 500MB, 50GB or 1TiB",
+        )),
     }
-    let bytes = times_unit(whole, fraction, unit);
-    u64::try_from(bytes).map_err(|_too_large| InvalidValue::new("is too large a size"))
 }
 
 /// A [`size`] of memory within the limits, both included.
 pub(crate) fn size_within(text: &str, least: usize, most: usize) -> Result<usize, InvalidValue> {
     within(&size(text)?.to_string(), least, most)
-}
-
-/// The bytes of a unit in any case: `GB` is decimal, and `GiB`, which Kubernetes writes as `Gi`, is binary.
-fn unit_bytes(unit: &str) -> Option<i128> {
-    let unit = unit.to_ascii_lowercase();
-    let prefix = unit.strip_suffix('b').unwrap_or(&unit);
-    let (prefix, base) = match prefix.strip_suffix('i') {
-        Some(prefix) if !prefix.is_empty() => (prefix, 1024),
-        _ => (prefix, 1000),
-    };
-    let mut powers = ["", "k", "m", "g", "t"].into_iter().zip(0..);
-    powers.find_map(|(name, power)| (name == prefix).then(|| i128::pow(base, power)))
 }
 
 /// A duration that is not negative: `1h30m`, `500ms`, `30d`. A number without a unit counts nanoseconds.
@@ -316,7 +306,7 @@ fn duration_part(text: &str) -> Option<(i128, &str)> {
 
 /// Multiplies a decimal number, given as the digits before and after its point, by a unit. Rounds down.
 fn times_unit(whole: &str, fraction: &str, unit: i128) -> i128 {
-    // Further digits are less than a nanosecond of a week, or a byte of a tebibyte.
+    // Further digits are less than a nanosecond of a week.
     let kept = fraction.bytes().take(18);
     let scale = kept.clone().fold(1_i128, |scale, _| scale * 10);
     whole.bytes().fold(0, push_digit) * unit + kept.fold(0, push_digit) * unit / scale

@@ -13,8 +13,8 @@ pub(crate) fn nearest<'a>(
     given: &str,
     candidates: impl IntoIterator<Item = &'a str>,
 ) -> Option<&'a str> {
-    let given: Vec<char> = given.to_lowercase().chars().take(MAX_CHARS + 1).collect();
-    if given.len() > MAX_CHARS {
+    let given = given.to_lowercase();
+    if given.chars().count() > MAX_CHARS {
         return None;
     }
     candidates
@@ -24,31 +24,16 @@ pub(crate) fn nearest<'a>(
         .map(|(_, candidate)| candidate)
 }
 
-fn score(given: &[char], candidate: &str) -> Option<usize> {
-    let candidate: Vec<char> = candidate.to_lowercase().chars().collect();
-    let shorter = given.len().min(candidate.len());
-    let edits = distance(given, &candidate);
+fn score(given: &str, candidate: &str) -> Option<usize> {
+    let candidate = candidate.to_lowercase();
+    let shorter = given.chars().count().min(candidate.chars().count());
+    let edits = strsim::levenshtein(given, &candidate);
     // With more than half of its letters changed it is another name.
     if edits <= MAX_DISTANCE && edits * 2 <= shorter {
         return Some(edits);
     }
     let one_begins_the_other = given.starts_with(&candidate) || candidate.starts_with(given);
     (one_begins_the_other && shorter >= MIN_PREFIX_CHARS).then_some(MAX_DISTANCE + 1)
-}
-
-/// The Levenshtein distance, computed row by row.
-fn distance(left: &[char], right: &[char]) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, l) in left.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, r) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(l != r);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[right.len()]
 }
 
 pub(crate) fn resembles(name: &str, section: &str) -> bool {

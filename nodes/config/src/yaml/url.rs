@@ -3,33 +3,111 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::yaml::address::HostPort;
+use url::{Host, Url};
+
+use crate::yaml::address::is_name_char;
 use crate::yaml::scalar::InvalidValue;
 
 /// An `http` or `https` URL. It may hold a password: the printed form has no user, password or query.
+///
+/// The library normalizes a URL, but issuers are compared, queues are named and requests are signed as they were written. So all
+/// parts but the [`host`](Self::host) come from the text.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("{self}")]
-pub struct HttpUrl(String);
+pub struct HttpUrl {
+    text: String,
+    host: Host,
+}
+
+/// The parts of a URL as they were written.
+#[derive(Default)]
+struct WrittenParts<'a> {
+    scheme: &'a str,
+    login: Option<&'a str>,
+    authority: &'a str,
+    /// Path, query and fragment.
+    rest: &'a str,
+}
+
+impl<'a> WrittenParts<'a> {
+    fn of(text: &'a str) -> Option<Self> {
+        let (scheme, after) = text.split_once("://")?;
+        let (server, rest) = after.split_at(after.find(['/', '?', '#']).unwrap_or(after.len()));
+        let (login, authority) = match server.rsplit_once('@') {
+            Some((login, authority)) => (Some(login), authority),
+            None => (None, server),
+        };
+        Some(Self {
+            scheme,
+            login,
+            authority,
+            rest,
+        })
+    }
+}
 
 impl HttpUrl {
     /// The complete URL.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Whether it is requested without TLS.
     pub fn is_plain(&self) -> bool {
-        self.0.to_ascii_lowercase().starts_with("http:")
+        self.written().scheme.eq_ignore_ascii_case("http")
+    }
+
+    /// Whether it names this machine.
+    pub fn is_loopback(&self) -> bool {
+        match self.host() {
+            Host::Domain(name) => name == "localhost",
+            Host::Ipv4(address) => address.is_loopback(),
+            Host::Ipv6(address) => address.is_loopback(),
+        }
+    }
+
+    /// `host` or `host:port`.
+    pub fn authority(&self) -> &str {
+        self.written().authority
+    }
+
+    /// The path, which may be empty.
+    pub fn path(&self) -> &str {
+        let mut parts = self.written().rest.split(['?', '#']);
+        parts.next().unwrap_or_default()
+    }
+
+    /// The address, or the name in lower case.
+    pub(crate) fn host(&self) -> &Host {
+        &self.host
+    }
+
+    /// The scheme in lower case, and the authority.
+    pub(crate) fn origin(&self) -> String {
+        let scheme = self.written().scheme.to_ascii_lowercase();
+        format!("{scheme}://{}", self.authority())
+    }
+
+    /// `user:password`, percent-encoded.
+    pub(crate) fn login(&self) -> Option<&str> {
+        self.written().login
+    }
+
+    /// Whether it has a user, a password, a query or a fragment.
+    pub(crate) fn has_extras(&self) -> bool {
+        self.login().is_some() || self.text.contains(['?', '#'])
+    }
+
+    fn written(&self) -> WrittenParts<'_> {
+        WrittenParts::of(&self.text).unwrap_or_default()
     }
 }
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = self.0.split(['?', '#']).next().unwrap_or_default();
-        let (scheme, rest) = shown.split_once("://").unwrap_or(("", shown));
-        let (user, location) = without_user(rest);
-        let mark = if user.is_some() { "...@" } else { "" };
-        write!(f, "{scheme}://{mark}{location}")
+        let scheme = self.written().scheme;
+        let mark = if self.login().is_some() { "...@" } else { "" };
+        write!(f, "{scheme}://{mark}{}{}", self.authority(), self.path())
     }
 }
 
@@ -47,55 +125,51 @@ const UNENCODED_LOGIN: &str =
 
 /// Parses the URL of a setting.
 pub(crate) fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
-    // The text may hold a password, and then is not shown.
-    let hidden = text.contains(['@', '?']);
-    let hide_if_secret = |invalid| InvalidValue { hidden, ..invalid };
-    let is_one_word = !text.contains(|c: char| c.is_whitespace() || c.is_control());
-    let parts = text.split_once("://").filter(|_| is_one_word);
-    let (scheme, rest) = parts.ok_or_else(|| hide_if_secret(not_a_url()))?;
-    let (user, location) = without_user(rest);
-    let host = location.split(['?', '#']).next().unwrap_or_default();
-    split(&format!("{scheme}://{host}")).map_err(|invalid| {
-        if user.is_none() && location.contains('@') {
+    checked(text).map_err(|invalid| {
+        // The text may hold a password, and then is not shown.
+        let hidden = text.contains(['@', '?']);
+        let has_late_login = WrittenParts::of(text)
+            .is_some_and(|written| written.login.is_none() && written.rest.contains('@'));
+
+        if has_late_login {
             InvalidValue::new(UNENCODED_LOGIN).hide()
         } else {
-            hide_if_secret(invalid)
+            InvalidValue { hidden, ..invalid }
         }
-    })?;
-    Ok(HttpUrl(text.to_owned()))
+    })
 }
 
-/// Splits the text after the scheme at the end of user and password.
-pub(crate) fn without_user(rest: &str) -> (Option<&str>, &str) {
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    match authority.rsplit_once('@') {
-        Some((user, _host)) => (Some(user), rest.split_at(user.len() + 1).1),
-        None => (None, rest),
-    }
-}
-
-/// Scheme with authority, and the path without slashes at its ends.
+/// The [origin](HttpUrl::origin) of a URL without a login, and its path without slashes at its ends.
 pub(crate) fn split(text: &str) -> Result<(String, String), InvalidValue> {
-    let (scheme, rest) = text.split_once("://").ok_or_else(not_a_url)?;
-    let scheme = scheme.to_ascii_lowercase();
-    if !matches!(scheme.as_str(), "http" | "https") {
-        return Err(InvalidValue::new("has a scheme other than http and https"));
-    }
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let port_is_there = authority
-        .rsplit_once(':')
-        .is_some_and(|(_, port)| !port.ends_with(']'));
-    let with_port = if port_is_there {
-        authority.to_owned()
-    } else {
-        format!("{authority}:0")
-    };
-    let listen: HostPort = with_port.parse().map_err(|_not_an_authority| not_a_url())?;
-    if listen.host.is_none() {
+    let url = checked(text)?;
+    let rest = url.written().rest;
+    if url.login().is_some() || rest.starts_with(['?', '#']) {
         return Err(not_a_url());
     }
-    let path = path.trim_matches('/').to_owned();
-    Ok((format!("{scheme}://{authority}"), path))
+    Ok((url.origin(), rest.trim_matches('/').to_owned()))
+}
+
+fn checked(text: &str) -> Result<HttpUrl, InvalidValue> {
+    let written = WrittenParts::of(text).ok_or_else(not_a_url)?;
+    if !matches!(&*written.scheme.to_ascii_lowercase(), "http" | "https") {
+        return Err(InvalidValue::new("has a scheme other than http and https"));
+    }
+
+    // The library would repair these, but clients get the text.
+    let is_authority = |c: char| is_name_char(c) || matches!(c, ':' | '[' | ']');
+    if text.contains(|c: char| c.is_whitespace() || c.is_control())
+        || !written.authority.chars().all(is_authority)
+        || written.authority.is_empty()
+        || written.authority.ends_with(':')
+    {
+        return Err(not_a_url());
+    }
+
+    let url = Url::parse(text).map_err(|_malformed| not_a_url())?;
+    Ok(HttpUrl {
+        text: text.to_owned(),
+        host: url.host().ok_or_else(not_a_url)?.to_owned(),
+    })
 }
 
 fn not_a_url() -> InvalidValue {
@@ -128,6 +202,34 @@ mod tests {
     }
 
     #[test]
+    fn a_url_is_not_normalized() {
+        let url = parse("HTTPS://A.example:443/a/../b").unwrap();
+        assert_eq!(url.to_string(), "HTTPS://A.example:443/a/../b");
+        assert_eq!(url.origin(), "https://A.example:443");
+        assert_eq!(url.path(), "/a/../b");
+        assert_eq!(parse("https://a.example?b").unwrap().path(), "");
+    }
+
+    #[test]
+    fn only_this_machine_is_loopback() {
+        let is_loopback = |text: &str| parse(text).unwrap().is_loopback();
+        for own in [
+            "http://LocalHost",
+            "http://a:b@127.0.0.2:1",
+            "http://[::1]:1/a",
+        ] {
+            assert!(is_loopback(own), "{own}");
+        }
+        for other in [
+            "http://localhost.example",
+            "http://localhost@a",
+            "http://10.0.0.1",
+        ] {
+            assert!(!is_loopback(other), "{other}");
+        }
+    }
+
+    #[test]
     fn an_invalid_url_is_refused_without_showing_a_password() {
         for text in [
             "a.example",
@@ -138,6 +240,12 @@ mod tests {
             "http://a:x",
             "http://a\n",
             "://a",
+            "http:///a",
+            "http://a:",
+            "http://a:65536",
+            "http://${HOST}",
+            "http://10.0.0.256",
+            "http://[::x]",
         ] {
             assert!(parse(text).is_err(), "{text}");
         }

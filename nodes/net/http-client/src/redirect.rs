@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, LOCATION};
 use http::request::Parts;
-use http::uri::{PathAndQuery, Scheme};
+use http::uri::Scheme;
 use http::{Method, Request, Response, Uri};
 use http_body_util::Full;
+use url::{Position, Url};
 
 use crate::{RequestError, ServerUrl};
 
@@ -62,33 +63,23 @@ pub(crate) fn repeat(
     request
 }
 
-/// RFC 3986, section 5.2, without removing dots: servers do that.
+/// The library normalizes, so it resolves only paths: an absolute URL may be signed, and logins belong to the authority as it
+/// was written.
 fn resolve(base: &Uri, location: &str) -> Option<Uri> {
     let scheme = base.scheme_str()?;
-    let reference = location.split('#').next()?;
-    let absolute = |url: &str| Some(ServerUrl::parse(url).ok()?.uri().clone());
-    if let Some((scheme, _)) = reference.split_once("://")
-        && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric())
-    {
-        return absolute(reference);
-    }
-    if reference.starts_with("//") {
-        return absolute(&format!("{scheme}:{reference}"));
-    }
-    let path = if reference.starts_with('/') {
-        reference.to_owned()
-    } else if reference.is_empty() || reference.starts_with('?') {
-        format!("{}{reference}", base.path())
+    let target = if Url::parse(location).is_ok() {
+        location.to_owned()
+    } else if location.starts_with("//") {
+        format!("{scheme}:{location}")
     } else {
-        let directory = base
-            .path()
-            .rsplit_once('/')
-            .map_or("", |(before, _)| before);
-        format!("{directory}/{reference}")
+        let joined = Url::parse(&base.to_string()).ok()?.join(location).ok()?;
+        format!(
+            "{scheme}://{}{}",
+            base.authority()?,
+            &joined[Position::BeforePath..]
+        )
     };
-    let mut parts = base.clone().into_parts();
-    parts.path_and_query = Some(path.parse::<PathAndQuery>().ok()?);
-    Uri::from_parts(parts).ok()
+    Some(ServerUrl::parse(&target).ok()?.uri().clone())
 }
 
 #[cfg(test)]
@@ -114,11 +105,21 @@ mod tests {
             ),
             ("ftp://other/x", None),
             ("http://", None),
-            ("/a b", None),
+            ("/a b", Some("http://host:81/a%20b")),
+            ("../x", Some("http://host:81/x")),
         ] {
             let resolved = resolve(&base, location).map(|uri| uri.to_string());
             assert_eq!(resolved.as_deref(), target, "{location}");
         }
+    }
+
+    #[test]
+    fn signed_urls_and_the_authority_stay_as_they_were_written() {
+        let base = Uri::from_static("https://Host:443/a");
+        let resolved = |location| resolve(&base, location).unwrap().to_string();
+        let signed = "https://store:443/a/../b?name=UTF-8''c&signature=d%2F";
+        assert_eq!(resolved(signed), signed);
+        assert_eq!(resolved("?last=b"), "https://Host:443/a?last=b");
     }
 
     #[test]

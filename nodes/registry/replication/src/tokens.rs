@@ -1,7 +1,6 @@
 //! `tokens: true`: asks a peer for its access tokens and revocations, and decides which callers get this site's.
 //! `roadstead-tokens` merges them.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -63,28 +62,14 @@ pub fn tokens_refusal(settings: &ReplicationSettings, caller: Option<&Granted>) 
 /// Sentences for the log of each node's start.
 pub(crate) fn warnings(peer: &PeerSettings, auth: &AuthSettings) -> Vec<&'static str> {
     let mut warnings = Vec::new();
-    if peer.tokens && crosses_network_in_plain(&peer.remote.remote_url.to_string()) {
+    let url = &peer.remote.remote_url;
+    if peer.tokens && url.is_plain() && !url.is_loopback() {
         warnings.push("access tokens are copied over http, so an attacker on the network path can add tokens to this site; use https in remoteurl");
     }
     if peer.tokens && !matches!(auth, AuthSettings::Htpasswd { .. }) {
         warnings.push("tokens: true copies no access token, since this site has no auth.htpasswd; add that section, or remove tokens");
     }
     warnings
-}
-
-fn crosses_network_in_plain(url: &str) -> bool {
-    let url = url.to_ascii_lowercase();
-    let Some(rest) = url.strip_prefix("http://") else {
-        return false;
-    };
-    let authority = rest.split('/').next().unwrap_or_default();
-    let address = authority.rsplit('@').next().unwrap_or_default();
-    let host = match address.strip_prefix('[') {
-        Some(bracketed) => bracketed.split(']').next(),
-        None => address.split(':').next(),
-    };
-    let host = host.unwrap_or_default();
-    host != "localhost" && !host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
 }
 
 /// Takes the peer's tokens and revocations until this future is dropped. Two nodes that do so at once do no harm.

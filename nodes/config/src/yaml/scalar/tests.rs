@@ -201,6 +201,8 @@ fn sizes_have_decimal_and_binary_units() {
         ("1.5TiB", 3 << 39),
         ("0.5KiB", 512),
         ("12B", 12),
+        ("4.1GB", 4_100_000_000),
+        ("50\u{a0}GB", 50_000_000_000),
     ] {
         assert_eq!(size(text), Ok(bytes), "{text}");
     }
@@ -214,6 +216,8 @@ fn sizes_have_decimal_and_binary_units() {
         "iB",
         "5i",
         "1.5",
+        "1.5B",
+        "1,5GB",
         "99999999999TB",
         "-5",
     ] {

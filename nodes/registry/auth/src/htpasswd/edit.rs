@@ -34,7 +34,7 @@ pub enum EditError {
     /// The file cannot be read.
     #[error(transparent)]
     Unreadable(FileError),
-    /// The file is not text.
+    /// The file is not text with one user in each line.
     #[error(transparent)]
     NotText(FileError),
     /// The file changed after it was read.
@@ -60,10 +60,13 @@ impl HtpasswdFile {
         let read = Contents::read_within(path, MAX_FILE);
         let (original, _) = read.map_err(EditError::Unreadable)?;
         let text = original.text().map_err(EditError::NotText)?;
+        let lines = lines::lines(&text).map_err(|fault| {
+            let path = path.to_owned();
+            EditError::NotText(FileError { path, fault })
+        })?;
+
         Ok(Self {
-            lines: lines::lines(&text)
-                .map(|(_, line)| line.to_owned())
-                .collect(),
+            lines: lines.into_iter().map(str::to_owned).collect(),
             original: Some(original),
         })
     }
@@ -82,7 +85,7 @@ impl HtpasswdFile {
         let line = Self::line(user, password, cost)?;
         // The last of several lines for a user counts. One line remains, in the place of the first.
         let first = self.lines.iter().position(|line| is_of(line, user));
-        // Where lines are joined into one, a comment hides all that follows it.
+        // The notes of removals stay at the end.
         let is_note = |line: &String| parse_removal_note(line).is_some();
         let at = first.or_else(|| self.lines.iter().position(is_note));
         self.delete(user);
@@ -178,7 +181,7 @@ fn create(path: &Path, content: &str) -> io::Result<()> {
 
 /// Whether a line belongs to a user, by the registry's rules.
 fn is_of(line: &str, user: &str) -> bool {
-    let line = line.trim_start_matches('\u{feff}').trim();
+    let line = line.trim();
     !line.starts_with('#') && fields(line).is_some_and(|(name, _)| name == user)
 }
 

@@ -32,11 +32,13 @@ pub(crate) struct FileMistakes(Vec<String>);
 
 impl UserFile {
     pub(crate) fn parse(content: &[u8]) -> Result<Self, FileMistakes> {
-        let text = roadstead_pem::text(content)
-            .map_err(|fault| FileMistakes(vec![format!("line 1: the file {fault}")]))?;
+        let unreadable = |fault| FileMistakes(vec![format!("the file {fault}")]);
+        let text = roadstead_pem::text(content).map_err(unreadable)?;
+        let lines = lines(&text).map_err(unreadable)?;
+
         let (mut file, mut mistakes) = (Self::default(), Vec::new());
         let mut is_damaged = false;
-        for (line, text) in lines(&text) {
+        for (line, text) in (1_usize..).zip(lines) {
             match entry(text) {
                 Entry::Blank => {
                     if let Some((user, at)) = parse_removal_note(text) {
@@ -247,7 +249,7 @@ mod tests {
         let error = UserFile::parse(b"zo\xeb:x").unwrap_err().to_string();
         assert_eq!(
             error,
-            "line 1: the file is not UTF-8 text (line 1); save it as UTF-8"
+            "the file is not UTF-8 text (line 1); save it as UTF-8, or convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`"
         );
     }
 

@@ -1,16 +1,21 @@
 //! Divides an htpasswd file into lines, and a line into user and hash.
 
+use roadstead_pem::FileFault;
+
 /// Characters of a bcrypt hash.
 const HASH: usize = 60;
 
-/// The lines with their numbers. Shells, JSON and variables join lines with spaces or with the two characters `\n`: such a
-/// line counts as several with the same number.
-pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let numbered = (1..).zip(text.lines());
-    numbered.flat_map(|(number, line)| {
-        let separated = separated(line).into_iter();
-        separated.map(move |line| (number, line))
-    })
+const JOINED: &str = r"a line has several users, or quotes around it; give each user a line without quotes. `sed 's/\\n/\n/g; s/\r/\n/g' FILE` does so for users that are joined by the two characters \n or by carriage returns";
+
+/// The lines, without the byte-order marks that `cat` leaves at the start of each file. Joined lines are refused: their later
+/// users would pass for a comment, and a change of the first would delete them.
+pub(super) fn lines(text: &str) -> Result<Vec<&str>, FileFault> {
+    let unmarked = text.lines().map(|line| line.trim_start_matches('\u{feff}'));
+    let lines: Vec<&str> = unmarked.collect();
+    if lines.iter().any(|line| is_joined(line.trim())) {
+        return Err(FileFault::OtherForm(JOINED));
+    }
+    Ok(lines)
 }
 
 /// User and hash of a line. Text after the hash is a comment: the CNCF registry ignores it, and nginx if it begins with a
@@ -24,44 +29,19 @@ pub(super) fn fields(line: &str) -> Option<(&str, &str)> {
     Some((user.trim_end(), bcrypt.unwrap_or(hash)))
 }
 
-/// The users of a line, without quotes around it. A commented line stays one: it may have users that were taken out.
-fn separated(line: &str) -> Vec<&str> {
-    let trimmed = line.trim();
-    let inner = |quote: char| trimmed.strip_prefix(quote)?.strip_suffix(quote);
-    let unquoted = inner('"').or_else(|| inner('\''));
-    let (mut users, mut rest) = (Vec::new(), unquoted.unwrap_or(trimmed));
-    while !rest.starts_with('#')
-        && let Some((user, next)) = first(rest)
-    {
-        users.push(user);
-        rest = next;
-    }
-    if users.is_empty() && unquoted.is_none() {
-        return vec![line];
-    }
-    users.push(rest);
-    users
-}
+/// Whether a shell, JSON or a variable has joined or quoted lines. A comment may have users that were taken out.
+fn is_joined(line: &str) -> bool {
+    let is_quoted = |quote: char| line.starts_with(quote) && line.ends_with(quote);
+    let words = line.split("\\n").flat_map(|part| {
+        let words = part.split_whitespace();
+        words.take_while(|word| !word.starts_with('#'))
+    });
+    let users = words.filter(|word| word.contains(":$2")).count();
 
-/// The first user of several, and the others.
-fn first(line: &str) -> Option<(&str, &str)> {
-    let end = line.find(":$2")?.checked_add(1 + HASH)?;
-    let (user, after) = line.split_at_checked(end)?;
-    let is_name = |name: &str| !name.contains(char::is_whitespace) && !name.contains("\\n");
-    let spaced = after
-        .strip_prefix(char::is_whitespace)
-        .filter(|next| user_of(next).is_some_and(is_name));
-    let escaped = || after.split_once("\\n").map(|(_comment, next)| next);
-    let next = spaced
-        .or_else(escaped)
-        .filter(|next| user_of(next).is_some())?;
-    Some((user, next.trim_start()))
-}
-
-/// The user at the beginning of a text, if a bcrypt hash follows.
-fn user_of(text: &str) -> Option<&str> {
-    let (user, hash) = text.trim_start().split_once(':')?;
-    hash.starts_with("$2").then_some(user)
+    line.contains('\r')
+        || is_quoted('"')
+        || is_quoted('\'')
+        || (users > 1 && !line.starts_with('#'))
 }
 
 #[cfg(test)]
@@ -71,7 +51,7 @@ mod tests {
     const HASH: &str = "$2y$05$P82Zkl3AzqP8Rx.AhAh4uuGqZvnXZNtoxI69SKqXqZm91hiUFbeIa";
 
     fn users(text: &str) -> Vec<&str> {
-        let fields = lines(text).filter_map(|(_, line)| fields(line));
+        let fields = lines(text).unwrap().into_iter().filter_map(fields);
         fields
             .map(|(user, hash)| {
                 assert_eq!(hash, HASH, "{text}");
@@ -81,21 +61,25 @@ mod tests {
     }
 
     #[test]
-    fn joined_lines_are_separated() {
+    fn joined_lines_are_refused() {
         let file = format!("ann:{HASH}\nbob:{HASH}\neve:{HASH}\n");
-        for separator in ["\n", "\\n", "\\r\\n", " ", "  ", "\t"] {
-            let joined = file.replace('\n', separator);
-            assert_eq!(users(&joined), ["ann", "bob", "eve"], "{joined}");
+        let separators = ["\\n", "\\r\\n", " ", "  ", "\t", "\r"];
+        let joined = separators.map(|separator| file.replace('\n', separator));
+        for text in joined.into_iter().chain([
+            format!("\"ann:{HASH}\"\n"),
+            format!("ann:{HASH}:Ann Smith\\nbob:{HASH}"),
+            format!("ann:{HASH} # since 2021\\nbob:{HASH}"),
+            format!("# people\rann:{HASH}\r"),
+        ]) {
+            let refused = lines(&text).unwrap_err().to_string();
+            assert!(refused.contains("give each user a line"), "{text}");
         }
-        let json = format!("\"{}\"", file.replace('\n', "\\n"));
-        assert_eq!(users(&json), ["ann", "bob", "eve"], "{json}");
-        for comment in [":Ann Smith", " # since 2021"] {
-            let commented = format!("ann:{HASH}{comment}\\nbob:{HASH} eve:{HASH}\\n");
-            assert_eq!(users(&commented), ["ann", "bob", "eve"], "{commented}");
-        }
-        let numbers = format!("# people\nann:{HASH} bob:{HASH}\n");
-        let numbers: Vec<usize> = lines(&numbers).map(|(number, _)| number).collect();
-        assert_eq!(numbers, [1, 2, 2]);
+    }
+
+    #[test]
+    fn marked_files_can_be_joined() {
+        let text = format!("ann:{HASH}\r\n\u{feff}bob:{HASH}\r\n");
+        assert_eq!(users(&text), ["ann", "bob"]);
     }
 
     #[test]
@@ -106,6 +90,7 @@ mod tests {
             ":",
             " Ann Smith",
             " # since 2021: from Kent",
+            " # was ann:$2y$05$other",
             "\\n",
             ".",
         ] {
@@ -119,10 +104,8 @@ mod tests {
     #[test]
     fn backslashes_in_names_and_comments_separate_nothing() {
         assert_eq!(users(&format!("CORP\\nick:{HASH}")), ["CORP\\nick"]);
-        let commented = format!("#ann:{HASH}\\nbob:{HASH}");
-        let all: Vec<_> = lines(&commented).collect();
-        assert_eq!(all, [(1, commented.as_str())]);
-        let all: Vec<_> = lines("  # people\n\n").collect();
-        assert_eq!(all, [(1, "  # people"), (2, "")]);
+        let commented = format!("#ann:{HASH}\\nbob:{HASH}\\neve:{HASH}");
+        assert_eq!(lines(&commented).unwrap(), [commented.as_str()]);
+        assert_eq!(lines("  # people\n\n").unwrap(), ["  # people", ""]);
     }
 }

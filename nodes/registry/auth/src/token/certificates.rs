@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use data_encoding::BASE32;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, CommonParameters, EllipticCurve, EllipticCurveKeyParameters, Jwk,
     OctetKeyPairParameters, RSAKeyParameters,
@@ -191,23 +192,14 @@ fn without_zeros(bytes: &[u8]) -> &[u8] {
 /// The key id of `registry:2`, and of token servers made for it: the first 240 bits of the key's SHA-256 in base 32, in
 /// groups of four.
 fn libtrust_id(public_key_info: &[u8]) -> String {
-    const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let digest = Sha256::digest(public_key_info);
-    let mut id = String::new();
-    // Five bytes make eight letters.
-    for (at, five) in digest.as_chunks::<5>().0.iter().enumerate() {
-        let bits = five
-            .iter()
-            .fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));
-        for letter in 0..8 {
-            if letter % 4 == 0 && (at, letter) != (0, 0) {
-                id.push(':');
-            }
-            let index = (bits >> (35 - 5 * letter) & 31) as usize;
-            id.push(char::from(ALPHABET[index]));
-        }
-    }
-    id
+    let letters = BASE32.encode(&digest[..30]);
+    let groups: Vec<_> = letters
+        .as_bytes()
+        .chunks(4)
+        .map(String::from_utf8_lossy)
+        .collect();
+    groups.join(":")
 }
 
 #[cfg(test)]

@@ -69,18 +69,16 @@ pub(crate) fn parse(content: &[u8]) -> Result<KeySet, JwksMistake> {
     Ok(keys)
 }
 
-/// JSON from a variable or from another JSON document may have the two characters `\n` for line ends, or be one string.
+/// The message of serde may quote a secret; line and column do not.
 fn document(text: &str) -> Result<JwksDocument, JwksMistake> {
-    let error = match serde_json::from_str(text) {
-        Ok(document) => return Ok(document),
-        Err(error) => error,
-    };
-    let unescaped = serde_json::from_str::<String>(text)
-        .unwrap_or_else(|_no_string| text.replace("\\r", "").replace("\\n", "\n"));
-    // The message of serde may quote a secret; line and column do not.
-    serde_json::from_str(&unescaped).map_err(|_same| JwksMistake::Malformed {
-        line: error.line(),
-        column: error.column(),
+    serde_json::from_str(text).map_err(|error| {
+        if text.contains("\\n") && !text.trim_end().contains('\n') {
+            return FileFault::EscapedLineEnds.into();
+        }
+        JwksMistake::Malformed {
+            line: error.line(),
+            column: error.column(),
+        }
     })
 }
 
@@ -209,17 +207,23 @@ mod tests {
     }
 
     #[test]
-    fn escaped_documents_are_parsed() {
+    fn windows_line_ends_are_read_and_escaped_ones_refused() {
         let key = json!({"kid": "k", "kty": "oct", "k": bytes(32)});
         let set = serde_json::to_string_pretty(&json!({"keys": [key]})).unwrap();
         for escaped in [
             set.replace('\n', "\\n"),
             set.replace('\n', "\\r\\n"),
             json!(set).to_string(),
-            format!("\u{feff}{}\r\n", set.replace('\n', "\r\n")),
         ] {
-            assert_eq!(parse(escaped.as_bytes()).unwrap().get("k").len(), 1);
+            let refused = parse(escaped.as_bytes()).unwrap_err().to_string();
+            assert!(
+                refused.starts_with(r"it has the two characters \n"),
+                "{refused}"
+            );
         }
+
+        let windows = format!("\u{feff}{}\r\n", set.replace('\n', "\r\n"));
+        assert_eq!(parse(windows.as_bytes()).unwrap().get("k").len(), 1);
     }
 
     #[test]

@@ -1,17 +1,18 @@
 //! Facts about an upstream registry that this process believes for some time.
 
-use std::collections::HashMap;
 use std::hash::Hash;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Entries at most: some megabytes. Clients choose the names.
-const CAPACITY: usize = 10_000;
+const CAPACITY: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
 
 /// Values that expire, and a limited number of them.
-pub(super) struct ExpiringMap<K, V>(Mutex<HashMap<K, ExpiringValue<V>>>);
+pub(super) struct ExpiringMap<K, V>(Mutex<LruCache<K, ExpiringValue<V>>>);
 
 struct ExpiringValue<V> {
     value: V,
@@ -20,34 +21,24 @@ struct ExpiringValue<V> {
 
 impl<K: Eq + Hash, V: Clone> ExpiringMap<K, V> {
     pub(super) fn get(&self, key: &K) -> Option<V> {
-        let entries = self.0.lock();
+        let mut entries = self.0.lock();
         let entry = entries.get(key)?;
         (Instant::now() < entry.expires).then(|| entry.value.clone())
     }
 
     pub(super) fn insert(&self, key: K, value: V, lifetime: Duration) {
-        let now = Instant::now();
-        let mut entries = self.0.lock();
-        if entries.len() >= CAPACITY {
-            entries.retain(|_, entry| now < entry.expires);
-        }
-        // Half of them at once, so that a full map costs little for each insertion.
-        if entries.len() >= CAPACITY {
-            let evicted = entries.extract_if(|_, _| true);
-            evicted.take(CAPACITY / 2).for_each(drop);
-        }
-        let expires = now + lifetime;
-        entries.insert(key, ExpiringValue { value, expires });
+        let expires = Instant::now() + lifetime;
+        self.0.lock().put(key, ExpiringValue { value, expires });
     }
 
     pub(super) fn remove(&self, key: &K) {
-        self.0.lock().remove(key);
+        self.0.lock().pop(key);
     }
 }
 
-impl<K, V> Default for ExpiringMap<K, V> {
+impl<K: Eq + Hash, V> Default for ExpiringMap<K, V> {
     fn default() -> Self {
-        Self(Mutex::new(HashMap::new()))
+        Self(Mutex::new(LruCache::sparse(CAPACITY)))
     }
 }
 
@@ -62,12 +53,12 @@ mod tests {
         assert_eq!(map.get(&1), Some("one"));
         tokio::time::advance(Duration::from_secs(2)).await;
         assert_eq!(map.get(&1), None);
-        for key in 0..3 * CAPACITY {
+        for key in 0..3 * CAPACITY.get() {
             map.insert(key, "", Duration::from_secs(1));
             assert_eq!(map.get(&key), Some(""), "the newest stays");
         }
-        assert!(map.0.lock().len() <= CAPACITY);
-        map.remove(&(3 * CAPACITY - 1));
-        assert_eq!(map.get(&(3 * CAPACITY - 1)), None);
+        assert!(map.0.lock().len() <= CAPACITY.get());
+        map.remove(&(3 * CAPACITY.get() - 1));
+        assert_eq!(map.get(&(3 * CAPACITY.get() - 1)), None);
     }
 }

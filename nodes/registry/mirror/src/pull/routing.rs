@@ -246,7 +246,7 @@ fn is_docker_hub(settings: &MirrorSettings) -> bool {
 
 /// Whether `remoteurl` is the whole registry that clients call by this name.
 fn is_upstream(settings: &MirrorSettings, name: &str) -> bool {
-    let RemoteAddress { authority, path } = address(settings);
+    let url = &settings.remote_url;
     let canonical = |name: &str| {
         let name = name.strip_suffix(":443").unwrap_or(name);
         if DOCKER_HUB_HOSTS.contains(&name) {
@@ -256,26 +256,8 @@ fn is_upstream(settings: &MirrorSettings, name: &str) -> bool {
         }
     };
 
-    let is_whole_registry = matches!(path.trim_matches('/'), "" | "v2");
-    is_whole_registry && canonical(&authority) == canonical(name)
-}
-
-/// A `remoteurl` without its scheme and credentials.
-struct RemoteAddress {
-    /// `host` or `host:port`.
-    authority: String,
-    path: String,
-}
-
-fn address(settings: &MirrorSettings) -> RemoteAddress {
-    let url = settings.remote_url.to_string();
-    let (_, rest) = url.split_once("://").unwrap_or_default();
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let authority = authority.rsplit('@').next().unwrap_or_default();
-    RemoteAddress {
-        authority: authority.to_owned(),
-        path: path.to_owned(),
-    }
+    let is_whole_registry = matches!(url.path().trim_matches('/'), "" | "v2");
+    is_whole_registry && canonical(url.authority()) == canonical(name)
 }
 
 /// The mirrored registry in the names of its images.
@@ -283,7 +265,7 @@ fn registry_name(settings: &MirrorSettings) -> String {
     if is_docker_hub(settings) {
         DOCKER_HUB.to_owned()
     } else {
-        let authority = address(settings).authority;
+        let authority = settings.remote_url.authority();
         authority.split(':').next().unwrap_or_default().to_owned()
     }
 }

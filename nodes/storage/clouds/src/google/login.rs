@@ -136,8 +136,9 @@ pub(super) fn account_key<'a>(
         let text = entry(name).map(str::trim).filter(|text| !text.is_empty());
         text.ok_or(LoginFault::Lacks(name))
     };
-    // Line ends may be escaped once more than JSON wants it, or lost.
-    let key = Contents::of("private_key", text("private_key")?.into()).private_key();
+    // A variable has the value as it stands in Google's JSON. The CNCF registry resolves these escapes, as YAML.
+    let pem = text("private_key")?.replace("\\n", "\n");
+    let key = Contents::of("private_key", pem.into()).private_key();
     let key = key.map_err(|error| LoginFault::PrivateKey(error.fault))?;
     let json = json!({
         "client_email": text("client_email")?,

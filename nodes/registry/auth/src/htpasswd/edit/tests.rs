@@ -96,6 +96,15 @@ fn a_new_file_is_readable_by_its_owner_alone() {
 }
 
 #[test]
+fn a_file_with_joined_lines_is_not_changed() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("htpasswd");
+    fs::write(&path, r"ann:$2y$05$a\nbob:$2y$05$b").unwrap();
+    let opened = HtpasswdFile::open(&path);
+    assert!(matches!(opened, Err(EditError::NotText(_))));
+}
+
+#[test]
 fn a_concurrent_change_is_not_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("htpasswd");
