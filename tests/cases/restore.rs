@@ -4,7 +4,6 @@ mod accidents;
 mod dates;
 mod operator;
 mod repetitions;
-mod upgrades;
 
 use std::path::Path;
 
@@ -178,10 +177,6 @@ fn collections_spare_deleted_and_overwritten_images_until_they_are_forgotten() {
         registry.repository("app").push("latest", &image(seed));
     }
     retention(config, &["run"]);
-    assert!(
-        !registry.root().join("roadstead/retention/removed").is_dir(),
-        "the journal needs no undo lists"
-    );
     registry.stop();
     let collected = command().args(["garbage-collect", "-m"]).arg(config).ok();
     let warnings = &collected.stderr;

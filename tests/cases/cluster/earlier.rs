@@ -30,6 +30,11 @@ const GC: &str = "gc: {grace: 0s, window: 1s}\n";
 /// The open uploads of the archives are old enough for the purge, which comes at once after one start in sixty.
 const NO_PURGE: &str = "{uploadpurging: {enabled: false}}";
 
+const READ_ONLY: &str = "{readonly: {enabled: true}, uploadpurging: {enabled: false}}";
+
+/// Where releases up to 1.1.0 have recorded the undo.
+const UNDO_LISTS: &str = "roadstead/retention/removed";
+
 /// The storage of one release, unpacked.
 struct Stored {
     release: String,
@@ -45,7 +50,7 @@ impl Stored {
         let paths = files.map(|file| file.expect("a file").path());
         let archives = paths.filter(|path| path.extension().is_some_and(|kind| kind == "gz"));
         let all: Vec<Self> = archives.map(|path| Self::unpack(&path)).collect();
-        assert!(!all.is_empty(), "no release is kept");
+        assert!(all.len() >= 5, "the archive of a stored format is missing");
         all
     }
 
@@ -222,42 +227,74 @@ fn robots_only(directory: &Path) -> String {
     format!("auth: {{htpasswd: {{realm: a, path: {users}}}}}\n")
 }
 
-#[test]
-fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
-    let mut all = Stored::all();
-    all.retain(|stored| stored.note["rich"].is_object());
-    assert!(!all.is_empty(), "no release has these features");
-    for stored in all {
-        let (root, note) = (stored.path("rich"), &stored.note["rich"]);
-        let text = |key: &str| note[key].as_str().expect("a text");
-        let (mut settings, upstream) = (note["settings"].clone(), MockUpstream::start());
-        settings["mirrors"]["up"]["remoteurl"] = upstream.url().into();
-        let mirrors = &settings["mirrors"];
-        let history = note.get("overwritten").map_or("", |_| HISTORY);
-        let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{GC}{history}");
-        let options = Options::default().root(&root).yaml(&settings);
+/// The part of an archive with access tokens, undo and a mirror. Only the first format had none of these.
+struct RichStorage {
+    stored: Stored,
+    upstream: MockUpstream,
+}
 
-        let mut registry = Registry::roadstead(options.clone().yaml(&robots_only(&root)));
-        let statuses =
-            ["token", "revoked"].map(|key| status(&registry.url(), text(key), "GET", "/v2/"));
-        assert_eq!(statuses, [200, 401], "{}", stored.release);
-        registry.stop();
-        let says = |registry: &Registry, arguments: &[&str]| {
-            let command = registry::command().args(arguments).arg(registry.config());
-            command.dir(stored.home.path()).ok().text()
+impl RichStorage {
+    fn all() -> Vec<Self> {
+        let mut all = Stored::all();
+        all.retain(|stored| stored.note["rich"].is_object());
+        assert!(!all.is_empty(), "no release has these features");
+
+        let with_upstream = |stored| Self {
+            stored,
+            upstream: MockUpstream::start(),
         };
-        says(&registry, &["garbage-collect", "--delete-untagged"]);
-        says(&registry, &["verify", "--content", "--config"]);
+        all.into_iter().map(with_upstream).collect()
+    }
 
-        let registry = Registry::roadstead(options);
-        let pinned = says(&registry, &["mirror", "list", "--json", "--config"]);
+    fn note(&self) -> &Value {
+        &self.stored.note["rich"]
+    }
+
+    fn root(&self) -> PathBuf {
+        self.stored.path("rich")
+    }
+
+    fn options(&self) -> Options {
+        let mut mirrors = self.note()["settings"]["mirrors"].clone();
+        mirrors["up"]["remoteurl"] = self.upstream.url().into();
+        let history = self.note().get("overwritten").map_or("", |_| HISTORY);
+
+        let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{GC}{history}");
+        Options::default().root(self.root()).yaml(&settings)
+    }
+
+    /// The output of a command that must succeed. The configuration's path follows the last word.
+    fn run(&self, registry: &Registry, words: &str) -> String {
+        let command = registry::command().args(words.split(' '));
+        let command = command.arg(registry.config()).deadline(DEADLINE);
+        command.dir(self.stored.home.path()).ok().text()
+    }
+
+    fn undo_lists(&self) -> usize {
+        std::fs::read_dir(self.root().join(UNDO_LISTS)).map_or(0, Iterator::count)
+    }
+
+    /// Starts a registry with a login, and returns it stopped.
+    fn assert_tokens(&self, options: Options) -> Registry {
+        let mut registry = Registry::roadstead(options.yaml(&robots_only(self.stored.home.path())));
+        let statuses = ["token", "revoked"].map(|key| {
+            let token = self.note()[key].as_str().expect("a text");
+            status(&registry.url(), token, "GET", "/v2/")
+        });
+        assert_eq!(statuses, [200, 401], "{}", self.stored.release);
+        registry.stop();
+        registry
+    }
+
+    /// Checks the pin, restores each image that has an undo, and pulls all of them.
+    fn assert_whole(&self, registry: &Registry) {
+        let note = self.note();
+        let pinned = self.run(registry, "mirror list --json --config");
         let pinned: Value = serde_json::from_str(&pinned).expect("JSON");
         assert_eq!(pinned["images"][0]["digest"], note["cached"], "{pinned}");
         assert_eq!(pinned["images"][0]["pinned"], true, "{pinned}");
-        says(
-            &registry,
-            &["retention", "restore", "ci/app:old", "--config"],
-        );
+
+        self.run(registry, "retention restore ci/app:old --config");
         for (name, tag, key) in [
             ("ci/app", "old", "removed"),
             ("up/lib/base", "v1", "cached"),
@@ -265,12 +302,100 @@ fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
             pull(&registry.repository(name), tag, &digest_at(&note[key]));
         }
         if let Some(overwritten) = note.get("overwritten") {
-            says(&registry, &["restore", "team/app:moved", "--config"]);
+            self.run(registry, "restore team/app:moved --config");
             pull(&registry.repository(APP), "moved", &digest_at(overwritten));
         }
         if let Some(untagged) = note.get("untagged").map(digest_at) {
             pull(&registry.repository(APP), untagged.as_str(), &untagged);
         }
+    }
+}
+
+#[test]
+fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
+    for rich in RichStorage::all() {
+        let stopped = rich.assert_tokens(rich.options());
+        assert_eq!(rich.undo_lists(), 0, "{}", rich.stored.release);
+        rich.run(&stopped, "garbage-collect --delete-untagged");
+        rich.run(&stopped, "verify --content --config");
+
+        rich.assert_whole(&Registry::roadstead(rich.options()));
+    }
+}
+
+#[test]
+fn records_of_each_earlier_release_count_when_a_backup_brings_them_back_to_a_running_registry() {
+    for rich in RichStorage::all() {
+        let backup = scratch();
+        let records = rich.root().join("roadstead");
+        let copy = |from: &Path, to: &Path| {
+            Run::new("cp").arg("-a").arg(from).arg(to).ok();
+        };
+
+        // The registry starts without any record of the undo, and has read that there is none.
+        let mut folders = vec!["retention", "journal"];
+        folders.retain(|folder| records.join(folder).is_dir());
+        for folder in &folders {
+            copy(&records.join(folder), backup.path());
+            std::fs::remove_dir_all(records.join(folder)).expect("the records");
+        }
+        let mut registry = Registry::roadstead(rich.options());
+        let restorable = rich.run(&registry, "retention restore --config");
+        assert!(!restorable.contains("ci/app"), "{restorable}");
+
+        for folder in &folders {
+            copy(&backup.path().join(folder), &records);
+        }
+        rich.run(&registry, "garbage-collect --delete-untagged");
+        assert_eq!(rich.undo_lists(), 0, "{}", rich.stored.release);
+
+        rich.assert_whole(&registry);
+        registry.stop();
+        rich.assert_tokens(rich.options());
+    }
+}
+
+#[test]
+fn a_read_only_storage_of_each_earlier_release_keeps_its_undo_tokens_and_pins() {
+    for rich in RichStorage::all() {
+        let lists = rich.undo_lists();
+        let read_only = rich
+            .options()
+            .env("REGISTRY_STORAGE_MAINTENANCE", READ_ONLY);
+        let stopped = rich.assert_tokens(read_only);
+
+        // These commands only read, although their configuration would let them write.
+        let removed = digest_at(&rich.note()["removed"]);
+        let planned = rich.run(&stopped, "garbage-collect --delete-untagged --dry-run");
+        let eligible = format!("eligible for deletion: {removed}");
+        assert!(!planned.contains(&eligible), "{planned}");
+        let restorable = rich.run(&stopped, "retention restore --config");
+        assert!(restorable.contains("ci/app:old"), "{restorable}");
+        if let Some(overwritten) = rich.note().get("overwritten") {
+            let planned = rich.run(&stopped, "restore team/app:moved --dry-run --json --config");
+            let planned: Value = serde_json::from_str(&planned).expect("JSON");
+            assert_eq!(planned["restored"][0]["digest"], *overwritten, "{planned}");
+        }
+        assert_eq!(rich.undo_lists(), lists, "{}", rich.stored.release);
+
+        // With a read-only configuration, a collection removes garbage and writes nothing of the migration.
+        let collection = registry::command().args(["garbage-collect", "--delete-untagged"]);
+        let collection = collection.env("REGISTRY_STORAGE_MAINTENANCE", READ_ONLY);
+        collection.arg(stopped.config()).deadline(DEADLINE).ok();
+        assert_eq!(rich.undo_lists(), lists, "{}", rich.stored.release);
+
+        rich.assert_whole(&Registry::roadstead(rich.options()));
+    }
+}
+
+#[test]
+fn a_read_only_registry_serves_the_images_of_each_earlier_release() {
+    for stored in Stored::all() {
+        let options = Options::default()
+            .root(stored.path("alone"))
+            .env("REGISTRY_STORAGE_MAINTENANCE", READ_ONLY);
+        let registry = Registry::roadstead(options);
+        pull_all(&registry.repository(APP), &stored.note["alone"], true);
     }
 }
 

@@ -3,7 +3,6 @@
 mod administration;
 mod calls;
 mod cluster_clock;
-mod entry_formats;
 mod group_client;
 mod last_known;
 mod leader_clock;
@@ -397,9 +396,5 @@ impl Metadata for RemoteMetadata {
 
     async fn now_for_ages(&self) -> Result<Timestamp, Unavailable> {
         Ok(self.cluster_clock.unless_ahead(self.now().await?))
-    }
-
-    fn knows_format(&self, format: u8) -> bool {
-        self.cluster_clock.formats.are_at_least(format.into())
     }
 }

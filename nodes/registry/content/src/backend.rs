@@ -3,7 +3,7 @@
 mod damage;
 pub(crate) mod gc_guard;
 pub(crate) mod links;
-mod notes;
+mod migration;
 pub(crate) mod open;
 pub(crate) mod read_ahead;
 pub(crate) mod removal;
@@ -17,10 +17,10 @@ use roadstead_disk_cache::DiskCache;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata};
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
-use roadstead_repository::MirrorScope;
+use roadstead_repository::{ImageNote, MirrorScope};
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Wakeup;
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_util::Problems;
 use roadstead_verify::DamageRecords;
@@ -66,7 +66,6 @@ pub struct Backend {
     wakeup: Wakeup,
     /// The read-only mode that operators switch on and off at the debug address.
     refuses_writes: Arc<AtomicBool>,
-    note_readers: Arc<notes::NoteReaders>,
 }
 
 /// The parts that save requests to the store.
@@ -198,6 +197,15 @@ impl Backend {
     /// Refuses new writes from now on, or accepts them again. Writes in progress are finished.
     pub fn set_read_only(&self, read_only: bool) {
         self.refuses_writes.store(read_only, Ordering::Relaxed);
+    }
+
+    /// Stores notes durably. Call it before the links change: a collection reads the links first, and so finds each image in
+    /// one of the two.
+    pub async fn write_notes(&self, notes: &[ImageNote]) -> Result<(), StoreError> {
+        if notes.is_empty() {
+            return Ok(());
+        }
+        Box::pin(Journal::save_notes(&*self.store, notes)).await
     }
 
     /// Waits for background work to end.

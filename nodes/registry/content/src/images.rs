@@ -103,6 +103,8 @@ impl ImageReader {
 
     pub(crate) async fn try_records(&self) -> Result<&HoldRecords, CollectError> {
         let read = || async {
+            self.journal.converted().await?.check_complete()?;
+
             let unsaved = self.pulls.as_ref().map(|pulls| pulls.unsaved_uses());
             let mut records = HoldRecords::read(&*self.store, self.periods).await?;
             records.add_unsaved_uses(&unsaved.unwrap_or_default(), self.periods);

@@ -8,6 +8,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod batches;
+mod converted;
 pub(crate) mod entry;
 mod facts;
 mod files;
@@ -28,9 +29,10 @@ use parking_lot::Mutex;
 use roadstead_config::Config;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_repository::{ImageNote, StoreCopy};
+use roadstead_repository::{ConvertedNotes, ImageNote, StoreCopy};
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::FailureStreak;
+use tokio::sync::OnceCell;
 
 use activity::Activity;
 use batches::{KnownBatches, changes_in};
@@ -59,6 +61,8 @@ pub struct Journal {
     pub activity: Activity,
     known: KnownBatches,
     unsaved_notes: Mutex<Vec<ImageNote>>,
+    /// Filled at the first use. A new cell replaces it, so that a conversion which began earlier cannot overwrite a later one.
+    converted: Mutex<Arc<OnceCell<Arc<ConvertedNotes>>>>,
     is_search_requested: AtomicBool,
 }
 
@@ -79,6 +83,7 @@ impl Journal {
             activity: Activity::default(),
             known: KnownBatches::default(),
             unsaved_notes: Mutex::default(),
+            converted: Mutex::default(),
             is_search_requested: AtomicBool::new(false),
         }
     }

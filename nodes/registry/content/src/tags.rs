@@ -19,7 +19,6 @@ use crate::error::RegistryError;
 use crate::missing::Missing;
 use immutable::TagCreations;
 use removal_fence::FencedTags;
-use restorable::RestorableTags;
 use writer::TagEdit;
 
 /// Tags that a request lists before it needs a slot.
@@ -51,7 +50,6 @@ impl<T> Page<T> {
 pub struct Tags {
     backend: Backend,
     creations: TagCreations,
-    restorable: RestorableTags,
     fenced: FencedTags,
 }
 
@@ -60,7 +58,6 @@ impl Tags {
         Self {
             backend,
             creations: TagCreations::default(),
-            restorable: RestorableTags::default(),
             fenced: FencedTags::default(),
         }
     }

@@ -52,6 +52,10 @@ pub async fn carry_out_offline(
     unsaved_uses: &[ManifestKey],
     print: CollectOutput<'_>,
 ) -> Result<(), CollectError> {
+    if !options.dry_run {
+        backend.migrate().await;
+    }
+
     let store = &*backend.store;
     let periods = hold_periods(&backend.config);
     let summary = collect(

@@ -14,17 +14,14 @@ use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods,
-    HoldRecords, ImageNote, Inventory, MarkRules, MirrorScope, RepositoryView, UnsavedUse, holds,
+    CollectError, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods, HoldRecords,
+    ImageNote, Inventory, MarkRules, MirrorScope, RepositoryView, UnsavedUse, holds,
     keep_moved_since, restorable_indexes,
 };
 use roadstead_storage_driver::{Driver, Intercepted, StorePath};
 
 use crate::extent::{MarkExtent, ObjectFilter, object_key};
 use incomplete::FoundParts;
-
-/// A push writes a manifest's link and its content within this time of each other.
-const PUSH_TIME: Duration = Duration::from_mins(1);
 
 /// Which objects a mark finds.
 #[derive(Debug, Clone)]
@@ -57,8 +54,6 @@ pub struct MarkResult {
     pub unneeded: Vec<UnneededObject>,
     /// The result of a [survey](MarkExtent::Survey).
     pub keys: BTreeSet<u64>,
-    /// The mark kept a whole repository, because a client seems to be pushing one of its manifests.
-    pub has_met_push: bool,
     /// Whether more objects are unneeded than the limit.
     pub has_more: bool,
     /// The number of digests that are needed.
@@ -149,9 +144,7 @@ impl RemovalPlan {
         let mut views = Box::pin(read_views(store, inventory, policy, extent)).await?;
         let dangling = inventory.add_implied(store, &mut views).await?;
         let unreadable = views.iter().flat_map(|view| &view.unreadable).cloned();
-        let (pushes, mut damaged): (Vec<_>, _) =
-            unreadable.partition(|entry| may_be_a_push(entry, &rules));
-        damaged.extend(dangling);
+        let damaged = unreadable.chain(dangling).collect();
 
         let holds = holds(&views, inventory, &rules);
         let held = HeldManifests::count(&views, &holds);
@@ -173,7 +166,6 @@ impl RemovalPlan {
             repositories: Arc::new(views),
             kept: kept.collect(),
             result: MarkResult {
-                has_met_push: !pushes.is_empty(),
                 damaged,
                 held,
                 missing_tags,
@@ -252,9 +244,12 @@ async fn read_views(
 
     // Read the records after the tags. The loss of a tag is recorded before it happens, so the mark sees the tag or its record.
     let mut records = HoldRecords::without_pulls(store, policy.periods).await?;
+    if let Some(journal) = policy.journal {
+        journal.migrate_in_memory().await?;
+    }
     let journals = JournalListing::read(store, policy.journal).await?;
     let has_undo = !records.undo.history.present().is_zero();
-    if policy.untagged || has_undo || !journals.is_empty() || !records.listed.is_empty() {
+    if policy.untagged || has_undo || !journals.is_empty() {
         records.read_pulls(store, policy.periods).await?;
         records.add_unsaved_uses(policy.unsaved_uses, policy.periods);
         journals
@@ -285,17 +280,6 @@ async fn read_views(
     }));
     reads.try_collect::<()>().await?;
     Ok(views)
-}
-
-/// Whether a manifest without content may be a push in progress, and not damage. A node of 1.1.0 writes the link and the
-/// content concurrently, so the link may appear first.
-fn may_be_a_push(entry: &DamagedEntry, rules: &MarkRules) -> bool {
-    let is_new = |linked: SystemTime| match rules.now.duration_since(linked) {
-        Ok(age) => age < PUSH_TIME,
-        // The link is newer than the mark. An offline mark has `UNIX_EPOCH` as its time, and no client pushes during it.
-        Err(_) => rules.now != SystemTime::UNIX_EPOCH,
-    };
-    matches!(entry.refusal, CollectRefusal::MissingManifest(_)) && entry.linked.is_some_and(is_new)
 }
 
 struct Planner<'a> {

@@ -10,9 +10,10 @@ use roadstead_gc::{Collector, Coordinator};
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
-use roadstead_retention::{Retention, RetentionJob, UndoListJob};
+use roadstead_retention::{Retention, RetentionJob};
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::compaction::{Compaction, HistorySweep};
@@ -24,6 +25,9 @@ use crate::verification::Verification;
 
 /// Short, since a tag that is pushed before a copy of the storage is recorded counts as copied.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A storage that hangs, or has many files of former formats, must not delay the start. The next collection migrates the rest.
+const MIGRATED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The jobs of a server before their start.
 #[derive(Debug)]
@@ -127,11 +131,11 @@ impl Jobs {
         let verification = Verification::load(backend.clone(), metrics.verify()).await;
         tasks.spawn("damage records", verification.clone().follow_damage());
         if writes && may_write(backend) {
-            dispatcher.retention.record_copy().await;
+            update_storage(&dispatcher).await;
         } else if writes {
             tasks.spawn_graceful(
                 "storage copy",
-                record_copy_after_joining(dispatcher.clone()),
+                update_storage_after_joining(dispatcher.clone()),
             );
         }
 
@@ -182,8 +186,6 @@ impl Jobs {
             let job = ReplicationJob(replication);
             tasks.spawn_graceful("replication", scheduler.clone().run(job));
         }
-        let job = UndoListJob::new(retention.clone());
-        tasks.spawn_graceful("undo lists", scheduler.clone().run(job));
         tasks.spawn_graceful("retention", scheduler.run(RetentionJob::new(retention)));
         Ok(tasks)
     }
@@ -194,12 +196,19 @@ fn may_write(backend: &Backend) -> bool {
     backend.lease.is_held() && !backend.store.health().is_start_postponed()
 }
 
-async fn record_copy_after_joining(dispatcher: Dispatcher) {
+/// Brings the storage's records up to date for this server.
+async fn update_storage(dispatcher: &Dispatcher) {
+    let migration = Box::pin(timeout(MIGRATED_WITHIN, dispatcher.backend().migrate()));
+    let (_or_left_to_a_collection, ()) =
+        tokio::join!(migration, dispatcher.retention.record_copy());
+}
+
+async fn update_storage_after_joining(dispatcher: Dispatcher) {
     let recording = async {
         while !may_write(dispatcher.backend()) {
             tokio::time::sleep(LEASE_POLL_INTERVAL).await;
         }
-        dispatcher.retention.record_copy().await;
+        update_storage(&dispatcher).await;
     };
     dispatcher.drain.run_until_cancelled(recording).await;
 }

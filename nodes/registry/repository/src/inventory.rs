@@ -14,7 +14,7 @@ use crate::listing::Listing;
 use crate::manifests::{self, BATCH};
 use crate::mirrored::MirrorScope;
 use crate::references::ManifestRefs;
-use crate::refusal::{CollectError, CollectRefusal, DamagedEntry};
+use crate::refusal::{CollectError, CollectRefusal};
 use crate::view::{ImpliedManifests, RepositoryView, Revision, Roots};
 use crate::walk::{repository_name, revision_link, side_by_side};
 
@@ -171,8 +171,7 @@ impl Inventory {
             for revision in &view.revisions {
                 if let Some(damage) = self.damaged.get(&revision.content) {
                     let path = revision_link(&view.path, &self.digest(revision.name))?;
-                    let (entry, linked) = (damage.clone().entry(&path), revision.modified);
-                    view.unreadable.push(DamagedEntry { linked, ..entry });
+                    view.unreadable.push(damage.clone().entry(&path));
                 }
             }
         }

@@ -15,6 +15,7 @@ mod inventory;
 pub mod links;
 mod listing;
 pub mod manifests;
+mod migrate;
 mod mirrored;
 mod node_files;
 mod notes;
@@ -23,7 +24,6 @@ mod pull_times;
 mod records;
 mod references;
 mod refusal;
-mod removed_tags;
 mod revisions;
 mod store_clock;
 mod store_copy;
@@ -48,6 +48,7 @@ pub use holds::{Depth, MarkRules, holds, manifests_to_delete, restorable_indexes
 pub use image_state::ImageState;
 pub use implied::halves;
 pub use inventory::Inventory;
+pub use migrate::{ConvertedNotes, NoteFiles, migrate};
 pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
 pub use node_files::{Departed, NodeFiles};
 pub use notes::{ImageNote, NoteKind};
@@ -58,7 +59,6 @@ pub use pull_times::{
 pub use records::{HoldRecords, JournalFacts, RecordedEvent, RecordedTag, UnsavedUse};
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
-pub use removed_tags::{ListKind, RemovedTag, RemovedTagList, removed_tags};
 pub use revisions::{
     has_at_least, last_change, layer_digests, list_revisions, read_revisions, revision_times,
     revisions_like,

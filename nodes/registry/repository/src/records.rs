@@ -2,11 +2,10 @@
 
 mod dating;
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Tag};
 use roadstead_storage_driver::Driver;
 use roadstead_util::system_clock;
 use tokio::time::Instant;
@@ -16,7 +15,6 @@ use crate::hold_period::HoldPeriods;
 use crate::notes::ImageNote;
 use crate::pull_times::{ManifestKey, ManifestUse, PullTimes};
 use crate::refusal::CollectError;
-use crate::removed_tags::removed_tags;
 use crate::store_clock::store_time;
 use crate::store_copy::StoreCopy;
 use crate::undo_periods::UndoPeriods;
@@ -27,8 +25,6 @@ use crate::view::RepositoryView;
 #[derive(Debug, Default)]
 pub struct HoldRecords {
     pub undo: UndoPeriods,
-    /// The entries of the undo lists, which release 1.1.0 has in place of notes.
-    pub listed: HashMap<Name, Vec<ImageNote>>,
     pub pulls: PullTimes,
     copy: StoreCopy,
     pub now: Timestamp,
@@ -85,7 +81,7 @@ pub struct RecordedTag {
 }
 
 impl HoldRecords {
-    /// Reads all but the pulls. Call it before reading the journal, to which the leader moves the undo lists.
+    /// Reads all but the pulls.
     pub async fn without_pulls(
         store: &dyn Driver,
         periods: HoldPeriods,
@@ -93,29 +89,16 @@ impl HoldRecords {
         Ok(Self {
             undo: UndoPeriods::read(store, periods).await?,
             now: store_time(store).await?.into(),
-            ..Self::only_lists(store).await?
+            ..Self::default()
         })
     }
 
     pub async fn read(store: &dyn Driver, periods: HoldPeriods) -> Result<Self, CollectError> {
-        let mut records = Self::only_lists(store).await?;
-        records.undo = UndoPeriods::read(store, periods).await?;
+        let mut records = Self {
+            undo: UndoPeriods::read(store, periods).await?,
+            ..Self::default()
+        };
         records.read_pulls(store, periods).await?;
-        Ok(records)
-    }
-
-    /// Enough to tell which manifests are released, but not when they go.
-    pub async fn only_lists(store: &dyn Driver) -> Result<Self, CollectError> {
-        let mut records = Self::default();
-        for list in removed_tags(store).await? {
-            for note in list.notes() {
-                records
-                    .listed
-                    .entry(note.repository.clone())
-                    .or_default()
-                    .push(note);
-            }
-        }
         Ok(records)
     }
 
@@ -158,9 +141,8 @@ impl HoldRecords {
         self.pulls.add(uses);
     }
 
-    /// The notes of a repository's journal and of the undo lists, the oldest first, with the ends that apply now.
-    pub fn complete(&self, name: &Name, mut notes: Vec<ImageNote>) -> Vec<ImageNote> {
-        notes.extend(self.listed.get(name).into_iter().flatten().cloned());
+    /// The notes of one repository, the oldest first, with the ends that apply now.
+    pub fn with_present_ends(&self, mut notes: Vec<ImageNote>) -> Vec<ImageNote> {
         self.undo.apply(&mut notes);
         notes
     }

@@ -1,7 +1,6 @@
 //! Reasons for leaving a store, or a repository, uncollected: content that could reference anything.
 
 use std::fmt;
-use std::time::SystemTime;
 
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{Put, StoreError};
@@ -91,7 +90,6 @@ impl CollectRefusal {
             path: path.to_string(),
             refusal: self,
             repair: None,
-            linked: None,
         }
     }
 
@@ -145,8 +143,6 @@ pub struct DamagedEntry {
     pub refusal: CollectRefusal,
     /// Repairs the entry when written under a lease. Without a repair, what it may reference stays.
     pub repair: Option<Put>,
-    /// The time of the manifest's link, if it is known.
-    pub linked: Option<SystemTime>,
 }
 
 impl fmt::Display for DamagedEntry {
@@ -155,7 +151,6 @@ impl fmt::Display for DamagedEntry {
             path,
             refusal,
             repair,
-            ..
         } = self;
         write!(f, "{path}: {refusal}")?;
         if repair.is_none() {

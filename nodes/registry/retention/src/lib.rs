@@ -22,7 +22,6 @@ mod running_deletion;
 mod schedule;
 mod start;
 mod state;
-mod undo_lists;
 mod unreliable_times;
 mod waiting;
 
@@ -47,7 +46,6 @@ pub use restored::keeping_push_time;
 pub use run::RetentionOutput;
 pub use running_deletion::RunningDeletion;
 pub use schedule::{RetentionJob, ScheduledRun};
-pub use undo_lists::UndoListJob;
 
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;

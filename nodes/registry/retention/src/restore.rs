@@ -9,10 +9,12 @@ use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, stream};
 use roadstead_admin::{RestoredImage, RetentionCommand, RetentionReply, TagSelection};
-use roadstead_content::{Cause, FormerManifests, ImageRestorer, Origin, RegistryError};
+use roadstead_content::{
+    Cause, FormerManifests, ImageRestorer, JournalListing, Origin, RegistryError, hold_periods,
+};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_repository::{ImageNote, NoteKind, store_time};
+use roadstead_repository::{HoldRecords, ImageNote, NoteKind, store_time};
 use roadstead_storage_driver::{StorePath, layout};
 
 use crate::restored::{Restoration, TAGS_IN_RECORD};
@@ -68,9 +70,29 @@ impl Retention {
         ended
     }
 
+    /// The periods of undo. An operator may have restored a backup just before, so this also renews the journal's view.
+    async fn records(&self) -> Result<HoldRecords, RegistryError> {
+        self.content.backend.journal.migrate_in_memory().await?;
+
+        let periods = hold_periods(self.config());
+        Ok(Box::pin(HoldRecords::without_pulls(self.store(), periods)).await?)
+    }
+
+    /// The notes of all repositories whose undo has not ended.
+    async fn running_undos(&self) -> Result<Vec<ImageNote>, RegistryError> {
+        let records = self.records().await?;
+        let own = &*self.content.backend.journal;
+        let journals = Box::pin(JournalListing::read(self.store(), Some(own))).await?;
+
+        let is_running = |note: &ImageNote| records.now < note.until;
+        Ok(journals
+            .all_notes(self.store(), &records, &is_running)
+            .await?)
+    }
+
     /// The tags that can be restored, each as it was removed last.
     pub async fn restorable(&self) -> Result<Vec<ImageNote>, RegistryError> {
-        let notes = self.running_undos(&self.records().await?).await?;
+        let notes = self.running_undos().await?;
 
         // A later removal of a tag replaces the earlier one in the map.
         let last_removals: BTreeMap<_, _> = notes

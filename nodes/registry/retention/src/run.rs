@@ -31,7 +31,7 @@ enum RunMode {
 }
 
 /// What a requested run does with a repository that has only untagged images. A plain `retention run` skips it: scripts call that
-/// command unattended, and rely on release 1.0.0, which never emptied such a repository.
+/// command unattended, and no operator sees the warning that the repository would be emptied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DigestOnly {
     Skip,

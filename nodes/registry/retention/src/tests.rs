@@ -14,7 +14,7 @@ use roadstead_content::{Cause, ManifestPush, Origin, RegistryError};
 use roadstead_gc::{MarkExtent, MarkPolicy, mark};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_repository::{HoldPeriods, Inventory, MirrorScope, removed_tags, store_time};
+use roadstead_repository::{HoldPeriods, Inventory, MirrorScope, store_time};
 use roadstead_storage_driver::{
     Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
@@ -319,60 +319,4 @@ async fn signatures_go_after_their_image() {
         tagged(&registry).await.into_keys().collect::<Vec<_>>(),
         ["v2"]
     );
-    assert_eq!(
-        removed_tags(&*store).await.unwrap(),
-        [],
-        "the journal has the removals"
-    );
-}
-
-#[tokio::test]
-async fn running_undos_are_listed_once_for_an_earlier_release_and_return_to_the_journal() {
-    let store: Arc<dyn Driver> = Arc::new(MemoryDriver::new());
-    let open = async |undo| {
-        let config = Config {
-            retention: Some(RetentionSettings {
-                undo,
-                ..settings(1)
-            }),
-            ..Config::default()
-        };
-        let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-        let registry = Content::open(Arc::clone(&store), metadata, config)
-            .await
-            .unwrap();
-        Retention::new(&registry, RetentionMetrics::default())
-    };
-    let retention = open(Duration::from_hours(1)).await;
-    let old = push(&retention.content, "v1", "old").await;
-    push(&retention.content, "v2", "new").await;
-    carried_out(&retention.content, "run").await.unwrap();
-
-    for _ in 0..2 {
-        retention.list_running_undos().await.unwrap();
-        retention.move_expired_lists().await.unwrap();
-        let lists = removed_tags(&*store).await.unwrap();
-        let listed: Vec<_> = lists
-            .iter()
-            .flat_map(|list| &list.tags)
-            .map(|entry| &entry.digest)
-            .collect();
-        assert_eq!(listed, [&old]);
-    }
-
-    store.remove(&layout::own::JOURNAL).await.unwrap();
-    open(Duration::ZERO)
-        .await
-        .move_expired_lists()
-        .await
-        .unwrap();
-    assert_eq!(removed_tags(&*store).await.unwrap(), []);
-    let notes = retention
-        .content
-        .backend
-        .journal
-        .notes(&name())
-        .await
-        .unwrap();
-    assert_eq!(notes[0].released(), [old]);
 }

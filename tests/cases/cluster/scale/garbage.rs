@@ -118,34 +118,17 @@ fn a_new_node_rescues_from_the_list_and_the_next_leader_finishes_it() {
     assert!(!cluster.root().join("roadstead/condemned").is_file());
 }
 
-/// `blind` keeps the next node from reading the list.
-fn the_wait_begins_again(blind: impl FnOnce(&mut Cluster)) {
+#[test]
+fn nothing_goes_by_a_list_that_a_node_could_not_read() {
     let mut cluster = with_garbage(SOME);
     add_node(&mut cluster);
     until_logged(&cluster, 0, CONDEMNED, SOME);
 
-    blind(&mut cluster);
+    std::fs::write(cluster.root().join("roadstead/condemned"), "damage").expect("the list");
     add_node(&mut cluster);
     until_logged(&cluster, 0, GIVEN_UP, SOME);
     assert_eq!(left(&cluster, SOME).len() as u64, SOME);
 
     until_logged(&cluster, 0, FINISHED, SOME);
     assert_eq!(left(&cluster, SOME).len(), 0);
-}
-
-#[test]
-fn nothing_goes_by_a_list_that_a_node_could_not_read() {
-    the_wait_begins_again(|cluster| {
-        std::fs::write(cluster.root().join("roadstead/condemned"), "damage").expect("the list");
-    });
-}
-
-#[test]
-#[ignore = "needs an earlier release: tests/README.md"]
-fn upgrades_remove_nothing_by_a_list_beside_an_earlier_node() {
-    the_wait_begins_again(|cluster| {
-        cluster.program = std::env::var_os("ROADSTEAD_OLD_BIN")
-            .expect("the earlier program")
-            .into();
-    });
 }

@@ -100,7 +100,7 @@ impl Region {
         stored_tags(&self.cluster.root())
     }
 
-    /// The images that lost a conflict here, and that an undo list keeps from the garbage collection.
+    /// The images that lost a conflict here, and that a note keeps from the garbage collection.
     pub(super) fn losers(&self) -> Vec<Digest> {
         let log = self.cluster.root().join("roadstead/replication/log");
         let files = std::fs::read_dir(log).expect("the records").flatten();

@@ -16,7 +16,6 @@ use roadstead_util::{Clock, FailureStreak, millis, system_clock};
 use tokio::time::{sleep, timeout};
 
 use super::RemoteMetadata;
-use super::entry_formats::EntryFormats;
 use super::last_known::{ANSWER_WITHIN, prompt_answers};
 use crate::MemberAnswer;
 use crate::boot_clock::BootClock;
@@ -38,8 +37,6 @@ pub(super) struct ClusterClock {
     elapsed: BootClock,
     /// Zero until a member has answered.
     origin: AtomicU64,
-    /// From the same answers as the clocks.
-    pub(super) formats: EntryFormats,
 }
 
 impl ClusterClock {
@@ -48,7 +45,6 @@ impl ClusterClock {
             system: system_clock(),
             elapsed,
             origin: AtomicU64::new(0),
-            formats: EntryFormats::default(),
         }
     }
 
@@ -101,8 +97,6 @@ impl RemoteMetadata {
         let asked = self.group.each_connection().into_iter().map(ask).collect();
         let (mut members, mut nodes, mut group_size) = (BTreeMap::new(), BTreeMap::new(), 1);
         let answers = prompt_answers(asked).await;
-        let statuses: Vec<_> = answers.iter().map(|answer| &answer.0).collect();
-        clock.formats.update(&statuses);
         for (status, asked, took) in answers {
             // A longer call means that this process was paused, so the answer's age is unknown.
             if took <= ANSWER_WITHIN {

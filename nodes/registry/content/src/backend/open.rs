@@ -136,7 +136,6 @@ impl Backend {
             redirects: Redirects::default(),
             wakeup: Wakeup::default(),
             refuses_writes,
-            note_readers: Arc::default(),
         }
     }
 

@@ -131,14 +131,9 @@ impl AnnouncedRemoval {
             self.announce().await?;
         }
         self.is_ended = true;
-        let invalidation = &self.invalidation;
-        invalidation
+        Ok(self
+            .invalidation
             .applied_by_all(self.version, ACKNOWLEDGE_TIMEOUT)
-            .await?;
-        // Nodes of 1.0.0 trust Redis. A node that could not clear the link there voids all entries: each must learn that.
-        let distrusted = invalidation.applied().redis_generation_version;
-        Ok(invalidation
-            .applied_by_all(distrusted, ACKNOWLEDGE_TIMEOUT)
             .await?)
     }
 

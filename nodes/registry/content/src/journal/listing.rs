@@ -1,13 +1,14 @@
 //! One listing of the journals of all repositories, for collections and reports that cover the whole store.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use roadstead_oci::Name;
 use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{
-    CollectError, HoldRecords, ImageNote, Inventory, MirrorScope, RepositoryView,
+    CollectError, ConvertedNotes, HoldRecords, ImageNote, Inventory, MirrorScope, RepositoryView,
 };
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
@@ -26,11 +27,13 @@ pub(super) fn is_unnamed(name: &Name) -> bool {
     name.as_str().starts_with(UNNAMED)
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct JournalListing {
     /// The entries that are not compacted yet.
     pending: HashMap<Name, Vec<JournalEntry>>,
+    /// The notes that are in no file of the journal: the unsaved and the converted ones.
     unsaved_notes: HashMap<Name, Vec<ImageNote>>,
+    converted: Arc<ConvertedNotes>,
     files: BTreeMap<StorePath, JournalFiles>,
     /// The directories for which a name below [`UNNAMED`] stands.
     unnamed: Mutex<HashMap<Name, StorePath>>,
@@ -39,10 +42,14 @@ pub struct JournalListing {
 impl JournalListing {
     /// `own` is the journal of this process, which may have unsaved changes.
     pub async fn read(store: &dyn Driver, own: Option<&Journal>) -> Result<Self, StoreError> {
-        let mut listing = Self::default();
-        for note in own.map_or_default(|journal| journal.unsaved_notes.lock().clone()) {
-            listing
-                .unsaved_notes
+        let converted = match own {
+            Some(journal) => journal.converted().await?,
+            None => Arc::new(Box::pin(ConvertedNotes::read(store)).await?),
+        };
+        let kept = own.map_or_default(|journal| journal.unsaved_notes.lock().clone());
+        let mut unsaved_notes = HashMap::<Name, Vec<ImageNote>>::new();
+        for note in kept.into_iter().chain(converted.notes.iter().cloned()) {
+            unsaved_notes
                 .entry(note.repository.clone())
                 .or_default()
                 .push(note);
@@ -52,20 +59,28 @@ impl JournalListing {
         let unknown = KnownBatches::default();
         let known = own.map_or(&unknown, |journal| &journal.known);
         let batches = known.read(store, None, usize::MAX).await?;
+        let mut pending = HashMap::<Name, Vec<JournalEntry>>::new();
         for edit in queued.iter().chain(changes_in(&batches)) {
-            listing
-                .pending
+            pending
                 .entry(edit.repository.clone())
                 .or_default()
                 .extend_from_slice(&edit.entries);
         }
 
-        listing.files = JournalFiles::list_all(store).await?;
-        Ok(listing)
+        Ok(Self {
+            pending,
+            unsaved_notes,
+            converted,
+            files: JournalFiles::list_all(store).await?,
+            unnamed: Mutex::default(),
+        })
     }
 
     pub fn is_empty(&self) -> bool {
-        self.pending.is_empty() && self.unsaved_notes.is_empty() && self.files.is_empty()
+        self.pending.is_empty()
+            && self.unsaved_notes.is_empty()
+            && self.files.is_empty()
+            && self.converted.check_complete().is_ok()
     }
 
     fn files_of(&self, name: &Name) -> Option<&JournalFiles> {
@@ -96,6 +111,8 @@ impl JournalListing {
         store: &dyn Driver,
         name: &Name,
     ) -> Result<Vec<ImageNote>, CollectError> {
+        self.converted.check_complete()?;
+
         let mut notes = self.unsaved_notes.get(name).cloned().unwrap_or_default();
         if let Some(files) = self.files_of(name) {
             notes.extend(files.clone().read_notes(store).await?);
@@ -103,32 +120,40 @@ impl JournalListing {
         Ok(notes)
     }
 
-    /// The wanted notes of all repositories, with those of the undo lists, and with the ends that apply now.
+    /// The wanted notes of all repositories, with the ends that apply now.
     pub async fn all_notes(
         &self,
         store: &dyn Driver,
         records: &HoldRecords,
         is_wanted: &(dyn Fn(&ImageNote) -> bool + Sync),
     ) -> Result<Vec<ImageNote>, CollectError> {
+        self.converted.check_complete()?;
+
         let mut wanted = Vec::new();
-        let mut only_listed: BTreeSet<_> = records.listed.keys().cloned().collect();
+        let mut unsaved: BTreeMap<_, _> = self.unsaved_notes.iter().collect();
 
         let with_notes = self.files.values().filter(|files| !files.notes.is_empty());
         let reads: Vec<_> = with_notes
             .map(|files| files.clone().read_notes(store))
             .collect();
         let mut reads = side_by_side(reads.into_iter());
-        while let Some(notes) = reads.try_next().await? {
-            if let Some(name) = notes.first().map(|note| note.repository.clone()) {
-                wanted.extend(records.complete(&name, notes).into_iter().filter(is_wanted));
-                only_listed.remove(&name);
-            }
-        }
-
-        for name in only_listed {
+        while let Some(mut notes) = reads.try_next().await? {
+            let more = notes
+                .first()
+                .and_then(|note| unsaved.remove(&note.repository));
+            notes.extend(more.into_iter().flatten().cloned());
             wanted.extend(
                 records
-                    .complete(&name, Vec::new())
+                    .with_present_ends(notes)
+                    .into_iter()
+                    .filter(is_wanted),
+            );
+        }
+
+        for notes in unsaved.into_values().cloned() {
+            wanted.extend(
+                records
+                    .with_present_ends(notes)
                     .into_iter()
                     .filter(is_wanted),
             );
@@ -139,12 +164,12 @@ impl JournalListing {
     /// Whether a running period may keep an image to which the repository has no link. The names of the files tell, so a report
     /// need not read each journal.
     pub fn may_keep_deleted(&self, name: &Name, records: &HoldRecords) -> bool {
-        records.listed.contains_key(name) || has_period(self.files_of(name), records)
+        self.unsaved_notes.contains_key(name) || has_period(self.files_of(name), records)
     }
 
     /// Any entry may name a tag that the storage has lost.
-    fn has_journal(&self, name: &Name, records: &HoldRecords) -> bool {
-        records.listed.contains_key(name)
+    fn has_journal(&self, name: &Name) -> bool {
+        self.unsaved_notes.contains_key(name)
             || self.pending.contains_key(name)
             || self.files_of(name).is_some()
     }
@@ -160,8 +185,8 @@ impl JournalListing {
         let mut names: BTreeSet<_> = self.pending.keys().cloned().collect();
         if let Some(records) = records {
             names.retain(|name| self.may_keep_deleted(name, records));
-            names.extend(records.listed.keys().cloned());
         }
+        names.extend(self.unsaved_notes.keys().cloned());
 
         let named: HashSet<_> = known.iter().chain(&names).flat_map(directory).collect();
         let reads: Vec<_> = self
@@ -226,10 +251,10 @@ impl JournalListing {
         inventory: &mut Inventory,
         views: &mut Vec<RepositoryView>,
     ) -> Result<(), CollectError> {
+        self.converted.check_complete()?;
+
         let known = views.iter().filter_map(|view| view.name.clone()).collect();
-        let mut absent = self.other_names(store, &known, None).await?;
-        let listed = records.listed.keys().filter(|name| !known.contains(*name));
-        absent.extend(listed.cloned());
+        let absent = self.other_names(store, &known, None).await?;
         views.extend(
             absent
                 .iter()
@@ -242,7 +267,7 @@ impl JournalListing {
             let Some(name) = view.name.clone() else {
                 continue;
             };
-            let may_have_lost = !view.is_mirror && self.has_journal(&name, records);
+            let may_have_lost = !view.is_mirror && self.has_journal(&name);
             if may_have_lost || view.without_tag().next().is_some() {
                 concerned.push(Box::pin(async move {
                     let history = self.history(store, &name).await?;

@@ -12,7 +12,7 @@ use futures::TryStreamExt as _;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Reference};
 use roadstead_repository::walk::{self, side_by_side};
-use roadstead_repository::{CollectError, HoldRecords, MirrorScope, RecordedTag, list_tags};
+use roadstead_repository::{CollectError, MirrorScope, RecordedTag, list_tags};
 use roadstead_storage_driver::layout::{self, own};
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_verify::{DamageKind, Finding, Ownership, VerifyReport};
@@ -46,7 +46,6 @@ impl JournalListing {
     pub async fn missing_tags(
         &self,
         store: &dyn Driver,
-        records: &HoldRecords,
         name: &Name,
     ) -> Result<Vec<RecordedTag>, CollectError> {
         let mut tags = self.history(store, name).await?.recorded_tags();
@@ -69,7 +68,7 @@ impl JournalListing {
         let mut exist = store.which_exist(&links).await?.into_iter();
         tags.retain(|_| exist.next() == Some(false));
 
-        let notes = records.complete(name, self.notes(store, name).await?);
+        let notes = self.notes(store, name).await?;
         Ok(RecordedTag::without_announced(&tags, &notes))
     }
 }
@@ -154,12 +153,11 @@ async fn missing_in(
     mut names: BTreeSet<Name>,
     mirrors: &MirrorScope,
 ) -> Result<BTreeSet<(Name, RecordedTag)>, CollectError> {
-    let records = &HoldRecords::only_lists(store).await?;
     let backups = backup_periods(store).await?;
 
     names.retain(|name| !mirrors.contains(name));
     let mut checks = side_by_side(names.into_iter().map(|name| async move {
-        let tags = listing.missing_tags(store, records, &name).await?;
+        let tags = listing.missing_tags(store, &name).await?;
         Ok::<_, CollectError>((name, tags))
     }));
 

@@ -3,7 +3,7 @@
 //! ```text
 //! /roadstead/journal/<SHA-256 of the name>/<milliseconds>-<id>-notes-<number>-<last end of an undo>      a note in each line
 //! ```
-//! Like a segment, such a file never changes. Release 1.1.0 ignores these names, so its merges drop no note.
+//! Like a segment, such a file never changes.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -12,7 +12,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::{
-    CollectError, CollectRefusal, ImageNote, NoteKind, list_revisions, read_tags, store_time,
+    CollectError, CollectRefusal, ImageNote, NoteFiles as _, NoteKind, list_revisions, read_tags,
+    store_time,
 };
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
@@ -73,8 +74,15 @@ impl Journal {
             .filter(|note| note.repository == *name)
             .cloned()
             .collect();
-        let files = JournalFiles::list(&*self.store, directory(name)?).await?;
-        notes.extend(files.read_notes(&*self.store).await?);
+
+        let converted = self.converted().await?;
+        let of_repository = converted
+            .notes
+            .iter()
+            .filter(|note| note.repository == *name);
+        notes.extend(of_repository.cloned());
+
+        notes.extend(self.stored(name).await?);
         Ok(notes)
     }
 

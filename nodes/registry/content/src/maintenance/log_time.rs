@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_metadata_client::{Command, Outcome, SET_BACK_FORMAT, SET_BACK_FROM, Unavailable};
+use roadstead_metadata_client::{Command, Outcome, SET_BACK_FROM, Unavailable};
 use roadstead_util::{FailureStreak, format_seconds, scaled};
 use tokio::time::sleep;
 
@@ -19,23 +19,16 @@ const KIND: &str = "log time ahead";
 
 const PROBLEM: &str = "The time of the metadata log is ahead, since a clock was or is wrong, so garbage collection may wait";
 const REMEDY: &str = "It is set back within a minute once the clocks are right";
-const REMEDY_OF_MEMBERS: &str = "It is set back once all members run this release, and answer";
 
 impl Maintenance {
     /// Runs until the process ends.
     pub async fn keep_log_time(self) {
-        let (metadata, streak) = (&self.backend.metadata, FailureStreak::default());
+        let streak = FailureStreak::default();
         let mut checks = 0;
         loop {
             let ahead = self.log_time_ahead().await.unwrap_or_default();
             let is_ahead = ahead >= SET_BACK_FROM;
-            let may_set_back = metadata.knows_format(SET_BACK_FORMAT);
-            let remedy = if may_set_back {
-                REMEDY
-            } else {
-                REMEDY_OF_MEMBERS
-            };
-            let sentence = format!("{PROBLEM}. {remedy}");
+            let sentence = format!("{PROBLEM}. {REMEDY}");
             if !is_ahead {
                 streak.end();
             } else if streak.begin() {
@@ -45,11 +38,7 @@ impl Maintenance {
                 .health
                 .problems
                 .set(KIND, is_ahead.into(), sentence);
-            checks = if is_ahead && may_set_back {
-                checks + 1
-            } else {
-                0
-            };
+            checks = if is_ahead { checks + 1 } else { 0 };
             if checks > CHECKS {
                 checks = 0;
                 let _or_next_time = self.set_log_time_back().await;

@@ -179,7 +179,7 @@ impl Tags {
             to_replace.push((tag, existing));
         }
 
-        Box::pin(self.keep_moves_undoable((name, digest), old_digests)).await?;
+        Box::pin(self.keep_moves_undoable(name, digest, old_digests)).await?;
         Ok(PlannedMoves {
             moves,
             to_create,

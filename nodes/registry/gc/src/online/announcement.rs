@@ -5,8 +5,8 @@ use std::time::Duration;
 use roadstead_admin::StopReason;
 use roadstead_content::ObjectList;
 use roadstead_metadata_client::{
-    CollectCommand, CollectOutcome, CollectionState, CondemnedList, GcObject, LIST_FORMAT,
-    ListFile, MAX_GC_OBJECTS,
+    CollectCommand, CollectOutcome, CollectionState, CondemnedList, GcObject, ListFile,
+    MAX_GC_OBJECTS,
 };
 use roadstead_util::scaled;
 use tokio::time::{Instant, sleep};
@@ -99,9 +99,6 @@ impl Coordinator {
             );
             Ok(None)
         };
-        if !self.collector.metadata.knows_format(LIST_FORMAT) {
-            return without_list("a member runs an earlier release, or has not answered");
-        }
 
         let objects = garbage.objects.len() as u64;
         let disk = self.store.disk_space().await;
@@ -133,7 +130,7 @@ impl Coordinator {
         let collection = self.acknowledged(term).await?;
         if collection.list().is_some_and(CondemnedList::is_void) {
             self.end_run(&collection).await?;
-            return without_list("a node runs an earlier release, or could not read their list");
+            return without_list("a node could not read their list");
         }
         Ok(Some(version))
     }

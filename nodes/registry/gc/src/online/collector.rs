@@ -19,7 +19,6 @@ use tokio::sync::{MutexGuard, Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::announcement::MOST_NAMED;
 use super::computing::beside_other_tasks;
 use super::requests::{CollectRequest, RequestRecord, ResultSender};
 use super::{open_pushes, unsaved_uses};
@@ -45,7 +44,7 @@ pub struct Collector {
     pub(super) record: Arc<tokio::sync::Mutex<RequestRecord>>,
     /// Wakes the coordinator for a request.
     pub(super) requested: Arc<Notify>,
-    /// A run with more objects puts them into a list. Release 1.1.0 cannot open the metadata log after that.
+    /// A run with more objects puts them into a list.
     pub named_up_to: usize,
 }
 
@@ -66,11 +65,7 @@ impl Collector {
             cancellation: Arc::default(),
             record: Arc::default(),
             requested: Arc::default(),
-            named_up_to: if backend.lease.is_single_registry() {
-                MOST_NAMED
-            } else {
-                MAX_GC_OBJECTS
-            },
+            named_up_to: MAX_GC_OBJECTS,
         }
     }
 

@@ -43,9 +43,9 @@ pub(super) const RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// Objects removed together. A push of one of them waits for all.
 pub(super) const REMOVED_TOGETHER: usize = 256;
 
-/// A mark that finds a half-written push is repeated after a pause. The attempts are limited, since that push may never end.
+/// A mark that finds a listed directory empty is repeated after a pause. The attempts are limited, since it may stay so.
 const MARK_ATTEMPTS: usize = 4;
-const PUSH_PAUSE: Duration = Duration::from_millis(200);
+const MARK_PAUSE: Duration = Duration::from_millis(200);
 
 enum NextStep {
     Continue,
@@ -399,6 +399,11 @@ impl Coordinator {
         extent: MarkExtent<'_>,
         any_age: bool,
     ) -> Result<MarkResult, StopReason> {
+        // The marks that begin a collection migrate. The later ones only confirm its objects.
+        if only.is_none() {
+            self.collector.backend.migrate().await;
+        }
+
         let evictor = self.collector.evictor.clone();
         let grace = self.settings.grace;
         let limit = match self.reduced_limit {
@@ -418,10 +423,8 @@ impl Coordinator {
             may_be_empty: !evictor.is_directory(),
         };
 
-        // A mark skips a repository with a half-written push. Mark again, or a request would end without that repository's garbage.
         for _ in 1..MARK_ATTEMPTS {
             match self.mark_by(&policy, extent).await {
-                Ok(marked) if marked.has_met_push => sleep(PUSH_PAUSE).await,
                 // No client has pushed an image yet.
                 Err(StopReason::Collect(CollectError::Refused {
                     refusal: CollectRefusal::MissingDirectory,
@@ -438,7 +441,7 @@ impl Coordinator {
                     if only.is_none() && !exists(&*self.store, &layout::blobs()).await? {
                         return Ok(MarkResult::default());
                     }
-                    sleep(PUSH_PAUSE).await;
+                    sleep(MARK_PAUSE).await;
                 }
                 marked => return marked,
             }

@@ -18,8 +18,7 @@ use super::reaping::Reaped;
 use super::requests::CollectRequest;
 use crate::{MarkExtent, MarkResult};
 
-/// The wait of an immediate run. It protects short pushes at nodes that remember no look-ups, because they have restarted or
-/// run an earlier release.
+/// The wait of an immediate run. It protects short pushes at nodes that remember no look-ups, because they have restarted.
 const WAIT: Duration = Duration::from_secs(10);
 
 /// The rest of an ordinary run that `--now` interrupted. If this is lost, its objects begin their wait again.

@@ -33,10 +33,10 @@ pub(super) struct CollectRequest {
     pub(super) id: Option<Uuid>,
     pub(super) at: Timestamp,
     pub(super) untagged: bool,
-    /// `--now`. A leader of an earlier release ignores this, and runs an ordinary collection.
+    /// `--now`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) now: bool,
-    /// Waits only for seconds, like `now`, but keeps young content. A leader of an earlier release ignores this, too.
+    /// Waits only for seconds, like `now`, but keeps young content.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skips_window: bool,
     /// Keys of the objects that are left to remove. `None` until the store has been surveyed.
@@ -75,7 +75,7 @@ impl RequestRecord {
         let mut record = RECORD.load_lenient(store).await?.unwrap_or_default();
         for request in std::mem::take(&mut record.open) {
             match request.id {
-                // Drop a request whose command has left the mailbox: a leader of 1.0.0 ends a command without changing the record.
+                // Drop a request whose command has left the mailbox: the record is out of date, as after a full storage refused it.
                 Some(id) if !is_posted(store, id).await? => {}
                 _ => record.open.push(request),
             }

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use roadstead_content::Journal;
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_repository::{
-    CollectOptions, HoldPeriods, ListKind, ManifestKey, ManifestUse, PullTimes, RemovedTag,
-    removed_tags, store_time,
+    CollectOptions, HoldPeriods, ImageNote, ManifestKey, ManifestUse, NoteKind, PullTimes,
+    store_time,
 };
-use roadstead_storage_driver::{FileStore as _, MemoryDriver, layout};
+use roadstead_storage_driver::layout;
 
-use crate::tests::mark::{HOUR, TestStore, digest_of, name, refers, revision};
+use crate::tests::mark::{HOUR, TestStore, name, refers, revision};
 use crate::*;
 
 /// The tag as retention notes it. Negative hours have passed.
@@ -19,33 +20,29 @@ async fn removed(
     digest: &Digest,
     until: i32,
     released: &[&Digest],
-) -> RemovedTag {
+) -> ImageNote {
     let now = Timestamp::from(store_time(&*store.driver).await.unwrap());
     let span = until.unsigned_abs() * HOUR;
-    RemovedTag {
-        repository: name("a"),
-        tag: "t".parse().unwrap(),
-        digest: digest.clone(),
+    // Times are cut to milliseconds.
+    let at = now.plus(Duration::from_millis(1));
+    ImageNote {
+        tag: "t".parse().ok(),
         pushed: Timestamp(1),
-        // Times are cut to milliseconds.
-        removed: now.plus(Duration::from_millis(1)),
         until: if until < 0 {
             now.minus(span)
         } else {
             now.plus(span)
         },
-        released: released.iter().map(|digest| (*digest).clone()).collect(),
+        parts: released.iter().map(|digest| (*digest).clone()).collect(),
+        ..ImageNote::new(NoteKind::Removal, &name("a"), digest, at)
     }
 }
 
 impl TestStore {
     /// Removes the tag as retention does.
-    async fn remove_tag(&self, listed: RemovedTag) {
-        let tag = layout::tag(&listed.repository, &listed.tag);
-        ListKind::Retention
-            .record(&*self.driver, &[listed])
-            .await
-            .unwrap();
+    async fn remove_tag(&self, note: ImageNote) {
+        let tag = layout::tag(&note.repository, &note.listed_tag());
+        Journal::save_notes(&*self.driver, &[note]).await.unwrap();
         self.driver.remove(&tag).await.unwrap();
     }
 
@@ -84,8 +81,8 @@ async fn an_image_stays_while_its_tag_can_be_restored() {
         let index = store.index("a", Some("t"), &child).await;
         let signature = store.image("a", None, &layer, &refers(&index)).await;
         let untagged = store.image("a", None, &layer, " ").await;
-        let listed = removed(&store, &index, 1, &[&index, &child]).await;
-        store.remove_tag(listed).await;
+        let note = removed(&store, &index, 1, &[&index, &child]).await;
+        store.remove_tag(note).await;
         assert_eq!(store.removable(false).await, []);
         assert_eq!(store.removable(true).await, [revision("a", &untagged)]);
         assert_eq!(store.collect_offline(true).await.manifests, 1);
@@ -109,8 +106,8 @@ async fn afterwards_the_image_goes_with_all_that_belongs_to_it_and_nothing_else(
         let index = store.two("a", Some("t"), [&child, &shared]).await;
         let signature = store.image("a", None, &layer, &refers(&index)).await;
         let pinned = store.index("a", None, &shared).await;
-        let listed = removed(&store, &index, -1, &[&index, &child, &shared]).await;
-        store.remove_tag(listed).await;
+        let note = removed(&store, &index, -1, &[&index, &child, &shared]).await;
+        store.remove_tag(note).await;
         for expected in [vec![&index], vec![&child, &signature], vec![]] {
             let mut expected: Vec<_> = expected.into_iter().map(|it| revision("a", it)).collect();
             expected.sort();
@@ -136,8 +133,8 @@ async fn a_stopped_registry_collects_the_same() {
         let index = store.two("a", Some("t"), [&child, &shared]).await;
         store.image("a", None, &layer, &refers(&index)).await;
         store.index("a", None, &shared).await;
-        let listed = removed(&store, &index, -1, &[&index, &child, &shared]).await;
-        store.remove_tag(listed).await;
+        let note = removed(&store, &index, -1, &[&index, &child, &shared]).await;
+        store.remove_tag(note).await;
         assert_eq!(store.collect_offline(false).await.manifests, 3);
         assert_eq!(store.collect_offline(false).await.manifests, 0);
         assert!(store.has(&layout::revision_link(&name("a"), &shared)).await);
@@ -150,16 +147,14 @@ async fn an_image_that_was_pushed_again_is_not_released() {
     for mut store in TestStore::each_driver() {
         let layer = store.blob("a", "layer").await;
         let image = store.image("a", Some("t"), &layer, "").await;
-        let mut listed = removed(&store, &image, -1, &[&image]).await;
-        listed.removed = listed.removed.minus(HOUR);
-        store.remove_tag(listed).await;
+        let mut note = removed(&store, &image, -1, &[&image]).await;
+        note.at = note.at.minus(HOUR);
+        note.since = note.at;
+        store.remove_tag(note).await;
         assert_eq!(store.removable(false).await, []);
         let other = store.image("a", Some("u"), &layer, " ").await;
-        let listed = removed(&store, &other, -1, &[&other]).await;
-        ListKind::Retention
-            .record(&*store.driver, &[listed])
-            .await
-            .unwrap();
+        let note = removed(&store, &other, -1, &[&other]).await;
+        Journal::save_notes(&*store.driver, &[note]).await.unwrap();
         assert_eq!(store.removable(false).await, [], "another tag has it");
     }
 }
@@ -184,29 +179,19 @@ async fn a_damaged_list_ends_the_collection() {
 }
 
 #[tokio::test]
-async fn lists_have_a_frozen_format() {
-    let store = MemoryDriver::new();
-    let tag = |tag: &str, released: &[&str]| RemovedTag {
-        repository: name("team/app"),
-        tag: tag.parse().unwrap(),
-        digest: digest_of("one"),
-        pushed: Timestamp(1_700_000_000_000),
-        removed: Timestamp(1_800_000_000_000),
-        until: Timestamp(1_800_000_600_000),
-        released: released.iter().map(|text| digest_of(text)).collect(),
-    };
-    let tags = vec![tag("v1", &["one", "two"]), tag("v1.0", &[])];
-    ListKind::Retention.record(&store, &tags).await.unwrap();
-    let lists = removed_tags(&store).await.unwrap();
-    let [list] = lists.as_slice() else {
-        panic!("one list: {lists:?}");
-    };
-    assert_eq!(list.tags, tags);
-    let directory = "/roadstead/retention/removed".parse().unwrap();
-    let files = store.list(&directory, None, 10).await.unwrap();
-    let path = directory.join(&files[0].name).unwrap();
-    let golden = include_str!("../../../repository/tests/golden/removed-tags-1.txt");
-    assert_eq!(store.get(&path, 1 << 20).await.unwrap(), golden);
+async fn an_undo_list_that_is_not_migrated_keeps_its_image() {
+    for mut store in TestStore::each_driver() {
+        let layer = store.blob("a", "layer").await;
+        let image = store.image("a", None, &layer, "").await;
+        assert_eq!(store.removable(true).await, [revision("a", &image)]);
+
+        let note = removed(&store, &image, 1, &[]).await;
+        let (Timestamp(at), Timestamp(until)) = (note.at, note.until);
+        let list = format!("roadstead removed tags 1\na t {image} 1 {at} {until} {image}\n");
+        let path = "/roadstead/retention/removed/x".parse().unwrap();
+        store.put(path, list).await;
+        assert_eq!(store.removable(true).await, []);
+    }
 }
 
 #[tokio::test]
@@ -215,9 +200,9 @@ async fn an_image_stays_while_one_of_its_platforms_is_in_use() {
         let layer = store.blob("a", "layer").await;
         let child = store.image("a", None, &layer, "").await;
         let index = store.index("a", Some("t"), &child).await;
-        let listed = removed(&store, &index, -1, &[&index, &child]).await;
-        let now = listed.removed;
-        store.remove_tag(listed).await;
+        let note = removed(&store, &index, -1, &[&index, &child]).await;
+        let now = note.at;
+        store.remove_tag(note).await;
         let long_ago = now.minus(PullTimes::DEFAULT_PERIOD + HOUR);
         for (until, removable) in [(long_ago, 1), (now.plus(HOUR), 0)] {
             let used = ManifestUse {

@@ -32,7 +32,7 @@ impl HoldRecords {
         let Some(name) = &view.name.clone() else {
             return;
         };
-        let mut notes = self.complete(name, std::mem::take(&mut facts.notes));
+        let mut notes = self.with_present_ends(std::mem::take(&mut facts.notes));
         self.note_missing(name, view, &facts, &mut notes);
 
         let links = view.revisions.iter().map(|revision| {
@@ -285,7 +285,7 @@ impl<'a> Dating<'a> {
     }
 
     /// A rule counts the undo from an image's last change, so that must not be too early. It may be if a later push has no entry, or
-    /// if the image was a platform of a deleted index that has no note, as from release 1.1.0.
+    /// if the image was a platform of a deleted index that has no note, as in a journal that release 1.1.0 wrote.
     fn drop_doubtful_changes(&mut self, events: &[RecordedEvent], notes: &[ImageNote]) {
         let indexes = notes
             .iter()

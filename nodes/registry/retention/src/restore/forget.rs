@@ -68,7 +68,7 @@ impl Retention {
             let mut missing = images
                 .journals()
                 .await?
-                .missing_tags(self.store(), &records, name)
+                .missing_tags(self.store(), name)
                 .await?;
             missing.retain(|lost| ended.contains(&lost.digest));
 
@@ -109,8 +109,9 @@ impl Retention {
         dry_run: bool,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        self.content.backend.journal.migrate_in_memory().await?;
+
         let reader = self.content.image_reader();
-        let records = reader.records().await?;
         let names = self
             .unless_interrupted(self.matching_repositories(&reader, patterns))
             .await??;
@@ -139,12 +140,8 @@ impl Retention {
             let now = store_time(self.store()).await?.into();
             let noted = journal_time();
 
-            let missing = Box::pin(reader.journals().await?.missing_tags(
-                self.store(),
-                records,
-                name,
-            ))
-            .await?;
+            let missing =
+                Box::pin(reader.journals().await?.missing_tags(self.store(), name)).await?;
             let images = self
                 .unless_interrupted(reader.report_with_deleted(name))
                 .await??;

@@ -79,7 +79,7 @@ impl Loss {
 }
 
 /// The losses of a repository, the oldest first. They come from the entries, and from the notes where an entry is
-/// missing: after an earlier release, or a node that crashed before it wrote its entry.
+/// missing: in a storage from before the journal, or after a node that crashed before it wrote its entry.
 pub(crate) fn find(journal: &[JournalEntry], notes: &[ImageNote]) -> (Vec<Loss>, FormerManifests) {
     let mut former = FormerManifests {
         complete: complete_manifests(journal),

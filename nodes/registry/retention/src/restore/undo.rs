@@ -290,7 +290,7 @@ impl Retention {
     ) -> Result<RecordedLosses, RegistryError> {
         let journal = &self.content.backend.journal;
         let history = journal.read(name, None).await?;
-        let notes = records.complete(name, journal.notes(name).await?);
+        let notes = records.with_present_ends(journal.notes(name).await?);
 
         let (losses, former) = losses::find(&history.entries, &notes);
         Ok(RecordedLosses {
@@ -372,9 +372,8 @@ impl Retention {
         image: &Digest,
     ) -> Result<Vec<Loss>, RegistryError> {
         let reader = self.content.image_reader();
-        let records = self.records().await?;
         let journals = reader.journals().await?;
-        let missing = journals.missing_tags(self.store(), &records, name).await?;
+        let missing = journals.missing_tags(self.store(), name).await?;
 
         let of_image = missing.into_iter().filter(|lost| lost.digest == *image);
         let losses = of_image.map(|lost| Loss::new(Some(lost.tag), image, journal_time()));

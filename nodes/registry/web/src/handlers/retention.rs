@@ -118,7 +118,7 @@ pub(super) async fn answer(visit: &Visit, web: &Web, body: Incoming) -> PageResu
         return Ok(page(&question));
     }
 
-    // The visitor has seen the warning about such a repository. Without one, a leader of 1.1.0 knows the command, too.
+    // The visitor has seen the warning about such a repository.
     let command = if counted.has_digest_only {
         RetentionCommand::RunWithDigestOnly(retention.fingerprint())
     } else {

@@ -10,10 +10,9 @@ use roadstead_config::Config;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{
-    CollectError, HoldRecords, ImageNote, MirrorScope, layer_digests, read_revisions, tag_names,
+    CollectError, ImageNote, MirrorScope, layer_digests, read_revisions, tag_names,
 };
 use roadstead_storage_driver::{Driver, Intercepted, ListedTree, layout};
-use tokio::sync::OnceCell;
 
 use super::change::{Change, ChangeKind};
 use super::count::{QuotaCount, RepositoryCount, is_within};
@@ -32,8 +31,7 @@ pub(super) struct Recount<'a> {
     counter: &'a UsageCounter,
     config: &'a Config,
     images: Arc<ImageReader>,
-    records: OnceCell<HoldRecords>,
-    /// Also looks for removals that no change names, such as those of a leader of 1.1.0.
+    /// Also looks for removals that no change names, such as those of a leader without quotas.
     is_thorough: bool,
 }
 
@@ -60,7 +58,6 @@ impl<'a> Recount<'a> {
             counter,
             config,
             images: counter.image_reader(manifests, config),
-            records: OnceCell::new(),
             is_thorough: false,
         }
     }
@@ -255,10 +252,7 @@ impl<'a> Recount<'a> {
 
     /// The notes that have released manifests.
     async fn removals(&self, name: &Name) -> Result<Vec<ImageNote>, CollectError> {
-        let read = || HoldRecords::only_lists(&*self.counter.store);
-        let records = self.records.get_or_try_init(read).await?;
-
-        let mut notes = records.complete(name, self.images.stored_notes(name).await?);
+        let mut notes = self.images.stored_notes(name).await?;
         notes.retain(|note| !note.released().is_empty());
         if !notes.is_empty() {
             self.images.try_records().await?;

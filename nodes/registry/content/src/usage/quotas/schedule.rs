@@ -34,7 +34,7 @@ const BYTES_PER_SECOND: usize = 100_000;
 /// While clients push, all repositories are counted again after a minute, and this time for each of them.
 const VALID_PER_REPOSITORY: Duration = Duration::from_secs(3);
 
-/// If changes wait this long, or so many for a tenth of it, the leader does not merge: it runs 1.1.0, or has no quotas.
+/// If changes wait this long, or so many for a tenth of it, the leader does not merge: it has no quotas.
 const ANY_NODE_MERGES_AFTER: Duration = Duration::from_mins(20);
 const MANY_CHANGES: usize = 400;
 
