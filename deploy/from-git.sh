@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # the caller sets `target`, and reads the other variables
 # Builds the program of a commit, for deploy/release and tests/run.
 
-# The commit or tag that upgrades are tested from: the oldest release that runs beside this one, since operators may skip releases.
-previous_release=8bb8d025
+# The commit or tag that upgrades are tested from: that of OLDEST_PEER in nodes/util/src/release.rs.
+previous_release=1978eb52
 
 # install_from_git REVISION: sets `installed`. Not optimized, which takes a quarter of the time; both revisions share libraries.
 install_from_git() {

@@ -139,10 +139,9 @@ documents() {
 }
 
 # manuals SHARE [ZSH]: writes the manual pages and the completions below a directory like /usr/share. ZSH is the directory for zsh
-# there. A program before 1.0.0 has neither.
+# there.
 manuals() {
     local zsh="$1/zsh/${2:-site-functions}"
-    case "$(run --version)" in "roadstead 0."*) return ;; esac
     mkdir -p "$1/man/man1" "$1/bash-completion/completions" "$zsh" "$1/fish/vendor_completions.d"
     run manual "$1/man/man1" >/dev/null
     run completions bash >"$1/bash-completion/completions/roadstead"

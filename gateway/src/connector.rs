@@ -105,18 +105,13 @@ impl UpstreamConnector {
             .await?;
         if is_still_open {
             Ok(connection)
-        } else if expected.is_optional {
-            // A node of 1.0.0 answers one request on each connection while it shuts down.
-            self.open(&node.info, kind, client).await
         } else {
             Err(io::ErrorKind::ConnectionAborted.into())
         }
     }
 
     fn host_kind(&self, node: &UpstreamNode) -> HostKind {
-        let must_prove = node
-            .expected_proof()
-            .is_some_and(|proof| !proof.is_optional);
+        let must_prove = node.expected_proof().is_some();
         if must_prove || self.as_node.is_some() || self.tls.is_some() {
             HostKind::Cluster
         } else {

@@ -36,8 +36,6 @@ pub struct ExpectedProof {
     pub(crate) cluster: Option<String>,
     /// The node itself has named this address. The proof then covers it, so that no other node can give it.
     pub(crate) is_advertised: bool,
-    /// The node may be of a release without proofs. A wrong proof is refused all the same.
-    pub(crate) is_optional: bool,
 }
 
 impl NodeInfo {

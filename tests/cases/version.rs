@@ -18,18 +18,7 @@ fn the_option_the_log_and_the_metrics_have_one_version() {
     let number = version.split('+').next();
     assert_eq!(number, Some(env!("CARGO_PKG_VERSION")));
 
-    assert_reported(Options::default(), &version);
-}
-
-#[test]
-fn a_setting_leaves_the_commit_out_of_the_log_and_the_metrics() {
-    let options = Options::default().env("REGISTRY_LOG_SHORTVERSION", "true");
-    assert_reported(options, env!("CARGO_PKG_VERSION"));
-}
-
-#[track_caller]
-fn assert_reported(options: Options, version: &str) {
-    let (registry, debug) = observed_with(options);
+    let (registry, debug) = observed_with(Options::default());
     let log = registry.log();
     assert!(log.contains(&format!(" version={version}\n")), "{log}");
     let metrics = debug.get("/metrics").expect_status(200).text();

@@ -68,7 +68,7 @@ impl Challenger {
             let response = connection.sender.send(request).await;
             let response = response.map_err(|error| io::Error::other(error.into_error()))?;
             let proof = response.headers().get(NODE_PROOF);
-            if !proof.map_or(expected.is_optional, |it| challenge.accepts(&self.key, it)) {
+            if !proof.is_some_and(|it| challenge.accepts(&self.key, it)) {
                 return Err(io::Error::other(ForeignProcess));
             }
             Ok(connection.ready().await)

@@ -277,12 +277,6 @@ impl ClusterNodes {
 fn list(view: &ClusterView) -> NodeList {
     let joined = view.nodes.values().map(|node| node.joined.0);
     NodeList {
-        proving: view
-            .nodes
-            .values()
-            .filter_map(info)
-            .map(|node| node.name)
-            .collect(),
         nodes: view.nodes.values().filter_map(info).collect(),
         last_join: joined.max().unwrap_or_default(),
         expect: view.authentication.as_deref().map(expected),

@@ -22,8 +22,6 @@ pub(super) struct NodeList {
     /// The log's time of the last join, by which lists are compared: health checks find the nodes that have left.
     pub(super) last_join: u64,
     pub(super) expect: Option<ExpectedStatus>,
-    /// The names of the nodes whose release gives proofs.
-    pub(super) proving: BTreeSet<String>,
     /// Only in a saved list: the cluster's id.
     pub(super) cluster: Option<String>,
     /// Only in a saved list: see [`KnownNodes::record_auth`].
@@ -103,15 +101,13 @@ impl KnownNodes {
         if self.list.expect != Some(ExpectedStatus::Unauthorized) {
             self.list.expect = list.expect.or(self.list.expect);
         }
-        // The file of 1.0.0 does not tell which nodes give proofs.
-        let rank = |it: &NodeList| (!it.nodes.is_empty(), it.last_join, !it.proving.is_empty());
+        let rank = |it: &NodeList| (!it.nodes.is_empty(), it.last_join);
         if rank(&list) > rank(&self.list) {
             tracing::info!(
                 nodes = list.nodes.len(),
                 "no quorum of the metadata service answers; using the node list from {source}"
             );
             (self.list.nodes, self.list.last_join) = (list.nodes, list.last_join);
-            self.list.proving = list.proving;
         }
     }
 
@@ -147,16 +143,13 @@ impl KnownNodes {
             .collect()
     }
 
-    /// A node without a lease may be of the release of any node with one.
     fn proof(&self, name: &str) -> ExpectedProof {
-        let NodeList { nodes, proving, .. } = &self.list;
-        let is_earlier = |node: &NodeInfo| !proving.contains(&node.name);
-        let listed = nodes.iter().find(|node| node.name == name);
+        let nodes = &self.list.nodes;
+        let is_listed = nodes.iter().any(|node| node.name == name);
         ExpectedProof {
             // Until they have joined a new metadata service, nodes do not know its id.
             cluster: self.cluster.clone().filter(|_| !nodes.is_empty()),
-            is_advertised: listed.is_some() || self.announced.contains_key(name),
-            is_optional: listed.map_or_else(|| nodes.iter().any(is_earlier), is_earlier),
+            is_advertised: is_listed || self.announced.contains_key(name),
         }
     }
 
@@ -167,8 +160,6 @@ impl KnownNodes {
         let unlisted = self.announced.values().map(|(node, _)| node);
         list.nodes
             .extend(unlisted.filter(|node| !is_listed(&node.name)).cloned());
-        let names = list.nodes.iter().map(|node| node.name.clone());
-        list.proving = names.filter(|name| !self.proof(name).is_optional).collect();
         list.cluster.clone_from(&self.cluster);
         list.protected.clone_from(&self.protected);
         (!list.nodes.is_empty() || !list.protected.is_empty()).then_some(list)
@@ -198,7 +189,9 @@ impl NodeList {
             "members": members,
             "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
         });
-        for (field, names) in [("protected", &self.protected), ("proving", &self.proving)] {
+        // A gateway of 1.2.0 that reads this file demands a proof only of the nodes in `proving`.
+        let proving = self.nodes.iter().map(|node| node.name.clone()).collect();
+        for (field, names) in [("protected", &self.protected), ("proving", &proving)] {
             if !names.is_empty() {
                 saved[field] = json!(names);
             }
@@ -220,13 +213,12 @@ impl NodeList {
                 ..NodeInfo::parse(node["address"].as_str()?)?
             })
         };
-        let names = |field: &str| {
-            let names = saved[field].as_array().into_iter().flatten();
-            names.filter_map(Value::as_str).map(str::to_owned).collect()
-        };
+        let protected = saved["protected"].as_array().into_iter().flatten();
         Some(Self {
-            protected: names("protected"),
-            proving: names("proving"),
+            protected: protected
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect(),
             cluster: saved["cluster"].as_str().map(str::to_owned),
             nodes: saved["nodes"].as_array()?.iter().filter_map(node).collect(),
             last_join: saved["last_join"].as_u64()?,

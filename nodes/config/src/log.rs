@@ -19,9 +19,6 @@ pub struct LogSettings {
     pub access_log_disabled: bool,
     /// `reportcaller` (boolean): adds the source location to each line. Default: false.
     pub report_caller: bool,
-    /// `shortversion` (boolean): Roadstead only; the [version](../deploy/RELEASING.md#versions) in logs, traces and
-    /// metrics has no `+commit`. Default: false.
-    pub short_version: bool,
     /// Without disabled ones.
     pub hooks: Vec<MailHook>,
 }
@@ -128,7 +125,6 @@ impl LogSettings {
             }),
             access_log_disabled: reader.flag("log.accesslog.disabled"),
             report_caller: reader.flag("log.reportcaller"),
-            short_version: reader.flag("log.shortversion"),
             hooks: reader.each("log.hooks", MailHook::read),
         }
     }

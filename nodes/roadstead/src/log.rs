@@ -37,9 +37,7 @@ impl Logging {
 /// Starts logging, with mails by these hooks, and traces if the environment names a collector. Each line has the name
 /// `instance`.
 pub(crate) fn start(log: &LogSettings, hooks: &[MailHook], instance: &str) -> Result<Logging> {
-    if !log.short_version {
-        roadstead_telemetry::set_program_version(crate::VERSION);
-    }
+    roadstead_telemetry::set_program_version(crate::VERSION);
     let identity = ProcessIdentity {
         version: roadstead_telemetry::program_version().to_owned(),
         instance: instance.to_owned(),

@@ -16,6 +16,7 @@ use roadstead_listen::Listener;
 use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;
+use roadstead_telemetry::program_version;
 use roadstead_telemetry::startup;
 use roadstead_util::{BUFFERS, Supervisor};
 use tokio_util::sync::CancellationToken;
@@ -54,10 +55,7 @@ pub async fn serve(
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
     let telemetry = GatewayTelemetry {
-        metrics: GatewayMetrics::new(
-            roadstead_telemetry::program_version(),
-            roadstead_util::system_clock()(),
-        ),
+        metrics: GatewayMetrics::new(program_version(), roadstead_util::system_clock()()),
         access_log: access_log::start(&config.log)?,
     };
     let remote = cluster_client(config).await?;
@@ -111,7 +109,9 @@ async fn cluster_client(config: &Config) -> Result<Option<Arc<RemoteMetadata>>> 
         return Ok(None);
     }
     let remote = metadata::client(config, BUDGET)?;
-    remote.check_releases(ANSWER_WITHIN).await?;
+    remote
+        .check_releases(program_version(), ANSWER_WITHIN)
+        .await?;
     Ok(Some(Arc::new(remote)))
 }
 

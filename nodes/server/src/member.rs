@@ -18,6 +18,7 @@ use roadstead_metadata_server::{
 };
 use roadstead_storage_driver::DiskSpace;
 use roadstead_telemetry::log::LogHandle;
+use roadstead_telemetry::program_version;
 use roadstead_util::{Problems, system_clock};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -71,7 +72,7 @@ pub async fn serve(
     let others = member.peers.iter().filter(|(other, _)| **other != id);
     let others = others.map(|(_, addr)| addr.clone()).collect();
     let group = RemoteMetadata::over(Arc::new(identity.clone()), others, BUDGET, boot_clock())?;
-    group.check_releases(BUDGET).await?;
+    group.check_releases(program_version(), BUDGET).await?;
     drop(group);
     let options = MemberOptions {
         id: Some(id),

@@ -32,10 +32,9 @@ impl Release {
 /// The refusal of a process from before [`OLDEST_PEER`], such as "the member at meta-1:7000".
 #[derive(Debug, Clone, derive_more::Display)]
 #[display(
-    "{_0} runs a release before {}, which cannot run beside this one: upgrade through {}, or stop the cluster and upgrade \
-     all of its processes",
-    OLDEST_PEER,
-    OLDEST_PEER
+    "{_0} runs a release before {oldest}, which cannot run beside this one: upgrade through {oldest}, or stop the cluster and \
+     upgrade all of its processes",
+    oldest = OLDEST_PEER
 )]
 pub struct OutdatedProcess(pub String);
 

@@ -191,20 +191,3 @@ fn a_single_registry_keeps_hot_tags_and_notices_changes_by_hand() {
     repository.delete_manifest(TAG).expect_status(202);
     repository.manifest(TAG).expect_status(404);
 }
-
-#[test]
-#[ignore = "needs an earlier release: tests/README.md"]
-fn upgrades_serve_no_tag_that_an_earlier_node_has_moved() {
-    let earlier = std::env::var_os("ROADSTEAD_OLD_BIN");
-    let earlier = earlier.expect("ROADSTEAD_OLD_BIN names the earlier program");
-    let (bucket, images) = (Bucket::start(), images(5));
-    let mut cluster = bucket.cluster(1);
-    let [current] = &repositories(&cluster);
-    current.push(TAG, &images[0]);
-    bucket.heat(current, &images[0]);
-    cluster.program = earlier.into();
-    cluster.add();
-    move_under_load(&repositories::<2>(&cluster), &images);
-    cluster.stop(1);
-    bucket.heat(current, &images[4]);
-}

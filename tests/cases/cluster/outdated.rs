@@ -5,7 +5,8 @@ use std::time::Duration;
 use roadstead_http_server::{GATEWAY_REPORT, GatewayReport, ReceiptKey};
 use roadstead_metadata_client::transport::{ClusterIdentity, Connect as _, incoming};
 use roadstead_metadata_client::{
-    ClusterCommand, ClusterId, Command, ConfigFingerprint, NodeId, decode_outcome, encode_command,
+    ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, Metadata as _, NodeId,
+    Outcome, decode_outcome, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::{self, ClusterServer};
@@ -74,15 +75,11 @@ fn outdated_member(id: u64, addr: &str) -> Runtime {
     runtime
 }
 
-#[test]
-fn an_outdated_node_gets_no_lease() {
-    let mut cluster = Cluster::start(0);
-    let addr = cluster.group().peers[&1].clone();
-    let identify = ClusterCommand::Identify {
-        id: ClusterId([1; 16]),
-    };
-    let join = ClusterCommand::JoinOver {
-        node: NodeId([1; 16]),
+const NODE: NodeId = NodeId([1; 16]);
+
+fn outdated_join() -> ClusterCommand {
+    ClusterCommand::JoinOver {
+        node: NODE,
         address: "127.0.0.1:1".to_owned(),
         version: VERSION.to_owned(),
         fingerprint: ConfigFingerprint {
@@ -92,7 +89,17 @@ fn an_outdated_node_gets_no_lease() {
             redis: None,
         },
         over: 0,
+    }
+}
+
+#[test]
+fn an_outdated_node_gets_no_lease() {
+    let mut cluster = Cluster::start(0);
+    let addr = cluster.group().peers[&1].clone();
+    let identify = ClusterCommand::Identify {
+        id: ClusterId([1; 16]),
     };
+    let join = outdated_join();
     Runtime::new().expect("a runtime").block_on(async {
         let mut leader = MetadataClient::new(identity().connect(&addr).expect("an address"));
         for (command, relays_tags) in [(identify, false), (join.clone(), false), (join, true)] {
@@ -107,6 +114,54 @@ fn an_outdated_node_gets_no_lease() {
         }
     });
     assert!(cluster.nodes().is_empty());
+}
+
+#[test]
+#[ignore = "needs an earlier release: tests/README.md"]
+fn upgrades_stop_at_an_outdated_node_that_the_earlier_leader_admits() {
+    let earlier = std::env::var_os("ROADSTEAD_OLD_BIN");
+    let mut group = Group::new([1]);
+    group.program = earlier
+        .expect("ROADSTEAD_OLD_BIN names the earlier program")
+        .into();
+    group.start_all();
+    group.leader(1, None);
+
+    let (runtime, addr) = (Runtime::new().expect("a runtime"), &group.peers[&1]);
+    runtime.block_on(async {
+        let joined = group
+            .remote()
+            .propose(Command::Cluster(outdated_join()))
+            .await;
+        let Ok(Outcome::Cluster(ClusterOutcome::Joined { epoch, .. })) = joined else {
+            panic!("{joined:?}");
+        };
+        let mut leader = MetadataClient::new(identity().connect(addr).expect("an address"));
+        tokio::spawn(async move {
+            let mut renewals = tokio::time::interval(Duration::from_millis(500));
+            loop {
+                renewals.tick().await;
+                let node = NODE.0.to_vec();
+                let _or_the_next = leader.renew(wire::RenewRequest { node, epoch }).await;
+            }
+        });
+    });
+
+    let config = group.home.path().join("gateway.yml");
+    let text = format!(
+        "version: 0.1\ncluster: {{secret: {SECRET}, metadata: ['{addr}']}}\ngateway: {{addr: '127.0.0.1:0'}}\n"
+    );
+    std::fs::write(&config, text).expect("a configuration");
+    let start = Run::new(built("roadstead")).arg("gateway").arg(config);
+    let printed = start
+        .dir(group.home.path())
+        .deadline(DEADLINE)
+        .fails()
+        .printed();
+    assert!(
+        printed.contains("the node at 127.0.0.1:1") && printed.contains(WAY),
+        "{printed}"
+    );
 }
 
 #[test]

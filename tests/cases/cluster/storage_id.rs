@@ -54,7 +54,7 @@ fn the_first_node_after_a_power_cut_is_refused_without_its_mount() {
         assert_eq!(fs::read_dir(mount_point.path()).unwrap().count(), 0);
     }
 
-    // Release 1.1.0 left these files in a mount point that it had taken for the storage.
+    // A mount point with the cluster's id, and the id of another storage.
     let stamped = mount_point.path().join("roadstead");
     fs::create_dir(&stamped).unwrap();
     fs::copy(

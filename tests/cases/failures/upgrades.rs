@@ -1,5 +1,5 @@
 //! Upgrades a cluster from an earlier release, process by process, and back, as docs/upgrading.md describes.
-//! `ROADSTEAD_OLD_BIN` names the earlier program: 1.1.0 or later. `cluster/outdated.rs` has the refusal of older ones.
+//! `ROADSTEAD_OLD_BIN` names the earlier program. `cluster/outdated.rs` has the refusal of those that are too old.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use super::SOON;
 use super::cluster::keys;
 use crate::cluster::nodes::Cluster;
-use crate::metadata::group::{Group, SECRET};
+use crate::metadata::group::Group;
 
 /// After the first health check, only requests can find a change.
 const RARE_CHECKS: &str = "  health: {expect: 200, interval: 1h, rise: 1, slowstart: 0}\n";
@@ -112,27 +112,6 @@ fn a_node_that_shuts_down_serves_a_request_after_its_proof() {
         cluster.node(0).client().get("/readyz").status == 503
     });
     gateway.repository("app").push("v1", &Image::new(1).build());
-}
-
-#[test]
-fn a_node_of_an_earlier_release_needs_no_proof() {
-    let node = MockServer::start(|_| Response::new(200));
-    let (home, member) = (scratch(), MockServer::start(|_| Response::none()));
-    let saved = serde_json::json!({
-        "expect": 200,
-        "last_join": 1,
-        "members": [member.addr()],
-        "nodes": [{"address": node.addr(), "draining": false}],
-    });
-    std::fs::write(home.path().join("gateway-nodes.json"), saved.to_string()).expect("a file");
-    let yaml = format!(
-        "cluster: {{secret: {SECRET}, metadata: ['{}']}}\nmetadata: {{dir: {}}}\n",
-        member.addr(),
-        home.path().display()
-    );
-    let gateway = Gateway::start(&[], RARE_CHECKS, &yaml);
-    gateway.wait_until(node.addr(), "up");
-    gateway.client().get("/v2/").expect_status(200);
 }
 
 #[test]

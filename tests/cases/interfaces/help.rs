@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use roadstead_tests::registry::command;
 
 use super::facts::Facts;
-use super::recording::{Recording, assert_compatible, of_releases};
+use super::recording::{Recording, assert_compatible, expected};
 
 const REFERENCE: &str = include_str!("../../../docs/commands.md");
 
@@ -44,9 +44,7 @@ fn commands_keep_their_options() {
         .collect();
 
     // A command that the manual no longer lists has to work all the same.
-    for recorded in of_releases("help").into_values() {
-        lines.extend(recorded.into_keys());
-    }
+    lines.extend(expected("help").into_keys());
 
     let mut recording = Recording::new();
     for line in lines {

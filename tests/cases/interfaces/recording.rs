@@ -5,38 +5,40 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
 
+use roadstead_util::OLDEST_PEER;
+
 use super::facts::{Facts, still_holds};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/commands");
+const DIFFERENCES: &str = include_str!("../../golden/differences.txt");
+const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
 
-/// A result of an earlier release that was wrong. The changelog names each under "Changed behaviour".
-struct Correction {
-    /// The beginning of the situation and the command.
-    command: &'static str,
-    was: &'static str,
-    now: &'static str,
+/// An intended difference from the previous release.
+struct Difference<'a> {
+    /// The situation and the command, or `defaults`.
+    command: &'a str,
+    was: &'a str,
+    now: Option<&'a str>,
+    upgrade_step: &'a str,
 }
 
-/// `history.undo` covers an image that was pushed by digest, too.
-const fn undo_after_push(command: &'static str) -> Correction {
-    Correction {
-        command,
-        was: r#"value .images[].state "unused""#,
-        now: r#"value .images[].state "restorable""#,
+fn differences(text: &str) -> Vec<Difference<'_>> {
+    let mut differences = Vec::new();
+    for line in text.lines() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let columns: Vec<&str> = line.split(" | ").collect();
+        let [command, was, now, upgrade_step] = columns.try_into().expect("four columns");
+        differences.push(Difference {
+            command,
+            was,
+            now: (now != "-").then_some(now),
+            upgrade_step,
+        });
     }
+    differences
 }
-
-const CORRECTIONS: [Correction; 4] = [
-    undo_after_push("running: roadstead usage --untagged"),
-    undo_after_push("stopped: roadstead usage --untagged"),
-    undo_after_push("administrator: roadstead --server $URL usage --untagged"),
-    Correction {
-        // A rolling restart that waited for 0 went on, and lost the quorum.
-        command: "a member is down: roadstead cluster status",
-        was: "exit 0",
-        now: "exit 1",
-    },
-];
 
 /// The facts of each command.
 pub(super) type Recording = BTreeMap<String, Facts>;
@@ -51,12 +53,11 @@ fn parse(text: &str) -> Recording {
     recording
 }
 
-fn corrected(mut recording: Recording) -> Recording {
-    for (command, facts) in &mut recording {
-        for correction in CORRECTIONS {
-            if command.starts_with(correction.command) && facts.remove(correction.was) {
-                facts.insert(correction.now.to_owned());
-            }
+fn corrected(mut recording: Recording, differences: &[Difference<'_>]) -> Recording {
+    for difference in differences {
+        if let Some(facts) = recording.get_mut(difference.command) {
+            facts.remove(difference.was);
+            facts.extend(difference.now.map(str::to_owned));
         }
     }
     recording
@@ -76,21 +77,11 @@ fn save(recording: &Recording, directory: &Path, case: &str) {
         .expect("a written recording");
 }
 
-/// The recordings of this case, by release. A case may be younger than a release.
-pub(super) fn of_releases(case: &str) -> BTreeMap<String, Recording> {
-    let mut recordings = BTreeMap::new();
-    for release in fs::read_dir(GOLDEN).expect(GOLDEN) {
-        let release = release.expect("a release's directory");
-        let file = release.path().join(format!("{case}.txt"));
-        if file.is_file() {
-            let text = fs::read_to_string(file).expect("a recording");
-            recordings.insert(
-                release.file_name().display().to_string(),
-                corrected(parse(&text)),
-            );
-        }
-    }
-    recordings
+/// The recording of the previous release, with the intended differences applied.
+pub(super) fn expected(case: &str) -> Recording {
+    let file = format!("{GOLDEN}/{OLDEST_PEER}/{case}.txt");
+    let text = fs::read_to_string(&file).expect(&file);
+    corrected(parse(&text), &differences(DIFFERENCES))
 }
 
 fn breaks(recorded: &Recording, current: &Recording) -> Vec<String> {
@@ -109,26 +100,84 @@ fn breaks(recorded: &Recording, current: &Recording) -> Vec<String> {
     breaks
 }
 
-/// Compares with each recorded release. With `ROADSTEAD_GOLDEN`, first saves the recording in that directory.
+/// The facts that are listed as changed, but still hold.
+fn unchanged<'a>(differences: &[Difference<'a>], current: &Recording) -> Vec<&'a str> {
+    let is_unchanged = |difference: &&Difference<'a>| {
+        let facts = current.get(difference.command);
+        facts.is_some_and(|facts| still_holds(difference.was, facts))
+    };
+    differences
+        .iter()
+        .filter(is_unchanged)
+        .map(|difference| difference.was)
+        .collect()
+}
+
+/// Compares with the previous release. With `ROADSTEAD_GOLDEN`, first saves the recording in that directory.
 #[track_caller]
 pub(super) fn assert_compatible(case: &str, current: &Recording) {
     if let Some(directory) = std::env::var_os("ROADSTEAD_GOLDEN") {
         save(current, Path::new(&directory), case);
     }
 
-    let releases = of_releases(case);
+    let breaks = breaks(&expected(case), current);
     assert!(
-        !releases.is_empty(),
-        "no release in {GOLDEN} has {case}.txt"
+        breaks.is_empty(),
+        "scripts for release {OLDEST_PEER} would break:\n{}",
+        breaks.join("\n")
     );
-    for (release, recorded) in releases {
-        let breaks = breaks(&recorded, current);
+
+    let unchanged = unchanged(&differences(DIFFERENCES), current);
+    assert!(
+        unchanged.is_empty(),
+        "these still hold, so remove them from differences.txt: {unchanged:?}"
+    );
+}
+
+#[test]
+fn each_intended_difference_is_recorded_and_has_its_upgrade_step_in_the_changelog() {
+    let mut recorded = Recording::new();
+    for file in fs::read_dir(format!("{GOLDEN}/{OLDEST_PEER}")).expect(GOLDEN) {
+        let text = fs::read_to_string(file.expect("a file").path()).expect("a recording");
+        for (command, facts) in parse(&text) {
+            recorded.entry(command).or_default().extend(facts);
+        }
+    }
+    let heading = format!("\n## {OLDEST_PEER}\n");
+    let (news, _) = CHANGELOG
+        .split_once(&heading)
+        .expect("the previous release");
+
+    for Difference {
+        command,
+        was,
+        upgrade_step,
+        ..
+    } in differences(DIFFERENCES)
+    {
+        let is_recorded = recorded
+            .get(command)
+            .is_some_and(|facts| facts.contains(was));
+        // `roadstead-config` checks the defaults.
         assert!(
-            breaks.is_empty(),
-            "scripts for release {release} would break:\n{}",
-            breaks.join("\n")
+            is_recorded || command == "defaults",
+            "`{command}` never gave: {was}"
+        );
+        assert!(
+            news.contains(&format!("| {upgrade_step} |")),
+            "the changelog lacks the upgrade step for `{was}`: {upgrade_step}"
         );
     }
+}
+
+#[test]
+fn a_listed_difference_is_no_break_and_has_to_differ() {
+    let listed = differences("status | exit 0 | exit 1 | read the JSON");
+    let (before, after) = (parse("status\n    exit 0\n"), parse("status\n    exit 1\n"));
+
+    assert_eq!(corrected(before.clone(), &listed), after);
+    assert!(unchanged(&listed, &after).is_empty());
+    assert_eq!(unchanged(&listed, &before), ["exit 0"]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::facts::{self, Facts};
-use super::recording::{Recording, assert_compatible, of_releases};
+use super::recording::{Recording, assert_compatible, expected};
 
 /// Long enough for several elections and leases.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -36,7 +36,7 @@ pub(super) struct Shell {
     variables: BTreeMap<&'static str, String>,
     directory: TempDir,
     recording: Recording,
-    releases: Vec<Recording>,
+    expected: Recording,
 }
 
 /// Runs a script with and without `--json`, and compares the results with the recordings of this name.
@@ -50,7 +50,7 @@ pub(super) fn compare_with_releases(case: &str, script: fn(&mut Shell)) {
             variables: BTreeMap::new(),
             directory: scratch(),
             recording: Recording::new(),
-            releases: of_releases(case).into_values().collect(),
+            expected: expected(case),
         };
         script(&mut shell);
         shell.recording
@@ -104,11 +104,8 @@ impl Shell {
         let line = format!("{line} --config $CONFIG");
         let agreeing = poll_work(DEADLINE, || {
             let outcome = self.attempt(&line, self.format);
-            let mut recorded = self
-                .releases
-                .iter()
-                .filter_map(|release| release.get(&outcome.command));
-            let agrees = recorded.all(|facts| facts::all_hold(facts, &outcome.facts));
+            let recorded = self.expected.get(&outcome.command);
+            let agrees = recorded.is_none_or(|facts| facts::all_hold(facts, &outcome.facts));
             agrees.then_some(outcome)
         });
         let outcome = agreeing.unwrap_or_else(|| self.attempt(&line, self.format));

@@ -27,6 +27,8 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 pub(crate) const SESSION: SessionId = SessionId([7; 16]);
 
 pub(crate) struct Group {
+    /// The program of new members.
+    pub(crate) program: std::path::PathBuf,
     pub(crate) home: TempDir,
     pub(crate) peers: BTreeMap<u64, String>,
     pub(crate) running: BTreeMap<u64, Process>,
@@ -50,6 +52,7 @@ impl Group {
             running: BTreeMap::new(),
             variables: Vec::new(),
             starts: 0,
+            program: built("roadstead"),
             has_debug: false,
             has_tls: false,
         }
@@ -95,7 +98,7 @@ impl Group {
 
     pub(crate) fn start(&mut self, id: u64, arguments: &[&str]) {
         let config = self.configure(id, SECRET);
-        let mut command = Command::new(built("roadstead"));
+        let mut command = Command::new(&self.program);
         command
             .env_clear()
             .envs(self.variables.clone())

@@ -1,13 +1,8 @@
 //! A member is known by its disk: it may change its address, and an empty one takes no other's place.
 
-use roadstead_metadata_client::transport::{ClusterIdentity, incoming};
-use roadstead_proto::metadata::v1 as wire;
-use roadstead_proto::metadata::v1::peer_server::{Peer, PeerServer};
 use roadstead_tests::registry::built;
 use roadstead_tests::{Run, free_port, wait_until};
 use serde_json::json;
-use tokio::runtime::Runtime;
-use tonic::{Request, Response, Status, Streaming};
 
 use super::group::{DEADLINE, Group, SECRET, Stream};
 
@@ -119,68 +114,4 @@ fn an_empty_member_expels_no_other_and_a_removed_one_waits_for_a_command() {
     group.peers = after;
     let output = group.cluster(4, &["apply"]).ok().text();
     assert!(output.contains("nothing has changed"), "{output}");
-}
-
-/// Identifies itself as a member of 1.0.0 does, without the addresses of its group, and takes no part in raft.
-struct EarlierMember;
-
-type Reply<T> = Result<Response<T>, Status>;
-
-#[tonic::async_trait]
-impl Peer for EarlierMember {
-    async fn identify(&self, _: Request<wire::IdentifyRequest>) -> Reply<wire::IdentifyResponse> {
-        Ok(Response::new(wire::IdentifyResponse {
-            id: 3,
-            incarnation: vec![3; 16],
-            ..wire::IdentifyResponse::default()
-        }))
-    }
-    async fn append(&self, _: Request<wire::RaftRequest>) -> Reply<wire::RaftResponse> {
-        Err(Status::unavailable(""))
-    }
-    async fn pre_vote(&self, _: Request<wire::PreVoteRequest>) -> Reply<wire::PreVoteResponse> {
-        Err(Status::unavailable(""))
-    }
-    async fn vote(&self, _: Request<wire::RaftRequest>) -> Reply<wire::RaftResponse> {
-        Err(Status::unavailable(""))
-    }
-    async fn snapshot(
-        &self,
-        _: Request<Streaming<wire::SnapshotPiece>>,
-    ) -> Reply<wire::RaftResponse> {
-        Err(Status::unavailable(""))
-    }
-    async fn stand(&self, _: Request<wire::StandRequest>) -> Reply<wire::StandResponse> {
-        Err(Status::unavailable(""))
-    }
-}
-
-#[test]
-fn a_move_waits_until_a_member_of_the_first_release_is_upgraded() {
-    let mut group = Group::new(1..=3);
-    group.start_all();
-    for id in 1..=3 {
-        listed_members_vote(&group, id);
-        logs(&mut group, id, "the group has a leader");
-    }
-    group.kill(3);
-    let earlier = Runtime::new().expect("a runtime");
-    let listener = earlier.block_on(tokio::net::TcpListener::bind(&group.peers[&3]));
-    let listener = listener.expect("the member's port");
-    let identity = ClusterIdentity::from_secrets(SECRET.as_bytes(), None).expect("an identity");
-    earlier.spawn(async move {
-        let server =
-            tonic::transport::Server::builder().add_service(PeerServer::new(EarlierMember));
-        server
-            .serve_with_incoming(incoming(listener, &identity))
-            .await
-    });
-    group.kill(2);
-    let former = group.peers.insert(2, new_address());
-    group.start(2, &[]);
-    logs(&mut group, 2, "must be upgraded first");
-    assert_eq!(group.status(1)["members"][1]["addr"], json!(former));
-    drop(earlier);
-    group.start(3, &[]);
-    listed_members_vote(&group, 1);
 }

@@ -1,4 +1,6 @@
-//! Sites are upgraded one after the other. `ROADSTEAD_OLD_BIN` names the earlier program: 1.1.0 or later.
+//! Sites are upgraded one after the other. `ROADSTEAD_OLD_BIN` names the earlier program.
+
+use std::thread;
 
 use roadstead_tests::site::FOLLOWING;
 use roadstead_tests::{Image, Options, Run, Site};
@@ -38,5 +40,42 @@ fn sites_replicate_while_each_is_upgraded_and_one_is_taken_back() {
         }
     }
     assert_eq!(eu.stored_tags().len(), 9);
+    assert_eq!(eu.stored_tags(), us.stored_tags());
+}
+
+/// Restarts a site, while a client pushes and pulls at its peer. All of those images arrive.
+fn restart_under_load(site: &mut Site, options: &Options, peer: &Site, name: &str) {
+    let (repository, peers) = (peer.repository(name), [peer.as_peer(FOLLOWING)]);
+    let mut pushed = Vec::new();
+    thread::scope(|scope| {
+        let restart = scope.spawn(|| site.start(options.clone(), &peers));
+        for seed in 1.. {
+            let is_last = restart.is_finished();
+            let (tag, image) = (format!("v{seed}"), Image::new(seed).build());
+            repository.push(&tag, &image);
+            repository.assert_serves(&tag, &image);
+            pushed.push((tag, image));
+            if is_last {
+                break;
+            }
+        }
+    });
+
+    for (tag, image) in &pushed {
+        site.wait_for_tag(name, tag, image);
+    }
+}
+
+#[test]
+#[ignore = "needs an earlier release: tests/README.md"]
+fn clients_of_a_site_see_no_failure_while_its_peer_is_upgraded() {
+    let old = std::env::var_os("ROADSTEAD_OLD_BIN");
+    let program = old.expect("ROADSTEAD_OLD_BIN names the earlier program");
+    let (old, new) = (Options::default().program(&program), Options::default());
+    let (mut eu, mut us) = Site::pair_with(&old, FOLLOWING);
+
+    restart_under_load(&mut eu, &new, &us, "first");
+    restart_under_load(&mut us, &new, &eu, "second");
+    restart_under_load(&mut eu, &old, &us, "back");
     assert_eq!(eu.stored_tags(), us.stored_tags());
 }

@@ -35,10 +35,6 @@ pub enum Flaw {
     OverwritesAsNew,
     /// A new leader knows nothing of the leases of its predecessor.
     ForgetsPredecessor,
-    /// A node from before 1.0.0 joins without a wait.
-    JoinsAtOnce,
-    /// Tags that were read without the leader's trust count once it is back.
-    KeepsAfterGap,
 }
 
 /// Two concurrent changes of one tag.
@@ -86,7 +82,6 @@ pub struct World {
     /// No pull may get an older version: a client was told that it is replaced.
     promised: u8,
     leader: Leader,
-    has_earlier_node: bool,
     reader: Reader,
     writers: [Writer; 2],
     faults: u8,
@@ -133,7 +128,6 @@ impl Model for HotTags {
                 acknowledged: position,
                 granted: 0,
             },
-            has_earlier_node: false,
             reader: Reader::at(position),
             writers: self.changes.map(Writer::new),
             faults: self.faults,

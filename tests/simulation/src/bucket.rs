@@ -150,10 +150,6 @@ impl MemoryBucket {
         Some(&self.objects.get(key)?.content)
     }
 
-    pub(crate) fn modified(&self, key: &str) -> Option<SystemTime> {
-        self.objects.get(key)?.info.modified
-    }
-
     pub(crate) fn keys_below(&self, prefix: &str) -> impl Iterator<Item = &String> {
         let from_prefix = self
             .objects

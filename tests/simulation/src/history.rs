@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::settings::{Settings, one_of};
 use crate::site::Site;
 use crate::workload::{Action, Workload};
 use crate::world::{self, Address, clock, host, trace};
-use crate::{dump, inspection, operator, status};
+use crate::{inspection, operator, status};
 
 /// A deletion that a fault has interrupted before its entry leaves a missing tag, whose image stays this long.
 const MISSING_TAGS_KEPT_FOR: Duration = Duration::from_hours(7 * 24);
@@ -57,7 +56,6 @@ pub(crate) struct Plan {
     replaces_nodes: bool,
     rolls_back: bool,
     pub(crate) ignores_delete_conditions: bool,
-    pub(crate) dump: Option<PathBuf>,
 }
 
 impl Plan {
@@ -72,7 +70,6 @@ impl Plan {
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
             rolls_back: chance::one_in(4),
             ignores_delete_conditions: false,
-            dump: None,
             settings,
         }
     }
@@ -217,9 +214,7 @@ impl History {
         }
         inspection::check(&site);
         inspection::confirm_pulls(&site, round);
-        self.dump();
         world::skip(self.plan.settings.pace).await;
-        self.dump();
     }
 
     /// Returns the faults that end in this round.
@@ -325,12 +320,6 @@ impl History {
             }
         };
         join_all(site.cluster.nodes().into_iter().map(check)).await;
-    }
-
-    fn dump(&self) {
-        if let Some(directory) = &self.plan.dump {
-            dump::write(&self.site, &self.plan.settings, directory).expect("a copy of the bucket");
-        }
     }
 
     /// Lets time pass until all garbage is gone: by the schedule if there is one, else by a cron job.

@@ -5,7 +5,6 @@ mod client;
 mod cluster;
 mod costs;
 mod counts;
-mod dump;
 mod faults;
 mod history;
 mod image;
@@ -19,7 +18,6 @@ mod status;
 mod workload;
 mod world;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -70,10 +68,6 @@ struct Options {
     /// With --costs: count the round trips and Raft entries of pushes and pulls instead
     #[arg(long, requires = "costs", conflicts_with = "small")]
     round_trips: bool,
-
-    /// Copy the bucket below this absolute path before and after each skip of time, for `compare`
-    #[arg(long, requires = "seed")]
-    dump: Option<PathBuf>,
 
     /// Print the result as JSON
     #[arg(long, requires = "seed")]
@@ -145,7 +139,6 @@ fn simulate(seed: u64, options: &Options) -> ExitCode {
     plan.faults = overrides.faults.clone().unwrap_or(plan.faults);
     plan.actions = overrides.actions.clone().unwrap_or(plan.actions);
     plan.ignores_delete_conditions = overrides.ignore_delete_conditions;
-    plan.dump.clone_from(&options.dump);
     let description = plan.to_string();
     if options.show.is_some() {
         println!("{description}");

@@ -16,7 +16,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("version"),
     // Logging.
     used("loglevel"),
-    used("log.{level,formatter,accesslog.disabled,reportcaller,shortversion}"),
+    used("log.{level,formatter,accesslog.disabled,reportcaller}"),
     used("log.fields.*").text(),
     // `log.hooks[].type` (`mail`): the only kind. Required.
     // `log.hooks[].disabled` (boolean): turns the hook off. Default: false.

@@ -184,7 +184,6 @@ fn every_log() -> LogSettings {
         fields: vec![field("service", "registry"), field("zone", "7")],
         access_log_disabled: true,
         report_caller: true,
-        short_version: false,
         hooks: Vec::new(),
     }
 }

@@ -57,7 +57,7 @@ pub struct Invalidations {
     last_invalidated: u64,
     /// By epoch of each announced node: the version that it acknowledged, or none if removals do not wait for it.
     acknowledged: BTreeMap<u64, Option<u64>>,
-    /// Epochs of nodes that have not announced themselves yet. Part of the stored state, and read by nodes of 1.0.0.
+    /// Epochs of nodes that have not announced themselves yet.
     silent: BTreeSet<u64>,
     /// The number that valid entries in Redis carry.
     redis_generation: Option<u64>,

@@ -73,8 +73,6 @@ struct PeerSurvey {
     group: Vec<String>,
     /// Addresses of members that do not answer or do not fit, with the reason.
     missing: Vec<String>,
-    /// A member of 1.0.0, which neither checks nor records a new address.
-    outdated: Option<String>,
 }
 
 impl RaftMember {
@@ -178,8 +176,6 @@ impl RaftMember {
         // A leader reaches itself at any address, also at an address that is useless to the others.
         let asked = if survey.group.is_empty() && others().next().is_some() {
             Err(format!("no answer from {}", survey.missing.join(", ")))
-        } else if let Some(outdated) = survey.outdated.filter(|_| recorded.addr != own.addr) {
-            Err(format!("the member at {outdated} must be upgraded first"))
         } else {
             survey.group.push(own.addr.clone());
             self.ask_admission(survey.group).await
@@ -230,9 +226,6 @@ impl RaftMember {
             ));
         }
         if !found.blank {
-            if found.addresses.is_empty() {
-                survey.outdated = Some(addr.clone());
-            }
             survey.group.push(addr);
         } else if !(found.machines.is_empty() || found.machines.iter().eq(&self.settings.list.all))
         {

@@ -69,7 +69,7 @@ pub(crate) struct PeerNetwork {
     store: MemberStore,
     metrics: MemberMetrics,
     connections: Arc<Mutex<HashMap<(String, Lane), MemberConnection>>>,
-    /// The ids of the members from before 1.1.0, by address. They get no raft call, and theirs are refused.
+    /// The ids of the outdated members, by address. They get no raft call, and theirs are refused.
     outdated: Arc<Mutex<HashMap<String, u64>>>,
     /// The recorded and the present address of each member that has moved.
     moves: Arc<Mutex<HashMap<Incarnation, (String, String)>>>,

@@ -43,8 +43,6 @@ struct RelayTable {
 struct Follower {
     acknowledged: u64,
     trusts_until: Instant,
-    /// So it relays its own changes, too. A node that a leader of 1.0.0 has admitted may do neither.
-    has_polled: bool,
 }
 
 impl Follower {
@@ -52,7 +50,6 @@ impl Follower {
         Self {
             acknowledged: 0,
             trusts_until: Instant::now() + TAG_LEASE_WAIT,
-            has_polled: false,
         }
     }
 }
@@ -86,21 +83,16 @@ impl RelayTable {
         }
     }
 
-    /// Returns whether the node is new: the others may have waited for it.
-    fn renew(&mut self, epoch: u64, epochs: &[u64]) -> bool {
+    fn renew(&mut self, epoch: u64, epochs: &[u64]) {
         if !epochs.contains(&epoch) {
-            return false;
+            return;
         }
+
         let now = Instant::now();
         let node = self.nodes.entry(epoch).or_insert_with(Follower::unknown);
         node.trusts_until = now + TAG_LEASE_WAIT;
-        let is_new = !std::mem::replace(&mut node.has_polled, true);
-        if is_new {
-            self.number += 1;
-            self.nodes
-                .retain(|epoch, node| epochs.contains(epoch) || now < node.trusts_until);
-        }
-        is_new
+        self.nodes
+            .retain(|epoch, node| epochs.contains(epoch) || now < node.trusts_until);
     }
 
     fn answer(&self, poll: &wire::PollTagsRequest, epochs: &[u64]) -> wire::PollTagsResponse {
@@ -108,7 +100,6 @@ impl RelayTable {
         let known = known.filter(|known| *known >= self.forgotten);
         let is_new = |(number, _): &&(u64, _)| known.is_some_and(|known| *number > known);
         let changed = self.changed.iter().rev().take_while(is_new);
-        let has_polled = |epoch: &u64| self.nodes.get(epoch).is_some_and(|node| node.has_polled);
         wire::PollTagsResponse {
             position: self.leadership.map(|(term, leader)| wire::RelayPosition {
                 term,
@@ -117,7 +108,7 @@ impl RelayTable {
             }),
             changed: changed.map(|(_, tag)| tag.clone()).collect(),
             missed: known.is_none(),
-            trusted: epochs.contains(&poll.epoch) && epochs.iter().all(has_polled),
+            trusted: epochs.contains(&poll.epoch),
         }
     }
 
@@ -192,8 +183,11 @@ impl TagRelay {
         self.table
             .send_if_modified(|table| table.acknowledge(&poll));
         let leadership = self.lead().await?;
-        self.table
-            .send_if_modified(|table| table.renew(poll.epoch, &self.epochs()));
+        self.table.send_if_modified(|table| {
+            table.renew(poll.epoch, &self.epochs());
+            // No waiter has news.
+            false
+        });
         let mut changes = self.table.subscribe();
         let news = changes.wait_for(|table| table.number_of(poll.known) != Some(table.number));
         let wait = Duration::from_millis(poll.wait).min(TAG_LEASE_WAIT);
@@ -202,11 +196,10 @@ impl TagRelay {
         if table.leadership != Some(leadership) {
             return Err(deposed());
         }
-        // The nodes are read last: an answer with the number that followed a join knows of that node.
         Ok(table.answer(&poll, &self.epochs()))
     }
 
-    /// Returns when each node has applied an answer with these tags and the present list of nodes, or trusts no tag.
+    /// Returns when each node has applied an answer with these tags, or trusts no tag.
     pub(crate) async fn relay(&self, changed: Vec<wire::ChangedTag>) -> Result<(), Status> {
         let is_long = |it: &wire::ChangedTag| it.repository.len() + it.tag.len() > TAG_BYTES;
         if changed.len() > MAX_CHANGED_TAGS || changed.iter().any(is_long) {

@@ -24,7 +24,7 @@ pub use gateway_report::{ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport};
 pub const RECEIPT: HeaderName = HeaderName::from_static("x-roadstead-receipt");
 
 /// While the secret is changed, [`RECEIPT`] is signed with the previous one, and this header with the new one. Nodes
-/// of 1.0.0 refuse two values of one header.
+/// refuse two values of one header.
 pub const NEW_SECRET_RECEIPT: HeaderName = HeaderName::from_static("x-roadstead-receipt-new");
 
 /// The prefix of the signed bytes, which rules out signatures made for other purposes.

@@ -50,9 +50,9 @@ pub struct Announcement {
     pub(crate) cluster: String,
     /// Its directory hangs, or is gone.
     pub(crate) lacks_storage: bool,
-    /// It has not started read-only. Nodes of 1.1.0 do not tell.
+    /// It has not started read-only.
     pub(crate) runs_jobs: bool,
-    /// The epoch of its lease. Nodes of 1.1.0 do not tell, and need undo lists in place of the journal's notes.
+    /// The epoch of its lease. Without it, nodes of 1.2.0 write undo lists for this node.
     pub(crate) reads_notes_under: Option<u64>,
     /// The free space of its directory, if it is low.
     pub low_space: Option<String>,

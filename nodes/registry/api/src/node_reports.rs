@@ -25,7 +25,7 @@ pub struct NodeReport {
 /// The subject of the htpasswd file in [`NodeDetails::settings`].
 pub(crate) const USERS: &str = "users or passwords";
 
-/// The facts that nodes of 1.1.0 do not announce.
+/// The facts that a node announces beside its [`NodeReport`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeDetails {

@@ -8,7 +8,7 @@ use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 pub use roadstead_http_server::responses::page_not_found;
 use roadstead_http_server::responses::set_joined;
-pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
+pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, set};
 use roadstead_oci::Digest;
 use roadstead_util::OutdatedProcess;
 use serde::Serialize;

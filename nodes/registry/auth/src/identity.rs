@@ -111,7 +111,7 @@ impl TokenIssuer {
     }
 
     /// A logout ends one session, so two sessions of a user must differ even if they begin in the same second. They get a
-    /// random past time as their time of issue, since nodes of 1.0.0 would refuse a token with an additional field.
+    /// random past time as their time of issue, since nodes of 1.2.0 would refuse a token with an additional field.
     pub(crate) fn for_sessions(self) -> Self {
         Self {
             is_unique: true,

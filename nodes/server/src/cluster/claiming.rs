@@ -14,6 +14,7 @@ use roadstead_metadata_client::{
 use roadstead_storage_driver::claim::{Claim, ClaimLease, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_telemetry::program_version;
 use roadstead_util::FailureStreak;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -48,10 +49,14 @@ pub(super) struct StorageClaiming {
 
 impl StorageClaiming {
     pub(super) async fn run(self, claimed: oneshot::Sender<Claim>) -> Result<JoiningNode> {
-        self.remote.check_releases(BUDGET).await?;
+        self.remote
+            .check_releases(program_version(), BUDGET)
+            .await?;
         let cluster = identify(&*self.remote).await?;
         // The members may have started only now.
-        self.remote.check_releases(BUDGET).await?;
+        self.remote
+            .check_releases(program_version(), BUDGET)
+            .await?;
         self.remote.set_cluster(cluster);
         let mut unclaimed = Some(claimed);
         let (store, proof) = match self.store_of_last_start(cluster) {

@@ -30,7 +30,7 @@ pub fn caches_names(root: &Path, may_ask: bool) -> bool {
     is_cached_nfs || (may_ask && hides_answer(&root.join(own::JOINS.relative())))
 }
 
-/// The node serves all the same, as earlier releases did.
+/// The node serves all the same.
 pub(super) async fn report(backend: &Backend, may_ask: bool) {
     let DriverKind::Filesystem { root, .. } = &backend.config.storage.driver else {
         return;

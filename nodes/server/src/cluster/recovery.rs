@@ -94,7 +94,7 @@ async fn take_claim(config: &Config, store: &Arc<dyn Driver>) -> Result<Claim> {
         match Claim::take(Arc::clone(store), claimant).await {
             Err(ClaimError::InUse { host }) if is_last => bail!(
                 "the storage is still in use by {host}, so nothing was changed. A node may have a quorum of members that this \
-                 configuration does not list, or run an earlier release: stop it, and repeat the command"
+                 configuration does not list: stop it, and repeat the command"
             ),
             Err(ClaimError::InUse { .. }) => {}
             taken => return taken.context("the storage"),

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_metadata_client::{BUDGET, ClusterId, ClusterView, Metadata as _, RemoteMetadata};
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_telemetry::program_version;
 use roadstead_util::FailureStreak;
 use uuid::Uuid;
 
@@ -39,40 +40,33 @@ pub(super) async fn cluster_view(remote: &RemoteMetadata) -> Result<ClusterView>
             }
             Err(_repeated) => {}
         }
-        remote.check_releases(BUDGET).await?;
+        remote.check_releases(program_version(), BUDGET).await?;
 
         // The id never changes, so one member's word is enough. If this node waited on, a recovery would give it a new log
         // that takes any storage.
         let mut answers = remote.last_known(false).await.into_iter();
-        if let Some(known) = answers.find(|known| has_served(&known.view)) {
+        if let Some(known) = answers.find(|known| known.view.storage.is_some()) {
             return Ok(known.view);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-fn has_served(view: &ClusterView) -> bool {
-    view.authentication.is_some()
-}
-
 /// Fails if the cluster has served another storage. Read `found` after `view`: the first node may be writing the id.
 pub fn check(config: &Config, view: &ClusterView, found: Option<&str>) -> Result<()> {
-    let remedy = match &view.storage {
-        Some(id) if found == Some(id) => return Ok(()),
-        Some(id) => format!("write {id} into its file roadstead/store"),
-        // A leader of 1.1.0 does not tell the id, but each storage of a cluster has one.
-        None if has_served(view) && found.is_none() => {
-            "copy the file roadstead/store from the former storage".to_owned()
-        }
-        None if has_served(view) => return Ok(()),
+    let Some(id) = &view.storage else {
         // A new cluster, or one after a recovery. This machine may have served the storage before.
-        None => return RememberedStorage::load(config)?.check(found),
+        return RememberedStorage::load(config)?.check(found);
     };
+    if found == Some(id) {
+        return Ok(());
+    }
 
     let difference = identity::difference(found);
     bail!(
         "storage: {} is another storage than this cluster's: {difference}. Mount the shared storage, or correct the setting: \
-         storage must be the same on all nodes. If you have restored or replaced the storage on purpose, stop all nodes, and {remedy}",
+         storage must be the same on all nodes. If you have restored or replaced the storage on purpose, stop all nodes, and \
+         write {id} into its file roadstead/store",
         storage_location(&config.storage)
     )
 }

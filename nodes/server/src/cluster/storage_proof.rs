@@ -4,10 +4,8 @@
 //! ```text
 //! /roadstead/joins/<node>.asks       written by the joining node
 //! /roadstead/joins/<node>.seen       written by a serving node
-//! /roadstead/joins/<node>.answers    this serving node answers
-//! /roadstead/joins/<node>.listens    the same in a bucket, where it looks only after a wake-up
+//! /roadstead/joins/keep              keeps the directory, in a file system
 //! ```
-//! The last two are for joining nodes of 1.0.0: without them, they accept a renewal of the claim, which a replica shows, too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +22,9 @@ use super::{RETRY_INTERVAL, node_id};
 
 pub(super) const ASKS: &str = "asks";
 pub(super) const SEEN: &str = "seen";
-const ANSWERS: &str = "answers";
-const LISTENS: &str = "listens";
+
+/// The [test of a mount](super::name_cache) asks without a driver, so it needs the directory.
+const KEEP: &str = "keep";
 
 /// Twice the time in which a node answers, or else loses its lease.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -146,12 +145,11 @@ impl StorageProof {
     pub(super) async fn answer(self, wakeup: Wakeup) {
         let (began, mut is_clean, mut wakeups) = (Instant::now(), false, wakeup.subscribe());
         let is_directory = self.store.name() == "filesystem";
-        let kind = if is_directory { ANSWERS } else { LISTENS };
         loop {
             if !is_clean {
                 is_clean = self.remove_leftovers().await.is_ok();
             }
-            if let Err(error) = self.answer_once(kind).await {
+            if let Err(error) = self.answer_once(is_directory).await {
                 tracing::debug!(%error, "could not answer joining nodes through the storage");
             }
             let pause = if is_directory {
@@ -165,10 +163,10 @@ impl StorageProof {
         }
     }
 
-    async fn answer_once(&self, kind: &str) -> Result<(), StoreError> {
-        let (files, marker) = (self.files().await?, format!("{}.{kind}", self.node));
-        if !files.contains(&marker) {
-            self.write(&marker).await?;
+    async fn answer_once(&self, is_directory: bool) -> Result<(), StoreError> {
+        let files = self.files().await?;
+        if is_directory && !files.contains(KEEP) {
+            self.write(KEEP).await?;
         }
         for file in &files {
             if let Some(node) = file.strip_suffix(ASKS) {
@@ -185,7 +183,8 @@ impl StorageProof {
         let nodes = self.metadata.cluster_view().await?.nodes;
         for file in &files {
             let is_former = |node: &str| nodes.keys().all(|id| id.to_string() != node);
-            if let Some((node, SEEN | ANSWERS | LISTENS)) = file.split_once('.')
+            if let Some((node, kind)) = file.split_once('.')
+                && kind != ASKS
                 && is_former(node)
             {
                 self.remove(file).await?;

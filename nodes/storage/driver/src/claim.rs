@@ -363,20 +363,10 @@ impl Claim {
         };
         match record::read(&*self.store).await? {
             Some(other) if other.instance != record.instance => {
-                // Servers of commit 542cfdd write no probes: they take a name that is not renewed for a dead server's.
-                // They read it with each beat, and end when it has changed.
-                let took_blindly = record.answers && !other.answers && self.lease.is_valid();
-                if !took_blindly {
-                    return Err(ClaimError::InUse { host: other.host });
-                }
-                tracing::warn!(
-                    host = other.host,
-                    "an older roadstead claimed the storage while this server uses it: taking the claim back, the older server stops; \
-                     upgrade through 1.0.0, or stop the cluster"
-                );
+                return Err(ClaimError::InUse { host: other.host });
             }
             Some(found) if found.answers && record.answers => return Ok(()),
-            // An operator may have removed the name, or a refused node of that commit has renewed it.
+            // The name is due for its renewal, or an operator has removed it.
             Some(_) | None => {}
         }
         Ok(record::write(&*self.store, &record).await?)

@@ -122,14 +122,11 @@ impl World {
             ReaderStep::Answer => {
                 let poll = reader.poll.as_mut().filter(|it| it.answer.is_none())?;
                 poll.answer = Some((leader.position, leader.changed > reader.known));
-                if self.has_earlier_node {
-                    poll.left = 0;
-                }
             }
             ReaderStep::Apply => {
                 let poll = reader.poll.take()?;
                 let (position, has_changed) = poll.answer?;
-                if has_changed || (reader.trusts == 0 && flaw != Some(Flaw::KeepsAfterGap)) {
+                if has_changed || reader.trusts == 0 {
                     reader.drop_tag(flaw);
                 }
                 (reader.known, reader.trusts) = (position, poll.left);

@@ -16,11 +16,10 @@ const fn of(changes: [Change; 2], exists: bool) -> HotTags {
 const MOVES: HotTags = of([Change::Push, Change::Push], true);
 const CREATIONS: HotTags = of([Change::Push, Change::Push], false);
 const REMOVAL: HotTags = of([Change::Remove, Change::Push], true);
-const UPGRADE: HotTags = of([Change::EarlierPush, Change::Push], true);
 
 #[test]
 fn a_changed_tag_is_seen_at_once_at_a_node_that_is_paused_at_any_point() {
-    for model in [MOVES, CREATIONS, REMOVAL, UPGRADE] {
+    for model in [MOVES, CREATIONS, REMOVAL] {
         let checker = model.checker().threads(2).spawn_bfs().join();
         println!("{model:?}: {} states", checker.unique_state_count());
         checker.assert_properties();
@@ -38,8 +37,6 @@ fn each_flaw_of_hot_tags_is_detected() {
         (Flaw::ForgetsPredecessor, MOVES),
         (Flaw::RemovesUnannounced, REMOVAL),
         (Flaw::OverwritesAsNew, CREATIONS),
-        (Flaw::JoinsAtOnce, UPGRADE),
-        (Flaw::KeepsAfterGap, UPGRADE),
     ] {
         let flaw = Some(flaw);
         let checker = HotTags { flaw, ..model }

@@ -6,8 +6,6 @@ use super::{Flaw, LEASE, Position, Stored, World};
 pub enum Change {
     Push,
     Remove,
-    /// A node from before 1.0.0 joins at a leader of 1.0.0, pushes without telling anyone, and leaves.
-    EarlierPush,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +28,6 @@ enum Phase {
     Write(Stored),
     Relay,
     Await(Position),
-    Leave,
     Over,
 }
 
@@ -40,7 +37,7 @@ pub(super) struct Writer {
     phase: Phase,
     /// The version that its response promises.
     version: u8,
-    /// Ticks until the leases from before its write, or its join, are over.
+    /// Ticks until the leases from before its write are over.
     waits: u8,
 }
 
@@ -70,9 +67,6 @@ impl World {
         let is_relaying = matches!(writer.phase, Phase::Relay | Phase::Await(_));
         let may_respond = writer.waits == 0 || flaw == Some(Flaw::GivesUp);
         writer.phase = match (step, writer.change) {
-            (WriterStep::Advance, Change::EarlierPush) => {
-                self.advance_earlier(&mut writer, flaw)?
-            }
             (WriterStep::Advance, _) => self.advance(&mut writer, flaw)?,
             (WriterStep::WaitOut, Change::Push) if is_relaying && may_respond => {
                 self.respond(writer)
@@ -123,32 +117,6 @@ impl World {
             Phase::Await(position) => {
                 let is_done = self.has_reached(position) || flaw == Some(Flaw::AwaitsNobody);
                 is_done.then(|| self.respond(*writer))?
-            }
-            Phase::Leave | Phase::Over => return None,
-        })
-    }
-
-    fn advance_earlier(&mut self, writer: &mut Writer, flaw: Option<Flaw>) -> Option<Phase> {
-        Some(match writer.phase {
-            Phase::Begin(_) | Phase::Relay => {
-                self.has_earlier_node = true;
-                self.leader.position.1 += 1;
-                writer.waits = LEASE;
-                Phase::Await(self.leader.position)
-            }
-            Phase::Await(position) if position.0 != self.leader.position.0 => Phase::Relay,
-            Phase::Await(position) => {
-                let is_done = self.has_reached(position) || writer.waits == 0;
-                (is_done || flaw == Some(Flaw::JoinsAtOnce)).then_some(Phase::Write(self.stored))?
-            }
-            Phase::Write(seen) => {
-                self.store(writer, seen, flaw);
-                self.promised = self.promised.max(writer.version);
-                Phase::Leave
-            }
-            Phase::Leave => {
-                self.has_earlier_node = false;
-                Phase::Over
             }
             Phase::Over => return None,
         })

@@ -234,7 +234,6 @@ fn log() {
         ],
         access_log_disabled: true,
         report_caller: true,
-        short_version: false,
         hooks: vec![MailHook {
             levels: vec![HookLevel::Panic, HookLevel::Warn],
             host: "mail.example".to_owned(),

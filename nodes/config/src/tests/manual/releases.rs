@@ -1,4 +1,4 @@
-//! Settings keep the defaults that they had in earlier releases. `tests/golden/defaults` has a file for each release:
+//! Settings keep the defaults of the previous release, unless `tests/golden/differences.txt` lists them. `tests/golden/defaults` has:
 //!
 //! | line | meaning |
 //! |---|---|
@@ -14,6 +14,7 @@ use super::comments::{SettingComment, setting_comments};
 use super::defaults::{check, literal};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/defaults");
+const DIFFERENCES: &str = include_str!("../../../../../tests/golden/differences.txt");
 
 /// The value that the parser takes as the default. Where the manual has a sentence, the values in that sentence are tried.
 fn default_value(setting: &SettingComment, key: &str) -> Option<String> {
@@ -81,9 +82,22 @@ fn settings_keep_the_defaults_of_earlier_releases() {
     assert!(!recorded.is_empty(), "{GOLDEN} has no release");
 
     let mut breaks = Vec::new();
+    for difference in DIFFERENCES
+        .lines()
+        .filter(|line| line.starts_with("defaults | "))
+    {
+        let columns: Vec<&str> = difference.split(" | ").collect();
+        let [_, was, now, _upgrade_step] = columns.try_into().expect("four columns");
+        if !recorded.remove(was) || check_line(&settings, was).is_ok() {
+            breaks.push(format!(
+                "`{was}` is no difference, so remove it from differences.txt"
+            ));
+        }
+        recorded.extend((now != "-").then(|| now.to_owned()));
+    }
     for line in recorded {
         if let Err(change) = check_line(&settings, &line) {
-            breaks.push(format!("an earlier release has `{line}`, but {change}"));
+            breaks.push(format!("`{line}` is expected, but {change}"));
         }
     }
     assert!(breaks.is_empty(), "{}", breaks.join("\n"));

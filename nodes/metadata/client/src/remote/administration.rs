@@ -86,9 +86,6 @@ impl RemoteMetadata {
             .await
         {
             Err(status) if status.code() == Code::AlreadyExists => Err(failed(status.message())),
-            Err(status) if status.code() == Code::Unimplemented => Err(failed(
-                "it runs an earlier release; empty its metadata.dir, and start it again",
-            )),
             answer => Ok(answer.is_ok()),
         }
     }

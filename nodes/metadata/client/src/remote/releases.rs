@@ -17,11 +17,15 @@ const RENEWS_WITHIN: Duration = Duration::from_secs(3);
 
 impl RemoteMetadata {
     /// Fails if such members or nodes run. Members that do not answer in time count as stopped.
-    pub async fn check_releases(&self, within: Duration) -> Result<(), OutdatedProcess> {
+    pub async fn check_releases(
+        &self,
+        own_version: &str,
+        within: Duration,
+    ) -> Result<(), OutdatedProcess> {
         let ask = |addr: String| async move { self.group.ask_status(&addr, ANSWER_WITHIN).await };
         let asked = prompt_answers(self.group.members().into_iter().map(ask).collect());
         let members = timeout(within, asked).await.unwrap_or_default();
-        if let Some(id) = outdated_member(&members) {
+        if let Some(id) = outdated_member(&members, own_version) {
             return Err(OutdatedProcess(format!("member {id}")));
         }
         // A cluster that was killed leaves its leases behind: only a further renewal shows that a node runs.
@@ -45,9 +49,10 @@ impl RemoteMetadata {
     }
 }
 
-/// An outdated member that takes part in the group. A member that newer members keep out must not stop their restarts.
-fn outdated_member(members: &[StatusResponse]) -> Option<u64> {
-    let is_kept_out = members.iter().any(|member| !is_outdated(&member.version));
+/// An outdated member that takes part in the group. One that the others keep out must not stop their restarts.
+fn outdated_member(members: &[StatusResponse], own_version: &str) -> Option<u64> {
+    // Members of the previous release still work with releases that this one refuses.
+    let is_kept_out = members.iter().any(|member| member.version == own_version);
     let mut outdated = members.iter().filter(|member| is_outdated(&member.version));
     let found = outdated.find(|member| !is_kept_out || member.leader == Some(member.id));
     found.map(|member| member.id)
@@ -58,14 +63,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outdated_member_stops_a_start_unless_newer_members_keep_it_out() {
+    fn an_outdated_member_stops_a_start_unless_members_of_this_program_keep_it_out() {
+        const OWN: &str = "9.0.0+abc1234";
         for (versions, leader, expected) in [
             (["1.1.0", "1.1.0"], None, Some(1)),
-            (["1.0.0+8705e3d", "0.1.0+1bcae64"], Some(1), Some(1)),
-            (["1.2.0", "1.1.0"], Some(2), Some(2)),
-            (["1.2.0", "1.1.0"], Some(1), None),
-            (["1.2.0", "1.1.0"], None, None),
-            (["1.1.0", "1.2.0"], Some(1), Some(1)),
+            (["1.1.0+8bb8d02", "0.1.0+1bcae64"], Some(1), Some(1)),
+            ([OWN, "1.1.0"], Some(2), Some(2)),
+            ([OWN, "1.1.0"], Some(1), None),
+            ([OWN, "1.1.0"], None, None),
+            (["1.2.0+1978eb5", "1.1.0"], Some(1), Some(2)),
             (["1.2.0+1978eb5", "1.2.0"], Some(1), None),
         ] {
             let status = |(id, version): (u64, &str)| StatusResponse {
@@ -75,7 +81,7 @@ mod tests {
                 ..StatusResponse::default()
             };
             let members: Vec<_> = (1..).zip(versions).map(status).collect();
-            assert_eq!(outdated_member(&members), expected, "{versions:?}");
+            assert_eq!(outdated_member(&members, OWN), expected, "{versions:?}");
         }
     }
 }

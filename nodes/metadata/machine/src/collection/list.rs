@@ -27,7 +27,7 @@ pub struct CondemnedList {
     rescued: BTreeSet<u64>,
     /// The leases whose nodes have read the file.
     readers: BTreeSet<u64>,
-    /// All other leases. A node of 1.1.0 stays here: it would serve a listed object without rescuing it.
+    /// All other leases. Their nodes would serve a listed object without rescuing it.
     unconfirmed: BTreeSet<u64>,
     /// A rescue may be missing, so no further object may go.
     is_void: bool,

@@ -21,7 +21,7 @@ pub struct CollectionRun {
     pub(super) settled: Option<Timestamp>,
     /// Time between that and the first removal: the push window, or the grace period if that is longer.
     pub(super) wait: Duration,
-    /// Encoded after the whole state, where release 1.1.0 does not look.
+    /// Encoded after the whole state, since the encoding of this struct is frozen.
     #[serde(skip)]
     pub(super) list: Option<CondemnedList>,
 }

@@ -89,7 +89,6 @@ impl RaftMember {
     }
 }
 
-/// Release 1.0.0 relays tags already, so only its version gives it away.
 fn joins_outdated(command: &Command) -> bool {
     use ClusterCommand::{Join, JoinChanging, JoinOver};
     match command {

@@ -54,10 +54,9 @@ async fn a_new_leader_waits_for_the_leases_of_its_predecessor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tags_are_trusted_only_with_a_lease_and_while_all_nodes_poll() {
+async fn tags_are_trusted_only_with_a_lease() {
     let mut table = RelayTable::begin((1, 1), &[1, 2]);
-    assert!(!poll(&mut table, 1, None, &[1, 2]).trusted);
-    assert!(poll(&mut table, 1, None, &[1]).trusted);
+    assert!(poll(&mut table, 1, None, &[1, 2]).trusted);
     assert!(!poll(&mut table, 2, None, &[1]).trusted);
 }
 

@@ -264,7 +264,6 @@ impl ClusterReport {
         member.unreachable.as_deref()
     }
 
-    /// Absent from members of builds before 1.0.0.
     pub fn changes(&self) -> Option<&SettingChanges> {
         self.best()?.changes.as_ref()
     }

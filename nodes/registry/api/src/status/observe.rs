@@ -210,12 +210,12 @@ impl ClusterReport {
     }
 }
 
-/// The storage names the differences, with a request for each node. Nodes of 1.1.0 announce no fingerprint.
+/// The storage names the differences, with a request for each node.
 fn may_differ_in_retention(nodes: &[NodeStatus]) -> bool {
     let mut fingerprints = nodes.iter().map(|node| &node.announced.details.retention);
     fingerprints
         .next()
-        .is_some_and(|first| first.is_none() || fingerprints.any(|other| other != first))
+        .is_some_and(|first| fingerprints.any(|other| other != first))
 }
 
 async fn answer<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {

@@ -6,7 +6,7 @@ use crate::{Driver, StoreError};
 
 /// The first line: kind and version of the file.
 const TITLE: &str = "roadstead server 1";
-/// Absent in a directory, and from the files of commit 542cfdd.
+/// Absent if the owner renews the file, as in a directory.
 const ANSWERS: &str = "answers roadstead/questions";
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -263,58 +263,6 @@ async fn an_answer_in_the_last_moment_keeps_the_claim() {
     assert!(timeout(BEAT * 2, first.keep()).await.is_err(), "still held");
 }
 
-/// Servers of commit 542cfdd renew their claim, and take a claim that is not renewed for a dead server's.
-#[tokio::test(start_paused = true)]
-async fn a_server_of_the_previous_release_ends_when_its_claim_is_taken_back() {
-    let store = store();
-    let first = Claim::take(Arc::clone(&store), answering(Some("a"), "1"));
-    let first = first.await.unwrap();
-    let lease = first.lease();
-    let kept = tokio::spawn(async move { first.keep().await });
-    sleep(DEAD_AFTER + POLL_INTERVAL).await;
-    assert!(lease.is_held(), "a cache relies on the claim");
-    let older = ClaimRecord {
-        owner: "b".to_owned(),
-        instance: "2".to_owned(),
-        host: "elsewhere".to_owned(),
-        beat: 0,
-        answers: false,
-    };
-    record::write(&*store, &older).await.unwrap();
-    sleep(BEAT + POLL_INTERVAL).await;
-    let found = record::read(&*store).await.unwrap().unwrap();
-    assert_eq!(found.instance, "1");
-    assert!(!kept.is_finished());
-    kept.abort();
-}
-
-/// Nodes of a cluster share a claim. Those of commit 542cfdd renew it, and nodes of both keep it.
-#[tokio::test(start_paused = true)]
-async fn nodes_of_two_releases_keep_one_claim() {
-    let store = store();
-    let cluster = |liveness| Claimant {
-        liveness,
-        ..claimant(Some("cluster"), "cluster")
-    };
-    let (mut nodes, mut kept) = (Vec::new(), Vec::new());
-    for liveness in [Liveness::Renews, Liveness::Answers] {
-        let node = Claim::take(Arc::clone(&store), cluster(liveness))
-            .await
-            .unwrap();
-        nodes.push(node.clone());
-        kept.push(tokio::spawn(async move { node.keep().await }));
-    }
-    let refused = take(&store, Some("b"), "2").await.unwrap_err();
-    assert!(matches!(refused, ClaimError::InUse { .. }), "{refused}");
-    kept[0].abort();
-    sleep(BEAT * 2).await;
-    let found = record::read(&*store).await.unwrap().unwrap();
-    assert!(found.answers, "the nodes that are left answer");
-    let refused = take(&store, Some("b"), "2").await.unwrap_err();
-    assert!(matches!(refused, ClaimError::InUse { .. }), "{refused}");
-    assert!(nodes[1].lease().is_held() && !kept[1].is_finished());
-}
-
 /// The nodes begin to wait at different times, so the first takes over while the others wait.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_wait_for_an_old_claim_all_get_the_new_one() {

@@ -71,7 +71,7 @@ async fn only_the_leader_takes_a_wakeup_for_the_leader() {
     assert!(at_follower.has_changed().unwrap() || at_leader.has_changed().unwrap());
 }
 
-/// Release 1.0.0 adds no wake-up file to its probe.
+/// The write of a wake-up file may fail, or another server may take the file.
 #[tokio::test(start_paused = true)]
 async fn an_idle_server_answers_a_probe_without_a_wakeup_before_its_lease_ends() {
     let (store, probe) = (store(), own::LIVENESS_PROBES.join("old").unwrap());
