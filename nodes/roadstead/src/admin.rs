@@ -37,7 +37,6 @@ pub(crate) enum Access {
 impl Endpoint {
     /// Tries the registry's socket, then the storage itself, then the mailbox in it. Call [`Self::close`] at the end.
     pub(crate) async fn connect(config: &Config, instance: &str, access: Access) -> Result<Self> {
-        check_release(config).await?;
         // If no registry answers, none serves this root, or the lock will report it.
         if let Ok(client) = socket(config).await {
             return Ok(Self::Server(client));
@@ -105,21 +104,8 @@ impl Endpoint {
     }
 }
 
-/// Fails if a single registry on this machine is too old for this program. The members tell that of a cluster.
-pub(crate) async fn check_release(config: &Config) -> Result<()> {
-    if let Some(directory) = storage::log_directory(config)
-        && AdminClient::is_outdated(&directory).await
-    {
-        bail!(
-            "the running registry is of a release before 1.1.0, and does not understand this command: restart it with this program, or use the program of its release"
-        );
-    }
-    Ok(())
-}
-
 /// The registry or cluster that serves the storage, for commands that need one.
 pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
-    check_release(config).await?;
     match socket(config).await {
         Ok(client) => Ok(Some(client)),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {

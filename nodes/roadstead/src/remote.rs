@@ -120,9 +120,7 @@ async fn refusal(response: Response<Incoming>) -> String {
         Some(reason) => reason,
         None if status.is_redirection() => "a login follows no redirect; name the final address",
         None if status.is_server_error() => "the registry is not available",
-        None => {
-            "no registry accepts remote commands at this address; that needs ui.enabled, and a release after 1.0.0"
-        }
+        None => "no registry accepts remote commands at this address; that needs ui.enabled",
     };
     format!("{status}: {}", reason.replace(char::is_control, " "))
 }

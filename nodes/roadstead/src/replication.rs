@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use roadstead_admin::{AdminClient, AdminCommand, AdminError, AdminReply};
+use roadstead_admin::{AdminClient, AdminCommand, AdminReply};
 use roadstead_config::{Config, ReplicationSettings, parse_period};
 use roadstead_metadata_client::Timestamp;
 use roadstead_mirror::ImageName;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage, request_by_journal};
+use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage};
 use roadstead_server::{Right, storage};
 use roadstead_storage_driver::Driver;
 use roadstead_util::system_clock;
@@ -298,14 +298,10 @@ impl RunningSite {
             }
             Ok(())
         };
-        let command = crate::caller::envelope(AdminCommand::Replication(request.clone()));
+        let command = crate::caller::envelope(AdminCommand::Replication(request));
 
-        match Box::pin(self.server.send(command, &mut on_reply)).await {
-            Ok(()) => Ok(sentence),
-            // The leader runs 1.1.0, or a fetch names more images than a command holds.
-            Err(AdminError::Unsupported) => Ok(request_by_journal(&*self.store, request).await?),
-            Err(error) => Err(error.into()),
-        }
+        Box::pin(self.server.send(command, &mut on_reply)).await?;
+        Ok(sentence)
     }
 }
 

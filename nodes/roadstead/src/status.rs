@@ -179,7 +179,6 @@ async fn on_a_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(run).await?
 }
 
-/// A server of 1.1.0 sends neither `summary` nor `machines`.
 fn text(status: &Value) -> String {
     let problems = list(status, "problems").iter().filter_map(Value::as_str);
     let problems: Vec<_> = problems

@@ -280,7 +280,7 @@ fn warn_unless_stored(config: &Config, is_stored: bool) {
     if roadstead_server::wiring::metadata::is_cluster(config) {
         warn(
             "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
-            The next registry of this release that runs makes one. Until then, a node that starts without a quorum learns \
+            The next registry that runs makes one. Until then, a node that starts without a quorum learns \
             of a revocation only from a member that has it, and of a new token not at all: start a node now",
         );
     } else {

@@ -162,7 +162,7 @@ fn five_hundred_pinned_repositories_are_listed_once() {
 }
 
 #[test]
-fn an_idle_registry_lists_no_tokens_and_still_finds_a_revocation_of_1_0_0() {
+fn an_idle_registry_lists_no_tokens_and_still_finds_a_revocation_without_a_wakeup() {
     let (seaweed, upstream, home) = (Seaweed::start(), MockUpstream::start(), scratch());
     let proxy = FaultProxy::to(seaweed.addr());
     let options = Options::default().storage(seaweed::storage(&proxy.addr().to_string(), "idle"));
@@ -185,7 +185,7 @@ fn an_idle_registry_lists_no_tokens_and_still_finds_a_revocation_of_1_0_0() {
         (listed.elapsed() > WINDOW * 3 / 4).then_some(())
     });
 
-    // That release writes the revocation and removes the marks, without a wake-up.
+    // A command writes the revocation and removes the marks, but its wake-up fails.
     for key in seaweed.keys("idle/roadstead/tokens/") {
         if let Some(token) = key.strip_suffix(".json") {
             seaweed.write(&format!("{token}.revoked"), b"{}");

@@ -1,6 +1,5 @@
 //! Each command has the same output, history and webhooks, however it reaches the dispatcher.
 
-use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::thread;
 
@@ -495,24 +494,6 @@ fn a_stopped_registry_takes_commands_without_the_files_for_its_clients() {
         .env("REGISTRY_HTTP_TLS_KEY", "absent.key")
         .ok();
     assert!(!users.is_file());
-}
-
-#[test]
-fn a_command_names_a_registry_that_is_too_old_for_it() {
-    let mut registry = Registry::roadstead(Options::default());
-    registry.stop();
-    let _of_1_0_0 =
-        UnixListener::bind(registry.root().join("roadstead/collect.sock")).expect("a socket");
-
-    for words in ["garbage-collect", "status"] {
-        let printed = local(&registry.config(), scratch().path(), words)
-            .fails()
-            .stderr;
-        assert!(
-            printed.contains("restart it with this program"),
-            "{words}: {printed}"
-        );
-    }
 }
 
 #[test]

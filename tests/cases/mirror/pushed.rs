@@ -158,36 +158,37 @@ fn pushes_between_two_times_as_a_mirror_stay() {
     gone.expect_status(404);
 }
 
-/// Releases without records left the last uses, also of pushed images.
 #[test]
-fn the_cache_of_an_earlier_release_is_told_from_pushed_images() {
+fn a_cache_without_records_stays_with_its_pins_until_it_is_adopted() {
     let (root, upstream) = (scratch(), MockUpstream::start());
-    let (pushed, cached, settings) = (image(320), platforms(321), partner(&upstream, ""));
-    let mut plain = on(root.path(), "");
-    plain.repository(APP).push("pushed", &pushed);
-    plain.stop();
-    upstream.push("app", "cached", &cached);
-    let mut earlier = on(root.path(), &settings);
-    earlier.repository(APP).assert_serves("pushed", &pushed);
-    fetch(&earlier, APP, "cached", &cached);
-    earlier.stop();
-    let own = root.path().join("roadstead/mirror");
-    std::fs::remove_dir_all(own.join("fetched")).expect("records");
-    for file in std::fs::read_dir(own.join("uses")).expect("uses") {
-        let path = file.expect("a file").path().display().to_string();
-        let before = path.strip_suffix("-2").expect("a name of this release");
-        std::fs::rename(&path, before).expect("a name of an earlier release");
+    let [cached, pinned] = [320, 321].map(image);
+    let settings = partner(&upstream, "");
+    let mut first = on(root.path(), &settings);
+    for (tag, content) in [("cached", &cached), ("pinned", &pinned)] {
+        upstream.push("app", tag, content);
+        fetch(&first, APP, tag, content);
     }
-    let copy = scratch();
-    let copying = Run::new("cp").arg("-r").arg(root.path().join("."));
-    copying.arg(copy.path()).ok();
+    mirror(&first.config(), &["pin", "partner/app:pinned"]).ok();
+    first.stop();
+    std::fs::remove_dir_all(root.path().join("roadstead/mirror/fetched")).expect("records");
+    upstream.remove("app");
 
-    for (root, images) in [(&root, 1), (&copy, 2)] {
-        let registry = on(root.path(), &settings);
-        assert_eq!(unmanaged(&registry.config()), [(APP.to_owned(), images)]);
-        let _if_any = mirror(&registry.config(), &["evict", APP]).output();
-        registry.repository(APP).assert_serves("pushed", &pushed);
-    }
+    let registry = on(root.path(), &settings);
+    let (config, repository) = (registry.config(), registry.repository(APP));
+    assert_eq!(unmanaged(&config), [(APP.to_owned(), 2)]);
+    mirror(&config, &["evict", APP]).fails();
+    repository.assert_serves("cached", &cached);
+
+    let listed = mirror(&config, &["list", "--json"]).ok().json();
+    assert_eq!(listed["images"][0]["digest"], pinned.root().digest.as_str());
+    assert_eq!(listed["images"][0]["pinned"], true);
+    let table = mirror(&config, &["list"]).ok().text();
+    assert!(!table.contains("not cached"), "{table}");
+
+    mirror(&config, &["adopt", "--all"]).ok();
+    mirror(&config, &["evict", APP]).ok();
+    repository.manifest("cached").expect_status(404);
+    repository.assert_serves("pinned", &pinned);
 }
 
 #[test]

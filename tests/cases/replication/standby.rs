@@ -84,6 +84,23 @@ fn a_blocked_image_holds_up_no_other_and_fetch_names_it() {
 }
 
 #[test]
+fn fetch_brings_back_more_tags_than_one_command_holds() {
+    let (us, eu) = Site::one_way(EVERYTHING);
+    let (app, content) = (us.repository(APP), image(1));
+    app.push("v1", &content);
+    for number in 0..330 {
+        let tag = format!("{number:0128}");
+        app.push_manifest(&tag, content.root()).expect_status(201);
+    }
+    catch_up(&us, &eu, 0);
+
+    let here = eu.repository(APP);
+    here.delete_manifest(digest(&content)).expect_status(202);
+    eu.command(&["replication", "fetch", APP]).ok();
+    assert_eq!(eu.stored_tags(), us.stored_tags());
+}
+
+#[test]
 fn fetch_names_a_full_disk() {
     let (mut us, disk) = (Site::new("us"), SmallDisk::with_inodes(1000));
     us.start(Options::default(), &[]);

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use roadstead_replication::Request;
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
@@ -13,12 +14,12 @@ use crate::retention::RetentionCommand::{Mark, Restore};
 use crate::socket::{INTERRUPT, SOCKET};
 use crate::{AdminCommand, AdminReply, Envelope, Replies};
 
-/// Only a registry from before 1.1.0 has no other socket than this one.
-const OUTDATED_SOCKET: &str = "collect.sock";
-
 /// Images and repairs that fit into one command.
 const IMAGES_AT_ONCE: usize = 150;
 const REPAIRS_AT_ONCE: usize = 120;
+
+/// References of a fetch that fit into one command. An even number, since each tag is followed by its digest.
+const REFERENCES_AT_ONCE: usize = 400;
 
 /// A client that sends commands to a running server.
 #[derive(derive_more::Debug)]
@@ -40,12 +41,6 @@ impl AdminClient {
                 format!("{}: {error}", path.display()),
             )),
         }
-    }
-
-    /// Whether the single registry whose log is in this directory runs a release before 1.1.0.
-    pub async fn is_outdated(directory: &Path) -> bool {
-        Self::at(directory.join(OUTDATED_SOCKET)).await.is_some()
-            && Self::connect(directory).await.is_err()
     }
 
     /// `None` if no server listens on this socket.
@@ -105,7 +100,7 @@ async fn receive(mut replies: Replies, on_reply: OnReply<'_>) -> Result<(), Admi
 
 /// Divides a command into commands within the limit of their size.
 fn split(command: AdminCommand) -> Vec<AdminCommand> {
-    use AdminCommand::{Repair, Retention};
+    use AdminCommand::{Repair, Replication, Retention};
     fn parts<T: Clone>(all: &[T], size: usize) -> impl Iterator<Item = Vec<T>> {
         all.chunks(size).map(<[T]>::to_vec)
     }
@@ -113,6 +108,17 @@ fn split(command: AdminCommand) -> Vec<AdminCommand> {
         Retention(Restore(tags)) => parts(&tags, IMAGES_AT_ONCE).map(Restore).collect(),
         Retention(Mark(images)) => parts(&images, IMAGES_AT_ONCE).map(Mark).collect(),
         Repair(repairs) => return parts(&repairs, REPAIRS_AT_ONCE).map(Repair).collect(),
+        Replication(Request::Fetch {
+            repository,
+            references,
+        }) => {
+            let fetch = |references| Request::Fetch {
+                repository: repository.clone(),
+                references,
+            };
+            let fetches = parts(&references, REFERENCES_AT_ONCE).map(fetch);
+            return fetches.map(Replication).collect();
+        }
         whole => return vec![whole],
     };
     parts.into_iter().map(Retention).collect()
@@ -126,5 +132,20 @@ mod tests {
     fn long_commands_are_split() {
         let mark = |count| AdminCommand::Retention(Mark(vec!["a/b:v1".parse().unwrap(); count]));
         assert_eq!(split(mark(301)), [mark(150), mark(150), mark(1)]);
+    }
+
+    #[test]
+    fn each_part_of_a_large_fetch_fits_into_a_command() {
+        let longest_reference = format!("sha512:{}", "a".repeat(128));
+        let fetch = |count| {
+            AdminCommand::Replication(Request::Fetch {
+                repository: "a".repeat(255).parse().unwrap(),
+                references: vec![longest_reference.clone(); count],
+            })
+        };
+
+        assert_eq!(split(fetch(802)), [fetch(400), fetch(400), fetch(2)]);
+        let line = codec::line(&Envelope::from(fetch(400))).unwrap();
+        assert!(line.len() < COMMAND_LIMIT);
     }
 }

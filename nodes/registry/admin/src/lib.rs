@@ -47,7 +47,7 @@ pub use socket::AdminSocket;
 pub enum AdminCommand {
     /// A dry run begins beside the present run; a collection waits for its end.
     Collect(CollectOptions),
-    /// A variant of its own, so that earlier releases refuse it.
+    /// A variant of its own, so that a server that does not know the timing refuses it.
     CollectWith(CollectOptions, CollectTiming),
     /// Ends the present run, and all requested collections. Objects whose removal has begun are removed.
     CancelCollection,

@@ -11,9 +11,9 @@
 //! these files, and a node does not repeat a restoration whose file returns.
 
 mod absence;
-mod legacy;
 pub(crate) mod responder;
 mod schedule;
+mod shared_request;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl CommandFile {
         Ok(content.and_then(|content| {
             let (id, envelope) = match path.name().strip_prefix(PREFIX) {
                 Some(id) => (id.parse().ok()?, from_slice(&content).unwrap_or_default()),
-                None => legacy::read(&path, &content)?,
+                None => shared_request::decode(&content)?,
             };
             Some(Self {
                 id,
@@ -133,7 +133,7 @@ impl CommandFile {
     ) -> Result<Self, AdminError> {
         self.path = COLLECT_REQUEST;
         self.content =
-            legacy::write_collection(self.id, options, self.envelope.requester.clone())?.into();
+            shared_request::encode(self.id, options, self.envelope.requester.clone())?.into();
 
         let put = Put {
             path: COLLECT_REQUEST,

@@ -7,7 +7,6 @@
 //! collection then removes the data to which no link leads, without its grace period. After a crash, the next node
 //! finds that data in the list.
 
-mod earlier_caches;
 pub mod evicted_data;
 mod image_graph;
 mod mirror_cache;
@@ -35,11 +34,11 @@ use roadstead_repository::{MirrorScope, PullFormat};
 use roadstead_util::Clock;
 use tokio_util::sync::CancellationToken;
 
-use earlier_caches::EarlierCaches;
 use mirror_cache::MirrorCache;
 pub use mirror_cache::MirrorSpaceStatus;
 pub(crate) use plan::CachedAmount;
 pub use shared_space::read_mirror_space;
+use takeover::CncfSchedule;
 
 /// Records pulls from mirrors, and evicts their content. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -115,7 +114,7 @@ pub(crate) struct MirrorCaches {
     pub(crate) repositories: MirrorScope,
     /// Held while images are chosen and removed, and while a pin is written: so a pin holds from its answer on.
     pub(crate) removals: tokio::sync::Mutex<()>,
-    earlier: tokio::sync::RwLock<EarlierCaches>,
+    cncf_schedule: tokio::sync::RwLock<CncfSchedule>,
     /// Whether the times in the CNCF registry's state have been imported as pulls.
     has_scheduler_state: AtomicBool,
     is_read_only: bool,
@@ -132,7 +131,7 @@ impl MirrorCaches {
             clock,
             repositories: mirror_scope(config),
             removals: tokio::sync::Mutex::default(),
-            earlier: tokio::sync::RwLock::new(EarlierCaches::new()),
+            cncf_schedule: tokio::sync::RwLock::default(),
             has_scheduler_state: AtomicBool::default(),
             requested: AtomicU64::default(),
             completed: AtomicU64::default(),

@@ -5,7 +5,7 @@
 //!   {"image": "docker.io/library/nginx:1", "served": "sha256:…", "next": "sha256:…", "since": <ms>, "until": <ms>,
 //!    "earlier": [{"digest": "sha256:…", "since": <ms>}, …]}
 //! ```
-//! A lost or damaged record starts the wait again. Release 1.1.0 drops `earlier`, and so only waits longer.
+//! A lost or damaged record starts the wait again.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::image_name::ImageName;
 
-/// Bytes of a record, as in release 1.1.0.
+/// The largest record that is read, in bytes.
 const FILE_LIMIT: usize = 4096;
 
 /// So many of the longest digests fit into a record.

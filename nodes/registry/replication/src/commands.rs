@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::StoreError;
 use roadstead_util::counted;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::timeout;
 
 /// A new leader begins within the lease of the former one.
-pub(crate) const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// A command of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,15 +42,9 @@ pub enum RequestError {
     #[error("{0}")]
     Refused(String),
     #[error(
-        "no registry took the command within 30 s: start the registry that has this storage and the section `replication`"
-    )]
-    Unanswered,
-    #[error(
         "the command has not ended in time, or another node took the lead; see `roadstead replication status` before you repeat it"
     )]
     Interrupted,
-    #[error(transparent)]
-    Store(#[from] StoreError),
 }
 
 /// The result of a command.

@@ -16,11 +16,11 @@ use crate::site::Replication;
 use crate::status_view::signal;
 use crate::writer::{ReplicationWriter, Reviewed};
 
-/// The leader looks for the pending changes of other nodes this often. A single registry looks only for commands of 1.1.0.
+/// The leader looks for the pending changes of other nodes this often. A single registry looks for the collection's.
 const CLUSTER_POLL: Duration = Duration::from_millis(400);
 const SINGLE_POLL: Duration = Duration::from_secs(2);
 
-/// In a bucket it lists them this often without an announcement. That may have failed, and a command of 1.1.0 waits 30 s.
+/// In a bucket it lists them this often without an announcement. That may have failed, and peers wait for the changes.
 const UNANNOUNCED_POLL: Duration = Duration::from_secs(25);
 
 /// Intervals of the checks of the lead and of the log, and of the full comparison at a site without peers.

@@ -14,7 +14,6 @@ mod listing;
 mod offer;
 mod peer;
 mod peer_copies;
-mod pending;
 mod pull;
 mod read_through;
 mod record;
@@ -39,7 +38,6 @@ pub use inspect::{
 pub use listing::PRODUCT;
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};
 pub use peer_copies::PeerCopies;
-pub use pending::request_by_journal;
 pub use read_through::{Purpose, ReadThrough};
 pub use records::{OriginalPush, Records};
 pub use report::{PeerReport, PeerState, SiteReport};

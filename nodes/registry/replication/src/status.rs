@@ -27,7 +27,7 @@ const RECORD: JsonRecord<SiteStatus> = JsonRecord::new(own::REPLICATION_STATUS, 
 /// An idle site writes this often. The lag that others see is up to this much too large.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A bucket charges for each write, and may keep it as a version. `replication status` waits 15 s for one, also in 1.0.0.
+/// A bucket charges for each write, and may keep it as a version. `replication status` waits 15 s for one.
 const BUCKET_SAVE_INTERVAL: Duration = Duration::from_secs(12);
 
 /// A feed answers every few seconds, and the saved status may be older by [`BUCKET_SAVE_INTERVAL`].
@@ -52,7 +52,7 @@ pub struct SiteStatus {
     /// `None` until a node has led.
     pub saved: Option<Timestamp>,
     pub peers: Vec<PeerStatus>,
-    /// By the names of the peers. A leader of 1.1.0 publishes none.
+    /// By the names of the peers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) backlogs: BTreeMap<String, Backlog>,
 }

@@ -53,7 +53,7 @@ pub(crate) struct ReplicationWriter {
     id: String,
     began: Timestamp,
     turn: Mutex<()>,
-    /// Held while pending changes are recorded and removed, so that each command is carried out once.
+    /// Held while pending changes are recorded and removed, and while a command is carried out.
     recording: Mutex<()>,
     /// All links are to be compared with their records.
     pub(crate) compare_again: Notify,

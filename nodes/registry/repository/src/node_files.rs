@@ -17,8 +17,8 @@ use roadstead_storage_driver::{Driver, StoreError, StorePath};
 /// nothing to report.
 const REMOVED_AFTER: Duration = Duration::from_hours(1);
 
-/// The suffix of file names from releases whose mirrors record what they fetch.
-const RELEASE: &str = "-2";
+/// Without it, release 1.2.0 takes a file of last uses as evidence that a mirror has fetched content, and may evict pushed images.
+const SUFFIX: &str = "-2";
 
 /// A directory with a file for each node.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl NodeFiles {
 
     /// A new name for a file that outlives its node.
     pub fn timed_name(now: Timestamp) -> String {
-        format!("{}-{}{RELEASE}", now.0, uuid::Uuid::new_v4().simple())
+        format!("{}-{}{SUFFIX}", now.0, uuid::Uuid::new_v4().simple())
     }
 
     /// The latest file of each node, by its name without the number. `None` for a file that is gone or malformed.
@@ -114,10 +114,6 @@ pub(crate) fn is_superseded(file: &StorePath, own: &StorePath, now: Timestamp) -
     let written = |path: &StorePath| path.name().split_once('-')?.0.parse().ok().map(Timestamp);
     let times = written(file).zip(written(own));
     times.is_some_and(|(file, own)| file < own.min(now.minus(REMOVED_AFTER)))
-}
-
-pub(crate) fn is_of_earlier_release(path: &StorePath) -> bool {
-    !path.as_str().ends_with(RELEASE)
 }
 
 #[cfg(test)]

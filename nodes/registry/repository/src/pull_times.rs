@@ -17,7 +17,7 @@ use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use sha2::{Digest as _, Sha256};
 
 use crate::hold_period::HoldPeriod;
-use crate::node_files::{NodeFiles, is_of_earlier_release, is_superseded};
+use crate::node_files::{NodeFiles, is_superseded};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::files_in;
 pub use files::PullFiles;
@@ -57,8 +57,8 @@ pub enum PullFormat {
     ///   "roadstead pull times 1\n" <since> <written>
     ///   then for each manifest: <key> <pulled> <pinned until> <marked until>, or 0 for no time
     /// ```
-    /// Release 1.0.0 reads the two `until` times. Subtracting the name's `inuse` gives the times of this site's pull and mark.
-    /// The time of a mark is the `pulled` of a second entry, with the inverted key, which earlier releases merge like any other.
+    /// Subtracting the name's `inuse` from the two `until` times gives the times of this site's pull and mark.
+    /// The time of a mark is the `pulled` of a second entry, with the inverted key, which is merged like any other.
     #[default]
     Manifests,
     /// For eviction, by the clock of the node. Each node has a file; only the evicting one reads the others.
@@ -133,7 +133,7 @@ impl PullTimes {
         }
     }
 
-    /// The `inuse` periods for which the stored files were written. Release 1.0.0 stores none.
+    /// The `inuse` periods for which the stored files were written. `None` for a name without one.
     pub async fn stored_periods(store: &dyn Driver) -> Result<Vec<Option<Duration>>, StoreError> {
         let files = files_in(store, &own::PULL_TIMES).await?;
         Ok(files.iter().map(period_of).collect())
@@ -215,22 +215,6 @@ impl PullTimes {
 
     /// Adds the files that are new since the last merge. Returns whether there were any.
     pub async fn merge(&mut self, store: &dyn Driver) -> Result<bool, CollectError> {
-        self.merge_if(store, |_| true).await
-    }
-
-    /// The same for the files of releases whose mirrors did not record what they fetched.
-    pub async fn merge_earlier_releases(
-        &mut self,
-        store: &dyn Driver,
-    ) -> Result<bool, CollectError> {
-        self.merge_if(store, is_of_earlier_release).await
-    }
-
-    async fn merge_if(
-        &mut self,
-        store: &dyn Driver,
-        is_wanted: fn(&StorePath) -> bool,
-    ) -> Result<bool, CollectError> {
         let directory = match self.format {
             PullFormat::Manifests => own::PULL_TIMES,
             PullFormat::Mirror => own::MIRROR_USES,
@@ -246,7 +230,7 @@ impl PullTimes {
 
             let known: HashSet<_> = self.files.iter().chain(&self.node_files).collect();
             let mut new = paths.clone();
-            new.retain(|file| is_wanted(file) && !known.contains(file));
+            new.retain(|file| !known.contains(file));
             has_new |= !new.is_empty();
 
             vanished = self.read_files(store, new).await?;
@@ -327,9 +311,7 @@ impl PullTimes {
         self.forget_beyond(limit);
         store.put_one(&path, self.encode().into()).await?;
 
-        // The files of builds before 1.0.0 stay: they show which content those builds have fetched.
-        let is_replaced =
-            |file: &mut StorePath| !is_of_earlier_release(file) && is_superseded(file, &path, now);
+        let is_replaced = |file: &mut StorePath| is_superseded(file, &path, now);
         self.files
             .extend(self.node_files.extract_if(.., is_replaced));
 
@@ -387,10 +369,6 @@ impl PullTimes {
         self.uses
             .iter()
             .any(|(_, used)| used.marked_until > Some(now))
-    }
-
-    pub fn latest_pull(&self) -> Option<Timestamp> {
-        self.uses.iter().filter_map(|(_, used)| used.pulled).max()
     }
 
     pub fn retain(&mut self, is_kept: impl Fn(ManifestKey, ManifestUse) -> bool) {

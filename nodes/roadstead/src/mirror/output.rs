@@ -142,11 +142,12 @@ fn image_table(images: &[CachedImage]) -> String {
     let mut images = Vec::from_iter(images);
     images.sort_by_cached_key(|it| it.image.to_string());
     let used = |it: &CachedImage| Some(format!("{} ago", period(it.unused_seconds?)));
-    let bytes = |it: &CachedImage| it.digest.as_ref().map(|_| size(it.bytes));
+    let bytes = |it: &CachedImage| it.unused_seconds.map(|_| size(it.bytes));
+    let no_use = |image: &CachedImage| image.digest.as_ref().map_or("not cached", |_| "-");
     let table = Table::of(&images)
         .left("IMAGE", |it| &it.image)
         .right("SIZE", |it| or(bytes(it), "-"))
-        .right("LAST USED", |it| or(used(it), "not cached"))
+        .right("LAST USED", |it| or(used(it), no_use(it)))
         .left("PINNED", |it| if it.pinned { "yes" } else { "" })
         .text();
     let waiting = images

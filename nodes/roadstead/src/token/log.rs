@@ -58,7 +58,7 @@ pub(super) async fn open(
     } else if metadata::is_cluster(config) {
         of_cluster(config, files.ok(), revokes).await
     } else {
-        of_registry(config, files, revokes).await
+        of_registry(config, files).await
     }
 }
 
@@ -102,17 +102,12 @@ async fn of_cluster(config: &Config, files: Option<TokenFiles>, revokes: bool) -
     Ok(TokenLog::new(remote, files, !view.nodes.is_empty()))
 }
 
-async fn of_registry(
-    config: &Config,
-    files: Result<TokenFiles, String>,
-    revokes: bool,
-) -> Result<TokenLog> {
+async fn of_registry(config: &Config, files: Result<TokenFiles, String>) -> Result<TokenLog> {
     if !matches!(config.auth, AuthSettings::Htpasswd { .. }) {
         bail!(NEEDS_USERS);
     }
     let directory = storage::log_directory(config)
         .context("storage: a registry in memory stores no access tokens")?;
-    crate::admin::check_release(config).await?;
 
     // If no registry listens, none has the log open, or the lock will report it.
     let socket = match crate::admin::fixed_socket(config).await {
@@ -143,13 +138,6 @@ async fn of_registry(
         Err(reason) if config.storage.read_only => bail!("storage: {reason}"),
         Err(_) => bail!(detached),
     };
-    // A read-only registry leaves its log unlocked, and an earlier release finds revocations only there.
-    if revokes
-        && file.is_file()
-        && let Ok(log) = of_file(file).await
-    {
-        return Ok(TokenLog::new(log, files, false).detached(detached));
-    }
     let (copy, failure) = log_copy::read(config).await?;
     if let Some(error) = failure {
         warn(&format!("{UNREAD} ({error})"));

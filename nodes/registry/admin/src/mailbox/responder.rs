@@ -7,14 +7,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::layout::own::{
-    COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REQUESTS,
+    COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES,
 };
 use roadstead_storage_driver::{Driver, Expected, StoreError, StorePath};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::legacy::IMPORT;
 use super::schedule::CheckSchedule;
 use super::{CommandFile, HEARTBEAT, PAGE_LIMIT, PAGE_PREFIX, POLL_INTERVAL, PREFIX, is_posted};
 use crate::codec;
@@ -80,7 +79,7 @@ pub async fn serve_mailbox(handler: impl Handler, interval: Duration, mirrors: b
         schedule.due().await;
         // Before the listing, which may still have the file of a command that ends meanwhile.
         taken.active.retain(|_, writing| !writing.is_finished());
-        match Box::pin(check(&handler, &mut taken, mirrors)).await {
+        match Box::pin(check(&handler, &mut taken)).await {
             Ok(true) => schedule.found_empty(),
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, "could not check the storage for commands"),
@@ -89,11 +88,7 @@ pub async fn serve_mailbox(handler: impl Handler, interval: Duration, mirrors: b
 }
 
 /// Returns whether the mailbox is known to be empty. A file that fails does not stop the others.
-async fn check(
-    handler: &impl Handler,
-    taken: &mut TakenCommands,
-    mirrors: bool,
-) -> Result<bool, StopReason> {
+async fn check(handler: &impl Handler, taken: &mut TakenCommands) -> Result<bool, StopReason> {
     let (backend, store) = (handler.backend(), &*handler.backend().store);
     if !backend.collection.is_leader(&backend.lease).await {
         return Ok(false);
@@ -104,10 +99,7 @@ async fn check(
     let is_shared = !backend.wakeup().is_connected() && !backend.lease.is_single_registry();
     let has_collection =
         is_shared || files.contains(&COLLECT_REQUEST) || files.contains(&COLLECT_CANCEL);
-    files.retain(|file| file.name().starts_with(PREFIX) || file.name().starts_with(IMPORT));
-    if mirrors {
-        files.extend(store.list_paths(&MIRROR_REQUESTS).await?);
-    }
+    files.retain(|file| file.name().starts_with(PREFIX));
     if has_collection {
         result = result.and(cancel(handler, store).await);
         files.extend(result.is_ok().then_some(COLLECT_REQUEST));

@@ -3,7 +3,7 @@
 //! ```text
 //! /roadstead/replication/notes/<milliseconds in 16 digits>-<id>[-<hash of its only repository>]      a list in JSON
 //! ```
-//! Release 1.0.0 writes and reads these files for replication, without `entries` and `parts`.
+//! Files that release 1.0.0 wrote lack `entries` and `parts`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const LEFT_TO_REPLICATION: Duration = Duration::from_hours(24);
 #[serde(rename_all = "lowercase")]
 pub enum PendingChange {
     Change(PendingEdit),
-    /// An operator's command for the leader of replication.
+    /// A command for replication that a client up to 1.2.0 has stored. Readers skip it, so that its batch counts as readable.
     Request(serde_json::Value),
 }
 

@@ -182,8 +182,7 @@ impl PullRecorder {
         }
     }
 
-    /// Rewrites the pull records for this server's `inuse`. Release 1.0.0 and processes without that setting rely on
-    /// them.
+    /// Rewrites the pull records for this server's `inuse`. Processes without that setting rely on them.
     pub async fn apply_period(&self) -> Result<(), CollectError> {
         let stored = PullTimes::stored_periods(&*self.store).await?;
         // A save also tells this process of a longer period that stays in force.

@@ -2,7 +2,7 @@
 
 use futures::StreamExt as _;
 use roadstead_content::RegistryError;
-use roadstead_oci::{Name, Reference};
+use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::walk::side_by_side;
 use roadstead_repository::{Inventory, MirrorScope, read_tags};
 
@@ -105,10 +105,22 @@ impl MirrorAdmin {
         }
 
         for pin in uncached_pins {
-            let pinned = CachedImage::uncached(pin);
+            // The image may be stored as an unmanaged one. A link that cannot be read serves none.
+            let digest = self.stored_manifest(&pin).await.unwrap_or_default();
+            let pinned = CachedImage::of_pin(pin, digest);
             replies(MirrorReply::Cached(pinned));
         }
         Ok(())
+    }
+
+    /// `None` if the store lacks the image, and for a whole repository.
+    async fn stored_manifest(&self, image: &ImageName) -> Result<Option<Digest>, RegistryError> {
+        let name = &image.repository;
+        match &image.reference {
+            Some(Reference::Tag(tag)) => self.backend().tagged(name, tag).await,
+            Some(Reference::Digest(digest)) => self.backend().linked_manifest(name, digest).await,
+            None => Ok(None),
+        }
     }
 
     pub(super) async fn pin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
@@ -119,17 +131,12 @@ impl MirrorAdmin {
         pins::add(&*self.backend().store, &image).await?;
         drop(removal);
 
-        let cached = match &image.reference {
-            Some(Reference::Tag(tag)) => self.backend().tagged(&image.repository, tag).await?,
-            Some(Reference::Digest(digest)) => {
-                let name = &image.repository;
-                self.backend().linked_manifest(name, digest).await?
-            }
-            None => {
-                let text = "pinned: all of its images";
-                return Ok(done(image, ImageOutcome::Pinned, text));
-            }
-        };
+        if image.reference.is_none() {
+            let text = "pinned: all of its images";
+            return Ok(done(image, ImageOutcome::Pinned, text));
+        }
+
+        let cached = self.stored_manifest(&image).await?;
         let Some(root) = &cached else {
             let text = "pinned, but not cached yet: the next pull or `roadstead mirror prefetch` fetches it";
             return Ok(done(image, ImageOutcome::Pinned, text));

@@ -23,7 +23,7 @@ pub(crate) type TaggedImages = Vec<(Tag, Digest)>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedImage {
     pub image: ImageName,
-    /// `None` for a pinned image that is not cached.
+    /// `None` for a pinned image that is not stored.
     pub digest: Option<Digest>,
     /// With the layers that it shares with others.
     pub bytes: u64,
@@ -34,11 +34,11 @@ pub struct CachedImage {
 }
 
 impl CachedImage {
-    /// A pinned image that is not cached.
-    pub(crate) fn uncached(image: ImageName) -> Self {
+    /// A pinned image that is not among the cached ones, so its size and last use are unknown.
+    pub(crate) fn of_pin(image: ImageName, digest: Option<Digest>) -> Self {
         Self {
             image,
-            digest: None,
+            digest,
             bytes: 0,
             unused_seconds: None,
             pinned: true,

@@ -13,7 +13,6 @@ use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 
 use super::MirrorCaches;
-use super::takeover::CacheTakeover;
 
 /// Repositories that one pass names in the log, and that a mirror names in its status and metrics.
 const LOGGED: usize = 20;
@@ -44,7 +43,7 @@ fn split(all: Vec<MirrorHoldings>) -> (Vec<CachedRepository>, Vec<UnmanagedRepos
 }
 
 impl MirrorCaches {
-    /// Reads repositories of mirrors, and takes over the content of earlier caches in them.
+    /// Reads repositories of mirrors, and takes over the content that the CNCF registry has cached in them.
     pub(crate) async fn read_holdings(
         &self,
         store: &dyn Driver,
@@ -52,11 +51,10 @@ impl MirrorCaches {
         scope: &MirrorScope,
     ) -> Result<Vec<MirrorHoldings>, CollectError> {
         let mut all = inventory.read_holdings(store, scope).await?;
-        self.earlier.write().await.update(store).await?;
-        let earlier = self.earlier.read().await;
+        self.cncf_schedule.write().await.update(store).await?;
+        let schedule = self.cncf_schedule.read().await;
         for holdings in &mut all {
-            let takeover = CacheTakeover::new(store, inventory, &earlier, holdings);
-            let fetched = takeover.fetched().await?;
+            let fetched = schedule.fetched(holdings, inventory);
             let records = holdings.adopt(&fetched, inventory);
             if !self.is_read_only {
                 match FetchRecord::write(store, &holdings.content.name, &records).await {

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_content::{
-    Batch, Journal, PendingAction as Action, PendingChange, RegistryError, changes_in,
-};
+use roadstead_content::{Batch, Journal, PendingAction as Action, RegistryError, changes_in};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 
@@ -29,8 +27,7 @@ struct Loss {
 }
 
 impl ReplicationWriter {
-    /// Records all pending changes, carries out the commands among them, and compacts their batches. Returns
-    /// `false` if batches remain.
+    /// Records all pending changes, and compacts their batches. Returns `false` if batches remain.
     pub(crate) async fn record_pending(&self) -> Result<bool, RegistryError> {
         let _recording = self.recording.lock().await;
         loop {
@@ -41,20 +38,12 @@ impl ReplicationWriter {
             self.record_changes(&files).await?;
 
             for (file, pending) in &files {
-                let Some(pending) = pending else {
+                if pending.is_none() {
                     tracing::warn!(
                         file,
                         "replication: could not read a note of pushes and deletions, and compares all tags instead"
                     );
                     self.compare_again.notify_one();
-                    continue;
-                };
-                for change in pending.iter() {
-                    if let PendingChange::Request(request) = change
-                        && let Ok(request) = serde_json::from_value(request.clone())
-                    {
-                        Box::pin(self.answer(file, &request)).await?;
-                    }
                 }
             }
 

@@ -13,7 +13,6 @@ use super::ReplicationWriter;
 use crate::commands::{Answer, Request, RequestOutcome};
 use crate::inbox::Inbox;
 use crate::offer::Offer;
-use crate::pending::answer_to;
 use crate::record::{ImageKey, Key, Record, now};
 
 /// The arguments of [`Request::Restore`].
@@ -46,20 +45,6 @@ impl ReplicationWriter {
             let answer = answer.unwrap_or_else(|error| Err(error.to_string()));
             let _client_gone = queued.answer.send(answer);
         }
-    }
-
-    /// Carries out a command in the journal's batch `file`.
-    pub(super) async fn answer(&self, file: &str, request: &Request) -> Result<(), RegistryError> {
-        let store = &*self.backend().store;
-        let saved = answer_to(file)?;
-        // A command is read again if its removal has failed. A second `restore` would undo the first.
-        if saved.load_lenient(store).await?.is_some() {
-            return Ok(());
-        }
-
-        let answer = Box::pin(self.carry_out(request)).await?;
-        let text = answer.map(|outcome| outcome.to_string());
-        Ok(saved.save(store, &text).await?)
     }
 
     async fn carry_out(&self, request: &Request) -> Result<Answer, RegistryError> {
@@ -136,7 +121,7 @@ impl ReplicationWriter {
         })
     }
 
-    fn confirm(&self, peer: &str) -> Answer {
+    pub(super) fn confirm(&self, peer: &str) -> Answer {
         let inbox = self.inbox(peer)?;
         let waiting = inbox.queue.lock().counts().deleting;
         if waiting == 0 {
@@ -258,7 +243,7 @@ impl ReplicationWriter {
         let backend = self.backend();
         let periods = hold_periods(&backend.config);
         let holds = Box::pin(HoldRecords::without_pulls(&*backend.store, periods)).await?;
-        let notes = holds.complete(name, backend.journal.notes(name).await?);
+        let notes = holds.with_present_ends(backend.journal.notes(name).await?);
 
         let restorable = notes.into_iter().filter(|note| {
             note.kind == NoteKind::Removal && note.tag.as_ref() == Some(tag) && time < note.until

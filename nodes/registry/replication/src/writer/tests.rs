@@ -291,19 +291,16 @@ async fn a_confirmation_holds_once_and_not_for_far_more_deletions() {
         .is_engaged = true;
     step.save().await.unwrap();
     drop(step);
-    let confirm = Request::Confirm {
-        peer: "us".to_owned(),
-    };
     let held = || Box::pin(writer.follow_deletions(&writer.inboxes[0]));
     offer_deletion(&writer, "a").await;
-    Box::pin(writer.answer("first", &confirm)).await.unwrap();
+    writer.confirm("us").unwrap();
     offer_deletion(&writer, "b").await;
     offer_deletion(&writer, "c").await;
     assert_eq!(held().await.unwrap(), 3);
-    for (file, left) in [("first", 3), ("second", 0)] {
-        Box::pin(writer.answer(file, &confirm)).await.unwrap();
-        assert_eq!(held().await.unwrap(), left, "{file}");
-    }
+    assert_eq!(held().await.unwrap(), 3, "confirmed later");
+
+    writer.confirm("us").unwrap();
+    assert_eq!(held().await.unwrap(), 0);
 }
 
 #[test]

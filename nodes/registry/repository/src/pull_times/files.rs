@@ -4,8 +4,8 @@
 //! /roadstead/retention/pulls/<id>.<written>-<inuse>      merged: all pulls until then
 //! /roadstead/retention/pulls/0.<id>-<inuse>              appended: the latest pulls of one node
 //! ```
-//! Both have the same content, and both times are in milliseconds. Release 1.1.0 reads and merges all of them; it omits `written`,
-//! and 1.0.0 `inuse`, too. Appended files sort first, so a bucket lists them before the file that has replaced them.
+//! Both have the same content, and both times are in milliseconds. Names from 1.1.0 lack `written`, and those from 1.0.0
+//! `inuse`, too. Appended files sort first, so a bucket lists them before the file that has replaced them.
 
 use std::time::Duration;
 

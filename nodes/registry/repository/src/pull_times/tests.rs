@@ -247,7 +247,7 @@ async fn the_ends_follow_the_present_period() {
         load(Some(hours)).await.save(&store, at(4)).await.unwrap();
         assert_eq!(load(None).await.find(key), used(1 + hours, 2 + hours));
     }
-    // Release 1.0.0 saves without the period.
+    // A file without a period in its name.
     load(None).await.save(&store, at(4)).await.unwrap();
     assert_eq!(load(Some(1)).await.find(key), used(4, 5));
 }

@@ -22,7 +22,7 @@ const NAME: &str = "storage receipt";
 /// The answer of a node that succeeded. Any other is the reason of a failure.
 const STORED: &str = "stored";
 
-/// Nodes of earlier releases never answer.
+/// After this time without an answer, the command warns that the change is not in the storage yet.
 const WAIT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 

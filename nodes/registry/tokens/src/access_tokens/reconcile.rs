@@ -68,7 +68,7 @@ impl AccessTokenCache {
                     if is_routine && wakeup.may_leave_to_leader(checked) {
                         continue;
                     }
-                    // An idle leader reads the mark, too: `token revoke` of 1.0.0 sends no wake-up.
+                    // An idle leader reads the mark, too: the wake-up after a revocation may have failed.
                     let reads_mark = (is_routine && wakeup.may_skip_check(checked))
                         || (is_bucket_reader && checked.elapsed() < UNMARKED_INTERVAL);
                     if !(reads_mark && self.0.files.keeps(&mut mark).await) {

@@ -23,11 +23,10 @@ const VERSION: u32 = 1;
 /// From an endpoint's name, with a number for equal names, to its queue.
 const QUEUES: TableDefinition<'_, (&str, u32), QueueRow> = TableDefinition::new("queues");
 
-/// The same for the events that are set aside. Builds before 1.0.0 delete each queue in [`QUEUES`] that is not an endpoint's, and
-/// ignore this table.
+/// The same for the events that are set aside.
 const SET_ASIDE: TableDefinition<'_, (&str, u32), QueueRow> = TableDefinition::new("set aside");
 
-/// The first number of a queue in [`SET_ASIDE`]. Builds before 1.0.0 number their new queues without a look at that table.
+/// The first number of a queue in [`SET_ASIDE`]. Both tables share [`EVENTS`], so their numbers must differ.
 const FIRST_SET_ASIDE: u32 = 1 << 31;
 
 /// The queue's number, its first position, the position after its last, and its bytes.
@@ -36,7 +35,7 @@ type QueueRow = (u32, u64, u64, u64);
 /// From queue and position to the envelope.
 const EVENTS: TableDefinition<'_, (u32, u64), &[u8]> = TableDefinition::new("events");
 
-/// From a queue's name in the storage to the series of batches that copies it. Builds before 1.0.0 ignore this table.
+/// From a queue's name in the storage to the series of batches that copies it.
 const SERIES: TableDefinition<'_, &str, SeriesRow> = TableDefinition::new("series");
 
 /// The node's id, and its number for the series.

@@ -125,7 +125,7 @@ pub const PULL_TIMES: StorePath = StorePath::literal("/roadstead/retention/pulls
 pub const VOIDED_PULLS: StorePath = StorePath::literal("/roadstead/retention/voided");
 /// The periods of undo with which a server has last started.
 pub const UNDO_PERIODS: StorePath = StorePath::literal("/roadstead/retention/undo");
-/// The undo lists of release 1.1.0.
+/// The undo lists of earlier releases, until they are migrated.
 pub const REMOVED_TAGS: StorePath = StorePath::literal("/roadstead/retention/removed");
 /// Restored tags, by repository.
 pub const RESTORED_TAGS: StorePath = StorePath::literal("/roadstead/retention/restored");
@@ -154,17 +154,13 @@ pub const MIRROR_EVICTED: StorePath = StorePath::literal("/roadstead/mirror/evic
 pub const MIRROR_SIZES: StorePath = StorePath::literal("/roadstead/mirror/sizes");
 /// Each node's report of last pulls.
 pub const MIRROR_USES: StorePath = StorePath::literal("/roadstead/mirror/uses");
-/// Commands for mirrors that a client of 1.1.0 has moved here.
-pub const MIRROR_REQUESTS: StorePath = StorePath::literal("/roadstead/mirror/requests");
 
 // Replication
 
 /// The records of tags and untagged manifests, with their versions.
 pub const REPLICATION_LOG: StorePath = StorePath::literal("/roadstead/replication/log");
-/// The batches of the journal, also without replication, and commands for the leader.
+/// The batches of the journal, also without replication.
 pub const REPLICATION_PENDING: StorePath = StorePath::literal("/roadstead/replication/notes");
-/// The results of those commands.
-pub const REPLICATION_ANSWERS: StorePath = StorePath::literal("/roadstead/replication/answers");
 /// Digests that were read through from a peer, until their images are stored.
 pub const REPLICATION_WANTED: StorePath = StorePath::literal("/roadstead/replication/wanted");
 /// Blobs that clients have deleted, and that are not read through from a peer.

@@ -148,12 +148,12 @@ async fn the_file_has_a_frozen_name_and_format() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recent_files_and_those_of_earlier_releases_stay_and_unknown_ones_are_ignored() {
+async fn recent_files_stay_old_ones_are_merged_and_unknown_ones_are_ignored() {
     let nodes = TestNodes::new();
-    let [earlier, recent, newer] = ["1-a", "1790000000000-b-2", "1790000000000-c-2"]
+    let [old, recent, newer] = ["1-a", "1790000000000-b-2", "1790000000000-c-2"]
         .map(|name| MIRROR_USES.join(name).unwrap());
     let unknown: &[u8] = b"roadstead mirror uses 2\n";
-    for (file, content) in [(&earlier, GOLDEN), (&recent, GOLDEN), (&newer, unknown)] {
+    for (file, content) in [(&old, GOLDEN), (&recent, GOLDEN), (&newer, unknown)] {
         nodes.store.put_one(file, content.into()).await.unwrap();
     }
     advance(Duration::from_mins(59)).await;
@@ -163,11 +163,11 @@ async fn recent_files_and_those_of_earlier_releases_stay_and_unknown_ones_are_ig
         (last_use(&node, "a"), last_use(&node, "b")),
         (Some(1), Some(2))
     );
-    assert_eq!(nodes.files().await.len(), 4);
+    let files = nodes.files().await;
+    assert!(files.len() == 3 && !files.contains(&old), "{files:?}");
     advance(Duration::from_mins(2)).await;
     node.save(&[]).await.unwrap();
-    let files = nodes.files().await;
-    assert!(files.len() == 2 && files.contains(&earlier), "{files:?}");
+    assert_eq!(nodes.files().await.len(), 1);
 }
 
 /// In the format of distribution 2.8 and 3.
