@@ -29,9 +29,9 @@ pub use roadstead_machine::{
     ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
     CollectionState, Command, CondemnedList, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
     InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationReader,
-    InvalidationUpdate, LIST_FORMAT, ListFile, MAX_CONDEMNED, MAX_GC_OBJECTS, Node, NodeId, Nodes,
-    Outcome, RecordId, Revocation, SET_BACK_FORMAT, SET_BACK_FROM, SINGLE_NODE_EPOCH, Segment,
-    SessionId, SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
+    InvalidationUpdate, ListFile, MAX_CONDEMNED, MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome,
+    RecordId, Revocation, SET_BACK_FROM, SINGLE_NODE_EPOCH, Segment, SessionId, SessionOrigin,
+    SessionStatus, StoredAccessToken, Timestamp,
 };
 use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
@@ -167,11 +167,6 @@ pub trait Metadata: Send + Sync + fmt::Debug {
     async fn now_for_ages(&self) -> Result<Timestamp, Unavailable> {
         self.now().await
     }
-
-    /// Whether each member was last seen with a release that applies log entries of this format.
-    fn knows_format(&self, _format: u8) -> bool {
-        true
-    }
 }
 
 /// A member's address, and its status if it answers.
@@ -183,7 +178,7 @@ pub struct ClusterView {
     pub nodes: Nodes,
     /// The kind of `auth` in force (`"none"` without); absent before the first node joined.
     pub authentication: Option<String>,
-    /// The id of the cluster's storage; absent before the first node joined, and from members of 1.1.0.
+    /// The id of the cluster's storage; absent before the first node joined.
     pub storage: Option<String>,
     /// Time since each node last asked the current leader for its lease.
     pub last_renewed: BTreeMap<NodeId, Duration>,

@@ -44,10 +44,9 @@ pub use invalidation::{
 pub use machine::{EMPTY_SESSION_LIFETIME, MAX_SEGMENTS, Machine, REMEMBER_FOR, SET_BACK_FROM};
 pub use session::{Segment, Session, SessionId, SessionOrigin, SessionStatus, UploadProgress};
 pub use snapshot::{
-    DecodeError, ENTRY_FORMAT, EncodeError, FormatError, LIST_FORMAT, SET_BACK_FORMAT,
-    decode_access_tokens, decode_collection, decode_command, decode_entry, decode_invalidated,
-    decode_nodes, decode_outcome, decode_session_status, encode_access_tokens, encode_collection,
-    encode_command, encode_entry, encode_invalidated, encode_nodes, encode_outcome,
-    encode_session_status,
+    DecodeError, ENTRY_FORMAT, EncodeError, FormatError, decode_access_tokens, decode_collection,
+    decode_command, decode_entry, decode_invalidated, decode_nodes, decode_outcome,
+    decode_session_status, encode_access_tokens, encode_collection, encode_command, encode_entry,
+    encode_invalidated, encode_nodes, encode_outcome, encode_session_status,
 };
 pub use time::Timestamp;

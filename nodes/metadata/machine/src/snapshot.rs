@@ -22,12 +22,12 @@ const MACHINE: u8 = 11;
 /// Version of what processes send to each other.
 const WIRE: u8 = 1;
 
-/// Members report it, so that nodes propose no command that would stop one of them.
+/// Members report it, since nodes of 1.2.0 propose the commands of formats 10 and 11 only then.
 pub const ENTRY_FORMAT: u32 = ENTRY as u32;
 
 /// The formats that brought [`Command::SetTimeBack`] and [`CollectCommand::CondemnList`].
-pub const SET_BACK_FORMAT: u8 = 10;
-pub const LIST_FORMAT: u8 = 11;
+const SET_BACK_FORMAT: u8 = 10;
+const LIST_FORMAT: u8 = 11;
 
 /// postcard's errors for bytes in memory.
 pub type DecodeError = DeserializerError<UnexpectedEnd, Infallible>;
