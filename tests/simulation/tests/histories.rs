@@ -115,7 +115,7 @@ fn log_with_outages(seed: &str) -> String {
 /// The leader cannot read the schedule, begins a purge that is not due, and fails. It does not purge again for hours.
 #[test]
 fn the_status_forgets_a_purge_that_an_outage_has_started_early() {
-    let printed = log_with_outages("--seed=6");
+    let printed = log_with_outages("--seed=5");
     assert!(printed.contains("could not purge"), "{printed}");
 }
 

@@ -26,7 +26,8 @@ const TAGS_EXPIRE: Duration = Duration::from_secs(1);
 /// The node that gets all requests.
 const NODE: Address = Address::Node(1);
 
-const PUSHES: u8 = 10;
+/// Concurrent proposals share a Raft entry by chance, so the mean of ten pushes varies by a whole entry from seed to seed.
+const PUSHES: u8 = 30;
 const PULLS: usize = 5;
 
 /// The records below `roadstead/` that nodes poll or save on timers. The benchmark has the same lists.

@@ -439,7 +439,7 @@ async fn the_index_entry_of_a_removed_manifest_goes() {
 }
 
 #[tokio::test]
-async fn a_manifest_that_is_being_pushed_keeps_its_repository_without_a_report() {
+async fn a_link_without_its_manifest_is_reported_at_once_and_keeps_its_repository() {
     for mut store in TestStore::each_driver() {
         let content = store.blob("a", "content").await;
         store.image("a", Some("t"), &content, "").await;
@@ -448,8 +448,6 @@ async fn a_manifest_that_is_being_pushed_keeps_its_repository_without_a_report()
         let link = layout::revision_link(&name("a"), &digest);
         store.put(link.clone(), digest.to_string()).await;
         let marked = store.mark_with(Duration::ZERO, Duration::ZERO).await;
-        assert_eq!((marked.unneeded, marked.damaged), (vec![], vec![]));
-        let marked = store.mark().await;
         let paths: Vec<&String> = marked.damaged.iter().map(|it| &it.path).collect();
         assert_eq!((marked.unneeded, paths), (vec![], vec![&link.to_string()]));
     }
