@@ -19,18 +19,22 @@ const SHORTEST_BASE64: usize = 64;
 
 pub(crate) const HYPHENS: &str = "the BEGIN line must start and end with exactly five hyphens (-)";
 pub(crate) const UNMARKED_UTF_16: &str = "it has zero bytes, like UTF-16 without a byte-order mark; \
-    `iconv -f UTF-16LE -t UTF-8 FILE` converts that (big-endian: UTF-16BE)";
+    `iconv -f UTF-16LE -t UTF-8 FILE` converts that (big-endian: UTF-16BE). \
+    If only a part is UTF-16, use `tr -d '\\000\\376\\377' < FILE`";
+pub(crate) const MIXED: &str = "it mixes UTF-16 with other text, as after `>>`; \
+    `tr -d '\\000\\376\\377' < FILE > NEW` converts it, if it has only ASCII characters";
 const PKCS7: &str = "it is PKCS#7 (.p7b); `openssl pkcs7 -print_certs -in FILE -out PEM` converts it \
     (add `-inform DER` if it is binary)";
 const PKCS12: &str = "it is a PKCS#12 archive (.pfx, .p12); \
-    `openssl pkcs12 -in ARCHIVE -nodes -out FILE` writes its certificates and key as PEM";
+    `openssl pkcs12 -in ARCHIVE -nodes -out FILE` writes its certificates and key as PEM \
+    (add `-legacy` if the archive is old)";
 const JAVA: &str = "it is a Java keystore; \
     `keytool -importkeystore -srckeystore FILE -destkeystore ARCHIVE -deststoretype PKCS12` and then \
     `openssl pkcs12 -in ARCHIVE -nodes -out PEM` write it as PEM";
 const TRUSTED: &str = "it has blocks named TRUSTED CERTIFICATE or X509 CERTIFICATE; \
     `while openssl x509; do :; done < FILE` prints them as plain certificates";
-const BARE_BASE64: &str =
-    "it is base64 without BEGIN and END lines; `base64 -di FILE > NEW` converts it";
+const BARE_BASE64: &str = "it is base64 without BEGIN and END lines; `base64 -di FILE > NEW` converts it. \
+    In a chain, put those lines around each certificate instead";
 const OPENSSH: &str =
     "it is a key in OpenSSH's format; `ssh-keygen -p -m PKCS8 -f COPY` converts a copy of it";
 const REQUEST: &str =

@@ -60,6 +60,7 @@ fn sections(bytes: &[u8], text: &str) -> Result<Vec<Section>, FileFault> {
         return Ok(der_section(bytes).into_iter().collect());
     }
 
+    check_one_encoding(bytes, text)?;
     check_markers(text)?;
     let sections: Result<_, _> = Section::pem_slice_iter(text.as_bytes()).collect();
     // The library's errors quote the file.
@@ -69,6 +70,15 @@ fn sections(bytes: &[u8], text: &str) -> Result<Vec<Section>, FileFault> {
         _ if other_forms::is_encrypted(bytes, text) => FileFault::Encrypted,
         _ => FileFault::Damaged("a block is damaged: it is not base64"),
     })
+}
+
+/// A block in another encoding than the start of the file would pass for text around the blocks.
+fn check_one_encoding(bytes: &[u8], text: &str) -> Result<(), FileFault> {
+    let in_any_encoding = String::from_utf8_lossy(bytes).replace('\0', "");
+    if in_any_encoding.matches(BEGIN).count() > text.matches(BEGIN).count() {
+        return Err(FileFault::OtherForm(other_forms::MIXED));
+    }
+    Ok(())
 }
 
 /// The library skips a block with a misplaced or missing marker silently, which would shorten a chain.

@@ -3,14 +3,17 @@
 use encoding_rs::UTF_8;
 
 use crate::FileFault;
-use crate::other_forms::UNMARKED_UTF_16;
+use crate::other_forms::{MIXED, UNMARKED_UTF_16};
 
 /// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as `PowerShell`'s `>` writes it.
 pub fn text(bytes: &[u8]) -> Result<String, FileFault> {
-    let (text, _encoding, is_malformed) = UTF_8.decode(bytes);
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
 
     if text.contains('\0') {
         return Err(FileFault::OtherForm(UNMARKED_UTF_16));
+    }
+    if is_malformed && encoding != UTF_8 {
+        return Err(FileFault::OtherForm(MIXED));
     }
     if is_malformed {
         let valid = text.split(char::REPLACEMENT_CHARACTER).next();
@@ -67,7 +70,7 @@ mod tests {
             "is not UTF-8 text (line 2); save it as UTF-8, or convert it with `iconv -f WINDOWS-1252 -t UTF-8 FILE`"
         );
         for damaged in [&b"\xff\xfea"[..], b"\xff\xfe\0\xd8"] {
-            assert!(message(damaged).starts_with("is not UTF-8 text (line 1)"));
+            assert!(message(damaged).contains("mixes UTF-16"));
         }
     }
 

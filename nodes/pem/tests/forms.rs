@@ -187,6 +187,23 @@ fn no_block_of_a_chain_is_skipped_silently() {
     }
 }
 
+/// `>>` in `PowerShell` appends UTF-16.
+#[test]
+fn a_chain_in_two_encodings_is_refused() {
+    let sample = Sample::new();
+    let wide = |text: &str| -> Vec<u8> {
+        let marked = format!("\u{feff}{text}");
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    };
+    for parts in [
+        [sample.leaf.clone().into_bytes(), wide(&sample.issuer)],
+        [wide(&sample.leaf), sample.issuer.clone().into_bytes()],
+    ] {
+        let message = pair(&parts.concat(), sample.key.as_bytes()).unwrap_err();
+        assert!(message.contains("mixes UTF-16"), "{message}");
+    }
+}
+
 fn openssl(directory: &Path, arguments: &str) {
     let ran = Command::new("openssl")
         .args(arguments.split(' '))

@@ -12,7 +12,7 @@ const JOINED: &str = r"a line has several users, or quotes around it; give each 
 pub(super) fn lines(text: &str) -> Result<Vec<&str>, FileFault> {
     let unmarked = text.lines().map(|line| line.trim_start_matches('\u{feff}'));
     let lines: Vec<&str> = unmarked.collect();
-    if lines.iter().any(|line| is_joined(line.trim())) {
+    if is_quoted(text.trim()) || lines.iter().any(|line| is_joined(line.trim())) {
         return Err(FileFault::OtherForm(JOINED));
     }
     Ok(lines)
@@ -31,17 +31,18 @@ pub(super) fn fields(line: &str) -> Option<(&str, &str)> {
 
 /// Whether a shell, JSON or a variable has joined or quoted lines. A comment may have users that were taken out.
 fn is_joined(line: &str) -> bool {
-    let is_quoted = |quote: char| line.starts_with(quote) && line.ends_with(quote);
     let words = line.split("\\n").flat_map(|part| {
         let words = part.split_whitespace();
         words.take_while(|word| !word.starts_with('#'))
     });
-    let users = words.filter(|word| word.contains(":$2")).count();
+    let users = words.flat_map(|word| word.matches(":$2")).count();
 
-    line.contains('\r')
-        || is_quoted('"')
-        || is_quoted('\'')
-        || (users > 1 && !line.starts_with('#'))
+    line.contains('\r') || is_quoted(line) || (users > 1 && !line.starts_with('#'))
+}
+
+fn is_quoted(text: &str) -> bool {
+    let encloses = |quote: char| text.starts_with(quote) && text.ends_with(quote);
+    encloses('"') || encloses('\'')
 }
 
 #[cfg(test)]
@@ -63,10 +64,11 @@ mod tests {
     #[test]
     fn joined_lines_are_refused() {
         let file = format!("ann:{HASH}\nbob:{HASH}\neve:{HASH}\n");
-        let separators = ["\\n", "\\r\\n", " ", "  ", "\t", "\r"];
+        let separators = ["", "\\n", "\\r\\n", " ", "  ", "\t", "\r"];
         let joined = separators.map(|separator| file.replace('\n', separator));
         for text in joined.into_iter().chain([
             format!("\"ann:{HASH}\"\n"),
+            format!("\"ann:{HASH}\nbob:{HASH}\"\n"),
             format!("ann:{HASH}:Ann Smith\\nbob:{HASH}"),
             format!("ann:{HASH} # since 2021\\nbob:{HASH}"),
             format!("# people\rann:{HASH}\r"),
