@@ -49,7 +49,7 @@ impl RemoteMetadata {
     }
 }
 
-/// An outdated member that takes part in the group. One that the others keep out must not stop their restarts.
+/// An outdated member that takes part in the group. If the other members keep it out, it must not stop their restarts.
 fn outdated_member(members: &[StatusResponse], own_version: &str) -> Option<u64> {
     // Members of the previous release still work with releases that this one refuses.
     let is_kept_out = members.iter().any(|member| member.version == own_version);
