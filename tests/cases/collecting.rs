@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use roadstead_tests::registry::command;
 use roadstead_tests::{
     Client, Content, Family, Image, ObjectStore, Options, Registry, poll, wait_until,
 };
@@ -147,7 +148,12 @@ fn overs(log: &str) -> usize {
 }
 
 /// After the deletion of all tags, a collection leaves an empty store.
-fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], store: BlobStore<'_>) {
+fn check_and_empty(
+    clients: &[Client],
+    kept: &[(String, String, Content)],
+    store: BlobStore<'_>,
+    meanwhile: impl Fn(),
+) {
     for client in clients {
         for (name, tag, content) in kept {
             client.repository(name).assert_serves(tag, content);
@@ -172,6 +178,7 @@ fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], store
     let mut left = Vec::new();
     poll(DEADLINE, || {
         pause(LIST_EVERY);
+        meanwhile();
         left = store.files();
         left.is_empty().then_some(())
     });
@@ -198,7 +205,7 @@ fn collects(registry: &Registry, window: Duration, runs: usize, store: BlobStore
     let pushed = writers.shared.counts().pushed.load(Ordering::Relaxed);
     let kept = writers.stop();
     assert!(pushed > 0 && !kept.is_empty());
-    check_and_empty(&[registry.client()], &kept, store);
+    check_and_empty(&[registry.client()], &kept, store, || {});
 }
 
 fn times() -> usize {
@@ -252,11 +259,27 @@ fn a_cluster_collects_during_pushes_and_node_failures() {
         fail(&mut cluster, &keys(), &writers.shared, 2);
     }
     let kept = writers.stop();
-    check_and_empty(&clients(&cluster), &kept, BlobStore::Directory(&root));
+    check_and_empty_cluster(&cluster, &kept, BlobStore::Directory(&root));
 }
 
-fn clients(cluster: &Cluster) -> Vec<Client> {
-    (0..3).map(|n| cluster.node(n).client()).collect()
+/// A node that is killed between the removal of a tag and its entry leaves a missing tag, whose image waits for an operator.
+fn check_and_empty_cluster(
+    cluster: &Cluster,
+    kept: &[(String, String, Content)],
+    store: BlobStore<'_>,
+) {
+    let clients: Vec<_> = (0..3).map(|n| cluster.node(n).client()).collect();
+    let config = cluster.node_with(&keys(), None);
+    let run = |words: &[&str]| command().args(words).arg("--config").arg(&config).output();
+
+    check_and_empty(&clients, kept, store, || {
+        let status = run(&["status"]).printed();
+        let Some((_, places)) = status.split_once("without a deletion, in ") else {
+            return;
+        };
+        let first = places.split([',', ';']).next().expect("a repository");
+        run(&["history", "forget", first]);
+    });
 }
 
 /// Each node once; a node stays paused until the others have finished this many runs.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use roadstead_tests::{Azurite, Google, ObjectStore, Options, Registry, Seaweed, wait_until};
 
-use super::{BlobStore, DEADLINE, check_and_empty, clients, collects, fail, node, urls};
+use super::{BlobStore, DEADLINE, check_and_empty_cluster, collects, fail, node, urls};
 use crate::cluster::nodes::Cluster;
 use crate::collecting::WRITERS;
 use crate::collecting::writers::Writers;
@@ -65,7 +65,7 @@ fn a_cluster_collects(store: &dyn ObjectStore) {
     let writers = Writers::start(&urls(&cluster), WRITERS, WINDOW, 92);
     fail(&mut cluster, &node(GC), &writers.shared, 1);
     let kept = writers.stop();
-    check_and_empty(&clients(&cluster), &kept, BlobStore::Bucket(store, ROOT));
+    check_and_empty_cluster(&cluster, &kept, BlobStore::Bucket(store, ROOT));
 }
 
 /// The next registry that has the bucket for itself aborts the multipart uploads of a killed one.

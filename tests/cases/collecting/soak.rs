@@ -13,7 +13,7 @@ use std::time::Duration;
 use roadstead_tests::wait_until;
 use rustix::process::Signal;
 
-use super::{BlobStore, check_and_empty, clients, coordinator, node, overs, runs, urls};
+use super::{BlobStore, check_and_empty_cluster, coordinator, node, overs, runs, urls};
 use crate::cluster::nodes::Cluster;
 use crate::collecting::writers::{Counts, Shared, Writers};
 use crate::failures::rng::Rng;
@@ -115,7 +115,7 @@ fn soak_with(gc: &str) {
         cluster.kill(n);
         cluster.restart_with(n, &node(GC));
     }
-    check_and_empty(&clients(&cluster), &kept, BlobStore::Directory(&root));
+    check_and_empty_cluster(&cluster, &kept, BlobStore::Directory(&root));
 }
 
 /// Waits until requests and collection runs have finished.

@@ -131,7 +131,7 @@ impl NoteWriter<'_> {
     }
 }
 
-fn warn(result: Result<(), impl Display>) {
+pub(crate) fn warn(result: Result<(), impl Display>) {
     if let Err(error) = result {
         tracing::warn!(%error, "garbage collection: could not update the history, which may lack the date of a removal");
     }

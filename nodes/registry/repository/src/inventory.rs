@@ -178,6 +178,17 @@ impl Inventory {
         Ok(())
     }
 
+    /// Reads those of these manifests that are not known, whether a repository has them or not.
+    pub async fn read_unknown(
+        &mut self,
+        store: &dyn Driver,
+        manifests: &[&Digest],
+    ) -> Result<(), CollectError> {
+        let ids: Vec<_> = manifests.iter().map(|it| self.digests.id(it)).collect();
+        let unread = self.unread(ids.into_iter());
+        self.read_each(store, &unread).await
+    }
+
     /// Those of these manifests that are not known, each once.
     pub fn unread(&self, ids: impl Iterator<Item = DigestId>) -> Vec<DigestId> {
         let mut seen = HashSet::new();

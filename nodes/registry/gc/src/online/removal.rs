@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::collector::Collector;
 use super::coordinator::Coordinator;
-use crate::notes::{DeletedManifests, NoteWriter};
+use crate::notes::{DeletedManifests, NoteWriter, warn};
 use crate::{TagIndexEntries, UnneededObject, remove_objects};
 
 /// Attempts to remove objects before the run fails, and the pause between them.
@@ -27,7 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 impl Coordinator {
     /// Removes all reaped objects of a run that another coordinator may have led before.
     pub(super) async fn remove_reaped(
-        &self,
+        &mut self,
         collection: &CollectionState,
         run: &CollectionRun,
     ) -> Result<(), StopReason> {
@@ -39,12 +39,27 @@ impl Coordinator {
         self.collector.state.end_epochs().await?;
 
         let objects: Vec<GcObject> = run.reaping().iter().cloned().collect();
+        self.read_manifests_among(&objects).boxed().await;
+
         let mut entries = TagIndexEntries::of_objects(&*self.store, &objects).await?;
         for objects in objects.chunks(MAX_GC_OBJECTS) {
             self.remove(objects, &mut entries, &DeletedManifests::new(), collection)
                 .await?;
         }
         Ok(())
+    }
+
+    /// The note of a collected index names its platforms, which only the coordinator that marked it has read. Without them, earlier
+    /// pulls of the index would count as pulls of untagged platforms, and keep those.
+    async fn read_manifests_among(&mut self, objects: &[GcObject]) {
+        let manifests: Vec<_> = objects
+            .iter()
+            .filter_map(|object| match object {
+                GcObject::Revision { digest, .. } => Some(digest),
+                GcObject::Layer { .. } | GcObject::Data { .. } => None,
+            })
+            .collect();
+        warn(self.inventory.read_unknown(&*self.store, &manifests).await);
     }
 
     /// Removes objects until none exists. Then clients may push them again.

@@ -94,6 +94,11 @@ impl TestRegistry {
 
     /// Condemns a blob with its link. Returns the version.
     async fn condemn(&self, content: &str) -> u64 {
+        self.condemn_all(blob_objects(&name(), &digest(content)))
+            .await
+    }
+
+    async fn condemn_all(&self, objects: Vec<GcObject>) -> u64 {
         let CollectOutcome::Began { term } = self
             .propose(CollectCommand::Begin {
                 epoch: SINGLE_NODE_EPOCH,
@@ -105,7 +110,7 @@ impl TestRegistry {
         let condemn = CollectCommand::Condemn {
             term,
             after: self.collection().await.version(),
-            objects: blob_objects(&name(), &digest(content)),
+            objects,
             wait: Duration::ZERO,
         };
         let CollectOutcome::Condemned { version } = self.propose(condemn).await else {
@@ -124,14 +129,19 @@ impl TestRegistry {
     }
 
     async fn reap(&self, content: &str, version: u64) {
+        self.reap_all(&blob_objects(&name(), &digest(content)), version)
+            .await;
+    }
+
+    async fn reap_all(&self, ripe: &[GcObject], version: u64) {
         self.until("it is ripe", async |test| {
             let collection = test.collection().await;
             let reap = CollectCommand::Reap {
                 term: collection.term(),
                 version,
-                objects: blob_objects(&name(), &digest(content)),
+                objects: ripe.to_vec(),
             };
-            matches!(test.propose(reap).await, CollectOutcome::Reaping { objects } if objects.len() == 2)
+            matches!(test.propose(reap).await, CollectOutcome::Reaping { objects } if objects.len() == ripe.len())
         })
         .await;
     }
@@ -382,4 +392,43 @@ async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
     let named = test.registry.blobs.find(&name(), &digest("named")).await;
     assert!(named.is_ok());
     test.push("lost").await.unwrap();
+}
+
+#[tokio::test]
+async fn the_next_leader_notes_the_platforms_of_an_index_that_was_being_removed() {
+    let test = TestRegistry::new().await;
+    test.follow();
+    let platform = digest("platform");
+    let index = format!(
+        r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[{{"mediaType":"application/vnd.oci.image.manifest.v1+json","digest":"{platform}","size":8}}]}}"#
+    );
+    let data = Put {
+        path: layout::blob_data(&digest(&index)),
+        content: index.clone().into(),
+    };
+    test.registry.backend.store.put(vec![data]).await.unwrap();
+
+    // The former leader has removed the link, and nothing more.
+    let reaped = [GcObject::Revision {
+        repository: name(),
+        digest: digest(&index),
+    }];
+    let version = test.condemn_all(reaped.to_vec()).await;
+    test.reap_all(&reaped, version).await;
+
+    let collector = super::collector(&test.registry).await;
+    let settings = GcSettings {
+        interval: Some(Duration::from_hours(1)),
+        ..GcSettings::default()
+    };
+    let collecting = tokio::spawn(super::collect(collector, settings, test.ended.clone()));
+    let journal = &test.registry.backend.journal;
+    test.until("the removal is noted", async |_| {
+        !journal.notes(&name()).await.unwrap().is_empty()
+    })
+    .await;
+    test.ended.cancel();
+    collecting.await.unwrap();
+
+    assert_eq!(journal.notes(&name()).await.unwrap()[0].parts, [platform]);
 }
