@@ -249,7 +249,7 @@ ingress:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "900"
     nginx.ingress.kubernetes.io/proxy-send-timeout: "900"
 
-# A route of the Gateway API.
+# A route of the Gateway API. If the registry serves HTTPS, also a BackendTLSPolicy for the first of `hostnames`.
 httpRoute:
   enabled: false
   parentRefs: []

@@ -65,3 +65,13 @@ HTTPS
 HTTP
 {{- end -}}
 {{- end -}}
+
+{{/* The name that a Gateway expects in the registry's certificate: the first one of clients that is neither a wildcard nor an address. */}}
+{{- define "roadstead.certifiedName" -}}
+{{- $external := regexReplaceAll "^[a-z]+://|[:/].*$" (default "" .Values.externalURL | lower) "" -}}
+{{- $names := list -}}
+{{- range append (default list .Values.httpRoute.hostnames) $external -}}
+  {{- if and (regexMatch "^[a-z0-9][-.a-z0-9]*$" .) (not (regexMatch "^[0-9.]+$" .)) -}}{{- $names = append $names . -}}{{- end -}}
+{{- end -}}
+{{- first $names | default "" -}}
+{{- end -}}

@@ -223,6 +223,9 @@ ingress.path must begin with /
 {{- if and .Values.httpRoute.enabled (not .Values.httpRoute.parentRefs) }}
 httpRoute.parentRefs is empty: name the Gateway, for example [{name: public, namespace: gateways}]
 {{- end }}
+{{- if and .Values.httpRoute.enabled (eq (include "roadstead.scheme" .) "HTTPS") (not (include "roadstead.certifiedName" .)) }}
+httpRoute: the registry serves HTTPS, so the Gateway needs the name in its certificate. Put that name, without a wildcard, into httpRoute.hostnames or externalURL, or remove tlsSecretName and leave TLS to the Gateway
+{{- end }}
 {{- end -}}
 
 {{/* Values of twuni/docker-registry.helm that cannot have their effect here. */}}

@@ -40,5 +40,24 @@ spec:
       timeouts:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- if eq (include "roadstead.scheme" $) "HTTPS" }}
+---
+# Without it, the Gateway would send plain HTTP.
+apiVersion: gateway.networking.k8s.io/v1
+kind: BackendTLSPolicy
+metadata:
+  name: {{ include "roadstead.fullname" $ | quote }}
+  labels:
+    {{- include "roadstead.labels" (list $ "" .labels) | nindent 4 }}
+spec:
+  targetRefs:
+    - group: ""
+      kind: Service
+      name: {{ include "roadstead.fullname" $ | quote }}
+      sectionName: https
+  validation:
+    hostname: {{ include "roadstead.certifiedName" $ | quote }}
+    wellKnownCACertificates: System
+{{- end }}
 {{- end }}
 {{- end }}

@@ -19,6 +19,7 @@ fn kubernetes_accepts_each_kind_of_installation() {
     azure_and_google_need_no_key_with_a_workload_identity(&chart);
     existing_objects_serve_as_volume_users_and_certificate(&chart);
     one_value_installs_a_cluster(&chart);
+    a_gateway_reaches_a_registry_with_a_certificate_by_https(&chart);
     the_parts_of_a_cluster_can_use_certificates_among_each_other(&chart);
     pods_are_replaced_when_their_configuration_or_secrets_change_and_only_then(&chart);
     nodes_and_gateways_wait_until_all_members_are_upgraded(&chart);
@@ -190,6 +191,26 @@ fn one_value_installs_a_cluster(chart: &Chart) {
     let written = objects.configuration(gateways);
     assert!(written.contains("memory: 134217728\n"), "{written}");
     assert!(written.contains("trusted:\n"), "{written}");
+}
+
+fn a_gateway_reaches_a_registry_with_a_certificate_by_https(chart: &Chart) {
+    let cluster = values("cluster-on-a-volume");
+    let plain = chart.objects(&[&cluster]);
+    assert_eq!(plain.of_kind("BackendTLSPolicy").count(), 0);
+
+    let single = values("registry-with-tls");
+    let route = "--set=httpRoute.enabled=true,httpRoute.parentRefs[0].name=public";
+    for (arguments, service) in [
+        ([&*cluster, "--set=tlsSecretName=tls"], "registry-roadstead"),
+        ([&*single, route], "images"),
+    ] {
+        let objects = chart.objects(&arguments);
+        let policy = &objects.named("BackendTLSPolicy", service)["spec"];
+        let port = &objects.named("Service", service)["spec"]["ports"][0]["name"];
+        let target = json!({"group": "", "kind": "Service", "name": service, "sectionName": port});
+        assert_eq!(policy["targetRefs"], json!([target]));
+        assert_eq!(policy["validation"]["hostname"], "registry.example.com");
+    }
 }
 
 fn the_parts_of_a_cluster_can_use_certificates_among_each_other(chart: &Chart) {

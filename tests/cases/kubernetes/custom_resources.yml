@@ -73,6 +73,42 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: backendtlspolicies.gateway.networking.k8s.io
+  annotations: {api-approved.kubernetes.io: "unapproved, for tests"}
+spec:
+  group: gateway.networking.k8s.io
+  names: {kind: BackendTLSPolicy, plural: backendtlspolicies}
+  scope: Namespaced
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema:
+        openAPIV3Schema:
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              type: object
+              required: [targetRefs, validation]
+              properties:
+                targetRefs:
+                  type: array
+                  minItems: 1
+                  items:
+                    type: object
+                    required: [group, kind, name]
+                    properties: {group: {type: string}, kind: {type: string}, name: {type: string}, sectionName: {type: string}}
+                validation:
+                  type: object
+                  required: [hostname, wellKnownCACertificates]
+                  properties:
+                    hostname: {type: string, pattern: "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"}
+                    wellKnownCACertificates: {type: string, enum: [System]}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: servicemonitors.monitoring.coreos.com
 spec:
   group: monitoring.coreos.com

@@ -186,6 +186,10 @@ const REFUSED: &[(&str, &[&str])] = &[
     ("cluster.members.replicas=2", &["1, 3, 5"]),
     ("service=null", &["service.port has no value"]),
     ("persistence=null", &["persistence.enabled has no value"]),
+    (
+        "tlsSecretName=tls,httpRoute.enabled=true,httpRoute.parentRefs[0].name=public,httpRoute.hostnames[0]=*.example.com",
+        &["the Gateway needs the name in its certificate"],
+    ),
     ("persistence.size=10GB", &["Write it as 10Gi"]),
     ("podLabels.team=a b", &["podLabels.team: a label has"]),
     ("storage=gcs", &["gcs.bucket is missing"]),
