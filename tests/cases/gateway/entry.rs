@@ -221,6 +221,8 @@ fn the_proxy_protocol_passes_the_client_address() {
     let below = format!("{OPEN}  proxyprotocol: {{accept: true, send: v1}}\n");
     let gateway = Gateway::start(&[recorder.addr], &below, "");
     gateway.wait_until(recorder.addr, "up");
+    let health_check = Raw::at(gateway.addr());
+    drop(health_check);
     let request = "PROXY TCP4 203.0.113.7 127.0.0.1 4711 80\r\nGET /v2/x/tags/list HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     assert_eq!(
         Raw::at(gateway.addr())
@@ -246,8 +248,11 @@ fn the_proxy_protocol_passes_the_client_address() {
         b""
     );
     wait_until("the request is logged", SOON, || {
-        gateway.log().contains("without a valid PROXY header")
+        gateway.log().contains("missing or malformed PROXY header")
     });
+    let log = gateway.log();
+    let warnings = log.matches("without a valid PROXY header").count();
+    assert_eq!(warnings, 1, "none for the health check: {log}");
 }
 
 #[test]

@@ -11,10 +11,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_io_timeout::TimeoutStream;
 
+use super::ServerContext;
 use super::connection_limit::ConnectionPermit;
 use super::hangup::Hangup;
 use super::http_stream::HttpStream;
-use super::{ServerContext, proxy_protocol};
+use super::proxy_protocol::{self, ProxyHeaderError};
 use crate::sendfile::{FileParts, PendingWrites, SendfileStream};
 use crate::tcp_keepalive::enable_tcp_keepalive;
 
@@ -100,10 +101,10 @@ impl Connection {
                 self.permit.opened_by(peer);
                 Box::pin(self.tls_handshake(stream)).await;
             }
+            Some(Err(ProxyHeaderError::NothingSent)) | None => {}
             Some(Err(error)) => {
                 tracing::warn!(peer = %self.peer, %error, "closed a connection without a valid PROXY header");
             }
-            None => {}
         }
     }
 

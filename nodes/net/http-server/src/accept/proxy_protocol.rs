@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use ppp::{v1, v2};
 use roadstead_listen::Peer;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::time::{Instant, timeout_at};
 
 use crate::is_trusted_peer;
 
@@ -21,6 +22,9 @@ const V2_MAX_REST: usize = 2048;
 /// A header that is missing, malformed, or sent by an untrusted peer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyHeaderError {
+    /// The connection ended or stayed silent, as a TCP health check does.
+    #[error("the peer sent nothing")]
+    NothingSent,
     #[error("the peer is not a trusted proxy")]
     Untrusted,
     #[error("missing or malformed PROXY header")]
@@ -39,10 +43,16 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
     trusted: &[IpNet],
     within: Duration,
 ) -> Result<(S, Peer), ProxyHeaderError> {
+    // Before the check of the peer: health checks also come from addresses that forward no clients.
+    let deadline = Instant::now() + within;
+    let Ok(Ok(first)) = timeout_at(deadline, stream.read_u8()).await else {
+        return Err(ProxyHeaderError::NothingSent);
+    };
+
     if !is_trusted_peer(proxy.address(), trusted) {
         return Err(ProxyHeaderError::Untrusted);
     }
-    match tokio::time::timeout(within, read_header(&mut stream)).await {
+    match timeout_at(deadline, read_header(&mut stream, first)).await {
         Ok(named) => Ok((stream, named?.map_or(proxy, Peer::Tcp))),
         Err(_elapsed) => Err(ProxyHeaderError::TimedOut),
     }
@@ -51,19 +61,23 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
 /// Reads byte by byte until the length is known: the bytes after the header belong to another protocol.
 async fn read_header<S: AsyncRead + Unpin>(
     stream: &mut S,
+    first: u8,
 ) -> Result<Option<SocketAddr>, ProxyHeaderError> {
     let mut header = Vec::with_capacity(V1_MAX_LENGTH);
-    while header.len() < v2::PROTOCOL_PREFIX.len() {
-        header.push(stream.read_u8().await?);
+    header.push(first);
+    loop {
         if header == V1_PREFIX {
             return read_v1(stream, header).await;
+        }
+        if header == v2::PROTOCOL_PREFIX {
+            return read_v2(stream, header).await;
         }
         // Other protocols are refused at once, not after the timeout.
         if !v2::PROTOCOL_PREFIX.starts_with(&header) && !V1_PREFIX.starts_with(&header) {
             return Err(ProxyHeaderError::Malformed);
         }
+        header.push(stream.read_u8().await?);
     }
-    read_v2(stream, header).await
 }
 
 async fn read_v1<S: AsyncRead + Unpin>(
@@ -187,13 +201,25 @@ mod tests {
         }
         let long = format!("PROXY {}", "x".repeat(5000));
         assert!(parse(long.as_bytes()).await.is_err());
-        let (_silent, server) = tokio::io::duplex(64);
+        let (mut client, server) = tokio::io::duplex(64);
+        client.write_all(b"PROXY UNKNOWN\r\n").await.unwrap();
         let stranger = Peer::Tcp("192.0.2.1:1".parse().unwrap());
         let range = ["10.0.0.0/8".parse().unwrap()];
         let refused = read(server, stranger, &range, WITHIN).await;
         assert!(matches!(refused, Err(ProxyHeaderError::Untrusted)));
-        let (_silent, server) = tokio::io::duplex(64);
+        let (mut client, server) = tokio::io::duplex(64);
+        client.write_all(b"PROXY ").await.unwrap();
         let late = read(server, proxy(), &range, WITHIN).await;
         assert!(matches!(late, Err(ProxyHeaderError::TimedOut)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_without_a_byte_is_no_mistake_of_any_peer() {
+        let closed = parse(b"").await;
+        assert!(matches!(closed, Err(ProxyHeaderError::NothingSent)));
+
+        let (_silent, server) = tokio::io::duplex(64);
+        let untrusted = read(server, proxy(), &[], WITHIN).await;
+        assert!(matches!(untrusted, Err(ProxyHeaderError::NothingSent)));
     }
 }
