@@ -100,7 +100,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.0.writer.write(LogWrite::Truncate(from)).await
     }
 
-    /// Not awaited: purged entries are in a durable snapshot, and a crash only leaves a longer log.
+    /// Not awaited. openraft calls this only after a snapshot that covers `log_id` is saved, also one from the leader, and
+    /// later appends are written after this. A crash before the write leaves the old log, which may end before the snapshot;
+    /// openraft then purges it at the start.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let id = encode(&log_id).map_err(io::Error::other)?;
         let mut log = self.0.log.write();
