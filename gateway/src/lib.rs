@@ -49,6 +49,7 @@ pub use redirect::redirect_router;
 pub use relay::{LocalNode, PushAbility, Relay};
 pub use responses::debug_router;
 pub use state_file::StateFile;
+pub use upstream_node::limit_idle_connections;
 
 use pool::NodePool;
 use retry_budget::RetryBudget;

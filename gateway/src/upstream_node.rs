@@ -29,6 +29,7 @@ use crate::connector::UpstreamConnection;
 use crate::discovery::{ExpectedProof, NodeInfo};
 use connect_turns::ConnectTurns;
 use idle_connections::IdleConnections;
+pub use idle_connections::limit_idle_connections;
 use node_penalties::NodePenalties;
 pub(crate) use node_penalties::NodeReadiness;
 

@@ -4,6 +4,7 @@
 mod answers;
 mod crowds;
 mod files;
+mod open_files;
 mod stalls;
 
 use std::io::{Read as _, Write as _};

@@ -1,5 +1,6 @@
 //! Idle connections to a node, kept for the next requests.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::ThreadId;
 use std::time::Duration;
 
@@ -8,12 +9,38 @@ use tokio::time::Instant;
 
 use crate::connector::UpstreamConnection;
 
-/// The maximum number of idle connections.
+/// The maximum number of idle connections to one node.
 const CAPACITY: usize = 256;
 
 /// The maximum idle time: less than the keep-alive timeout of nodes (75 s), so that a node does not close a connection
 /// while a request is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(50);
+
+/// The further idle connections, to any node, for which the process has open files.
+static FREE_FILES: AtomicUsize = AtomicUsize::new(usize::MAX);
+
+/// Limits the idle connections of the process to all nodes together. Call it before a gateway is built.
+pub fn limit_idle_connections(limit: usize) {
+    FREE_FILES.store(limit, Ordering::Relaxed);
+}
+
+/// One of [`FREE_FILES`], until it is dropped.
+#[derive(Debug)]
+struct FilePermit;
+
+impl FilePermit {
+    fn take() -> Option<Self> {
+        let take_one = |free: usize| free.checked_sub(1);
+        let taken = FREE_FILES.try_update(Ordering::Relaxed, Ordering::Relaxed, take_one);
+        taken.ok().map(|_before| Self)
+    }
+}
+
+impl Drop for FilePermit {
+    fn drop(&mut self) {
+        FREE_FILES.fetch_add(1, Ordering::Relaxed);
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct IdleConnections(Mutex<Vec<IdleConnection>>);
@@ -24,6 +51,7 @@ struct IdleConnection {
     since: Instant,
     /// The thread that drives the connection: using it on another thread would cost wake-ups on both.
     thread: ThreadId,
+    _file: FilePermit,
 }
 
 thread_local! {
@@ -61,11 +89,14 @@ impl IdleConnections {
     /// Keeps a connection after its response is complete.
     pub(super) fn keep(&self, connection: UpstreamConnection) {
         let mut idle = self.0.lock();
-        if idle.len() < CAPACITY {
+        if idle.len() < CAPACITY
+            && let Some(file) = FilePermit::take()
+        {
             idle.push(IdleConnection {
                 connection,
                 since: Instant::now(),
                 thread: THREAD.with(|id| *id),
+                _file: file,
             });
         }
     }

@@ -22,10 +22,11 @@ use roadstead_util::{BUFFERS, Supervisor};
 use tokio_util::sync::CancellationToken;
 
 use crate::configuration::{FileWatch, PendingRestart, ProcessKind};
+use crate::open_files::{FileBudget, FileDemand};
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
 use crate::wiring::{self, acme, listeners, metadata, side_server};
-use crate::{access_log, host_name, memory, open_files, replaced_files, signals};
+use crate::{access_log, host_name, memory, replaced_files, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";
 
@@ -46,6 +47,8 @@ pub async fn serve(
 ) -> Result<ExitCode> {
     BUFFERS.set_limit(settings.limits.memory);
     memory::return_periodically();
+    let threads = std::thread::available_parallelism()?.get();
+    let files = allot_files(settings, threads);
     let mut signals = signals::listen(log)?;
     let (drain, workers) = (signals.drain.clone(), signals.workers.clone());
     if let Some((file, text)) = FileWatch::of(config, &mut signals)?.zip(text) {
@@ -92,7 +95,7 @@ pub async fn serve(
         startup::listening(listener, tls.is_some());
     }
     reload_periodically(tls.as_ref(), signals);
-    let options = server_options(config, settings, readiness)?;
+    let options = server_options(config, settings, readiness, files, threads)?;
     let drained = http_server::serve(listeners, tls, gateway.service(), options, drain).await;
     let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;
     access_log::finish(access_log).await;
@@ -192,21 +195,28 @@ fn state_file(config: &Config, name: &str) -> Option<StateFile> {
     Some(StateFile::new(config.metadata_dir.as_ref()?, name))
 }
 
+fn allot_files(settings: &GatewaySettings, threads: usize) -> FileBudget {
+    let requests = settings.limits.requests;
+    let default = CONNECTIONS.max(requests.saturating_add(requests / 5));
+    let connections = settings.limits.connections.unwrap_or(default);
+    FileDemand::of_gateway(connections, requests, threads).allot()
+}
+
 fn server_options(
     config: &Config,
     settings: &GatewaySettings,
     readiness: Readiness,
+    files: FileBudget,
+    threads: usize,
 ) -> Result<http_server::ServerOptions> {
-    let threads = std::thread::available_parallelism()?.get();
-    let (limits, bound) = (settings.limits, open_files::connections());
-    let default = CONNECTIONS.max(limits.requests.saturating_add(limits.requests / 5));
     Ok(http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: settings.timeouts.keep_alive,
         readiness,
         drain_within: settings.timeouts.drain,
         http2: true,
-        connections: limits.connections.unwrap_or(default).min(bound),
+        connections: files.connections,
+        requests: files.requests,
         proxy_protocol: settings
             .proxy_protocol
             .accept

@@ -18,11 +18,12 @@ use roadstead_web::CommandRunner;
 
 use crate::debug::{self, DebugSources};
 use crate::node::outages;
+use crate::open_files::{FileBudget, FileDemand};
 use crate::signals::{self, Signals};
 use crate::wiring::listeners;
 use crate::{
-    Environment, Node, NodeStart, ServerRole, ThisMachine, member, memory, open_files,
-    read_only_sockets, storage,
+    Environment, Node, NodeStart, ServerRole, ThisMachine, member, memory, read_only_sockets,
+    storage,
 };
 
 mod access_reload;
@@ -86,6 +87,7 @@ async fn serve(
     signals: Signals,
 ) -> Result<ExitCode> {
     memory::return_periodically();
+    let files = FileDemand::of_registry(&config).allot();
     let tls = listeners::tls(&config.http)?;
     let drain = signals.drain.clone();
     let workers = signals.workers.clone();
@@ -120,7 +122,7 @@ async fn serve(
         Ok(front) => front,
         Err(error) => return node.abandon().await.and(Err(error)),
     };
-    let options = server_options(&config, &node);
+    let options = server_options(&config, &node, files);
     let listeners = std::mem::take(&mut node.parts.listeners);
     let bucket = node.parts.bucket.take();
 
@@ -224,7 +226,7 @@ fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
     sockets
 }
 
-fn server_options(config: &Config, node: &Node) -> http_server::ServerOptions {
+fn server_options(config: &Config, node: &Node, files: FileBudget) -> http_server::ServerOptions {
     let handles = node.parts.membership.node.as_ref();
     http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
@@ -232,7 +234,8 @@ fn server_options(config: &Config, node: &Node) -> http_server::ServerOptions {
         readiness: node.parts.api.readiness.clone(),
         drain_within: config.http.drain_timeout,
         http2: !config.http.http2_disabled,
-        connections: config.limits.connections.min(open_files::connections()),
+        connections: files.connections,
+        requests: files.requests,
         proxy_protocol: config
             .http
             .proxy_protocol

@@ -35,11 +35,9 @@ pub struct Arrival<'a> {
 }
 
 impl Arrival<'_> {
-    /// A sixth of the connections stays for requests that wait and for new clients.
+    /// The capacity, as far as the server has connections and open files for it.
     pub(crate) fn slots(&self) -> usize {
-        let connections = self.handle.connection_limit().unwrap_or(usize::MAX);
-        self.capacity
-            .min(connections - connections.div_ceil(6))
-            .max(1)
+        let room = self.handle.request_limit().unwrap_or(usize::MAX);
+        self.capacity.min(room).max(1)
     }
 }

@@ -17,7 +17,7 @@ use roadstead_util::error_chain;
 use tower::ServiceExt as _;
 
 use crate::connector::Connector;
-use crate::{Proxies, TlsTrust, proxies, redirect};
+use crate::{Proxies, TlsTrust, host_limit, proxies, redirect};
 
 /// As many as Go's client follows.
 const MAX_REDIRECTS: usize = 10;
@@ -69,6 +69,8 @@ pub struct ClientOptions {
     pub idle_timeout: Duration,
     /// Idle connections that are kept for a host.
     pub parallel: usize,
+    /// All connections to a host; further requests wait for one of them. Default: the limit of the process.
+    pub connections: usize,
     /// Bytes that a server may send in response to a request, head and interim responses included. `u64::MAX` for
     /// downloads.
     pub response_limit: u64,
@@ -85,6 +87,7 @@ impl ClientOptions {
             connect_timeout: None,
             idle_timeout: IDLE_TIMEOUT,
             parallel: 1,
+            connections: host_limit::process_limit(),
             response_limit: RESPONSE_LIMIT,
         }
     }
@@ -153,7 +156,7 @@ impl Client {
         B::Error: Into<BoxError>,
     {
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
-        Ok(self.begin(request)?.await?)
+        Ok(host_limit::as_request(self.begin(request)?).await?)
     }
 
     /// Neither generic nor `async`, so that hyper's client is compiled here, and not again in each crate that sends requests.

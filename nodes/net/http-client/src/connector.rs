@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tower::Service;
 
 use crate::client::BoxError;
+use crate::host_limit::HostLimit;
 use crate::response_limit::ResponseLimit;
 use crate::tcp::Tcp;
 use crate::{ClientOptions, OutgoingProxy};
@@ -29,7 +30,10 @@ type LimitedStream = TokioIo<ResponseLimit<TokioIo<MaybeHttpsStream<RoutedStream
 
 /// Connects to the host of a URL.
 #[derive(Clone, Debug)]
-pub(crate) struct Connector(ConnectionRoute);
+pub(crate) struct Connector {
+    route: ConnectionRoute,
+    hosts: HostLimit,
+}
 
 /// The connection below TLS: to the host or to its proxy.
 #[derive(Clone, Debug)]
@@ -44,8 +48,10 @@ impl Connector {
             timeout: options.connect_timeout,
             verifies_tls: options.trust.identifies_servers(),
         };
+        let hosts = HostLimit::new(options.connections);
         let options = options.clone();
-        Self(ConnectionRoute { tcp, options })
+        let route = ConnectionRoute { tcp, options };
+        Self { route, hosts }
     }
 }
 
@@ -55,17 +61,20 @@ impl Service<Uri> for Connector {
     type Future = Opening<LimitedStream>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.0.poll_ready(context)
+        self.route.poll_ready(context)
     }
 
     fn call(&mut self, url: Uri) -> Self::Future {
-        let (route, limit) = (self.0.clone(), self.0.options.response_limit);
+        let Self { route, hosts } = self.clone();
+        let limit = route.options.response_limit;
         Box::pin(async move {
+            let permit = hosts.acquire(&url).await?;
+
             let proxy = route.options.proxies.proxy_for(&url);
             let to_proxy = proxy.is_some_and(|proxy| route.is_read_by(&proxy, &url));
             let tls = route.options.trust.config_for(&url).await?;
             let stream = HttpsConnector::from((route, tls)).call(url).await?;
-            let limited = ResponseLimit::new(TokioIo::new(stream), limit, to_proxy);
+            let limited = ResponseLimit::new(TokioIo::new(stream), limit, to_proxy, permit);
             Ok(TokioIo::new(limited))
         })
     }

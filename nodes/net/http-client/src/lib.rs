@@ -7,6 +7,7 @@
 
 mod client;
 mod connector;
+mod host_limit;
 mod proxies;
 mod redirect;
 mod response_limit;
@@ -17,6 +18,7 @@ mod url;
 use std::sync::OnceLock;
 
 pub use client::{Client, ClientOptions, RequestError, drain, reach};
+pub use host_limit::limit_connections_per_host;
 pub use hyper::body::Incoming;
 pub use proxies::{OutgoingProxy, Proxies, Variables};
 pub use redirect::redirect_target;

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use roadstead_util::LargeBuffers;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Two of the HTTP library's largest reads: one waits for the consumer while the next is made.
 const LARGE_READS: usize = 1 << 20;
@@ -23,16 +24,19 @@ pub(crate) struct ResponseLimit<S> {
     /// The peer is a proxy that reads the requests: they contain whole URLs.
     to_proxy: bool,
     large: LargeBuffers,
+    /// Counts the connection for its host, until the stream is closed.
+    _permit: OwnedSemaphorePermit,
 }
 
 impl<S> ResponseLimit<S> {
-    pub(crate) fn new(stream: S, limit: u64, to_proxy: bool) -> Self {
+    pub(crate) fn new(stream: S, limit: u64, to_proxy: bool, permit: OwnedSemaphorePermit) -> Self {
         Self {
             stream,
             limit,
             left: limit,
             to_proxy,
             large: LargeBuffers::new(LARGE_READS),
+            _permit: permit,
         }
     }
 

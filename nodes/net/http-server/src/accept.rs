@@ -68,6 +68,8 @@ pub struct ServerOptions {
     pub http2: bool,
     /// The limit of open connections. At the limit, the server closes idle and waiting ones; without any, new ones wait.
     pub connections: usize,
+    /// The concurrent requests for which the process has room. The service reads it from each [`RequestHandle`], and keeps it.
+    pub requests: usize,
     /// The addresses of proxies that begin each connection with a PROXY header. The server closes connections from
     /// other addresses. `None`: connections have no PROXY header.
     pub proxy_protocol: Option<Vec<IpNet>>,
@@ -130,7 +132,7 @@ fn start(listeners: Vec<Listener>, context: ServerContext) -> BoxFuture<'static,
 async fn run(listeners: Vec<Listener>, context: Arc<ServerContext>) -> DrainOutcome {
     let (options, shutdown) = (&context.options, &context.shutdown);
     let connections = TaskTracker::new();
-    let limiter = ConnectionLimiter::new(options.connections);
+    let limiter = ConnectionLimiter::new(options.connections, options.requests);
     let accepting = |listener| accept(listener, &context, &limiter, &connections);
     futures::future::join_all(listeners.into_iter().map(accepting)).await;
     shutdown.close.cancel();

@@ -43,6 +43,7 @@ pub(crate) fn spawn(listeners: Vec<Listener>, router: Router, drain: Cancellatio
         drain_within: STALLED_AFTER,
         http2: true,
         connections: CONNECTIONS,
+        requests: CONNECTIONS,
         proxy_protocol: None,
         metrics: None,
         node: None,

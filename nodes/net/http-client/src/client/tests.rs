@@ -28,6 +28,27 @@ async fn a_body_is_read_up_to_a_limit() {
 }
 
 #[tokio::test]
+async fn requests_beyond_the_limit_of_connections_share_them() {
+    let server = MockServer::start(|_| MockResponse::new(200).body("ok").keep_alive());
+    let client = Client::new(&ClientOptions {
+        connections: 2,
+        parallel: 20,
+        idle_timeout: Duration::from_mins(1),
+        ..ClientOptions::new(TlsTrust::system())
+    });
+
+    let mut requests = tokio::task::JoinSet::new();
+    for _ in 0..20 {
+        let (client, url) = (client.clone(), server.url());
+        requests.spawn(async move { get(&client, &url, 2).await });
+    }
+    for body in requests.join_all().await {
+        assert_eq!(body.unwrap(), "ok");
+    }
+    assert!(server.connections() <= 2, "{}", server.connections());
+}
+
+#[tokio::test]
 async fn endless_interim_responses_are_an_error() {
     let server = MockServer::start(|_| MockResponse::endless_interim());
     let client = Client::new(&ClientOptions {

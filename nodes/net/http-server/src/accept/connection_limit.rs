@@ -36,6 +36,7 @@ const RECHECK_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub(super) struct ConnectionLimiter {
     limit: usize,
+    request_limit: usize,
     free: Arc<Semaphore>,
     open: Arc<Mutex<OpenConnections>>,
 }
@@ -58,9 +59,10 @@ pub(super) struct ConnectionPermit {
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(limit: usize) -> Self {
+    pub(super) fn new(limit: usize, request_limit: usize) -> Self {
         Self {
             limit,
+            request_limit,
             free: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
             open: Arc::default(),
         }
@@ -79,7 +81,7 @@ impl ConnectionLimiter {
             }
         };
         let active_requests = ActiveRequests::on(SharedConnection {
-            limit: Some(self.limit),
+            request_limit: Some(self.request_limit),
             ..SharedConnection::default()
         });
         let evicted = active_requests.connection().evicted.clone();
@@ -189,7 +191,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_connection_that_is_idle_longest_is_closed() {
-        let limiter = ConnectionLimiter::new(3);
+        let limiter = ConnectionLimiter::new(3, 3);
         let busy = limiter.acquire().await;
         let request = busy.active_requests.start();
         let longest = limiter.acquire().await;
@@ -211,7 +213,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_client_with_the_most_connections_gives_one_up() {
-        let limiter = ConnectionLimiter::new(7);
+        let limiter = ConnectionLimiter::new(7, 7);
         let other = limiter.acquire().await;
         let mut many = Vec::new();
         for _ in 0..6 {

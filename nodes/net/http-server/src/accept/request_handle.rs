@@ -22,8 +22,8 @@ const PROGRESS: usize = 64 * 1024;
 /// The state that a connection shares with its requests and with the limit of connections.
 #[derive(Debug, Default)]
 pub(super) struct SharedConnection {
-    /// The server's limit of connections.
-    pub(super) limit: Option<usize>,
+    /// The server's limit of concurrent requests.
+    pub(super) request_limit: Option<usize>,
     /// The client of the last request. Before the first, the address.
     pub(super) client: AtomicU64,
     /// Requests that wait to be admitted.
@@ -112,9 +112,9 @@ impl RequestHandle {
         &self.0.connection.closed
     }
 
-    /// The server's limit of connections.
-    pub fn connection_limit(&self) -> Option<usize> {
-        self.0.connection.limit
+    /// The server's limit of concurrent requests.
+    pub fn request_limit(&self) -> Option<usize> {
+        self.0.connection.request_limit
     }
 
     /// Counts the connection for this client. At the limit, the server closes those of the client with the most.

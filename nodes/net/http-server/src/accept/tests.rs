@@ -48,6 +48,7 @@ pub(super) async fn serving(
         drain_within: 2 * A_DAY,
         http2: true,
         connections: 10,
+        requests: 10,
         proxy_protocol: None,
         metrics: None,
         node: None,
