@@ -1,5 +1,6 @@
 //! Cases for buckets of S3 only. `clouds` has the cases for all object stores.
 
+mod answers;
 mod costs;
 mod credentials;
 mod degraded;

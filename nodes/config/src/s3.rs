@@ -37,7 +37,7 @@ pub struct S3Settings {
     pub skip_verify: bool,
     pub encryption: S3Encryption,
     /// `storageclass` (word): or `NONE`, `STANDARD_IA`, `ONEZONE_IA`, `INTELLIGENT_TIERING`, `OUTPOSTS`, `GLACIER_IR`,
-    /// `EXPRESS_ONEZONE`, `REDUCED_REDUNDANCY`. Default: `STANDARD`. `None` for `NONE`.
+    /// `EXPRESS_ONEZONE` (not at Amazon), `REDUCED_REDUNDANCY`. Default: `STANDARD`. `None` for `NONE`.
     pub storage_class: Option<String>,
     /// `objectacl` (word): canned ACL. Default: `private`.
     pub object_acl: String,
@@ -107,6 +107,11 @@ const STORAGE_CLASSES: &[&str] = &[
     "REDUCED_REDUNDANCY",
 ];
 
+const AMAZON_DOMAINS: [&str; 2] = ["amazonaws.com", "amazonaws.com.cn"];
+
+/// The ends of the names of directory buckets, and of their access points.
+const DIRECTORY_BUCKET_SUFFIXES: [&str; 2] = ["--x-s3", "--xa-s3"];
+
 const ACLS: &[&str] = &[
     "private",
     "public-read",
@@ -152,13 +157,15 @@ impl S3Settings {
             (None, None) => None,
         };
         let path_style = endpoint.as_deref().is_some_and(wants_path_style);
+        let storage_class = storage_class(s3);
+        refuse_directory_bucket(s3, &bucket, endpoint.as_deref(), storage_class.as_deref());
         Self {
             force_path_style: s3.driver_flag("forcepathstyle", path_style),
             root: root_prefix(s3),
             credentials: credentials(s3),
             skip_verify: s3.driver_flag("skipverify", false),
             encryption: encryption(s3),
-            storage_class: storage_class(s3),
+            storage_class,
             object_acl: s3
                 .read_or("objectacl", |text| scalar::word(text, ACLS), "private")
                 .to_owned(),
@@ -233,10 +240,39 @@ fn endpoint(s3: &mut SettingReader<'_>) -> Option<String> {
 /// Whether the bucket is part of the path, if `forcepathstyle` is not set. The CNCF registry 2 assumed so for every
 /// endpoint, and 3 needs the setting. Only Amazon's and Alibaba's stores demand the bucket in the host name.
 fn wants_path_style(endpoint: &str) -> bool {
+    !is_below(endpoint, &AMAZON_DOMAINS) && !is_below(endpoint, &["aliyuncs.com"])
+}
+
+fn is_below(endpoint: &str, domains: &[&str]) -> bool {
     let host = crate::url::parse(endpoint).map_or_default(|url| url.host().to_string());
-    !["amazonaws.com", "amazonaws.com.cn", "aliyuncs.com"]
+    domains
         .iter()
         .any(|domain| host.ends_with(&format!(".{domain}")))
+}
+
+/// Amazon's directory buckets list keys in no order, and take only prefixes that end in a slash. Other stores, such as
+/// that of OVH, use the name of their storage class for ordinary buckets.
+fn refuse_directory_bucket(
+    s3: &mut SettingReader<'_>,
+    bucket: &str,
+    endpoint: Option<&str>,
+    class: Option<&str>,
+) {
+    const REASON: &str = "a directory bucket (S3 Express One Zone), in which the registry cannot list its content in order; \
+        copy the content to a general purpose bucket";
+
+    let is_amazon = endpoint.is_none_or(|endpoint| is_below(endpoint, &AMAZON_DOMAINS));
+    if DIRECTORY_BUCKET_SUFFIXES
+        .iter()
+        .any(|suffix| bucket.ends_with(suffix))
+    {
+        s3.mistake("bucket", format!("names {REASON}"));
+    } else if is_amazon && class == Some("EXPRESS_ONEZONE") {
+        let reason = format!(
+            "EXPRESS_ONEZONE at Amazon needs {REASON}, or name another store in regionendpoint"
+        );
+        s3.mistake("storageclass", reason);
+    }
 }
 
 fn storage_class(s3: &mut SettingReader<'_>) -> Option<String> {

@@ -4,6 +4,7 @@ use std::fs::{Permissions, create_dir_all, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use roadstead_mock_http::{BucketDialect, BucketOptions, MockBucket};
 use roadstead_tests::registry::program;
 use roadstead_tests::seaweed::{ADMIN, READER};
 use roadstead_tests::{
@@ -13,7 +14,7 @@ use roadstead_tests::{
 
 use super::{Checked, SOON};
 
-const OF_BUCKETS: [&str; 10] = [
+const OF_BUCKETS: [&str; 11] = [
     "list",
     "write",
     "read",
@@ -24,6 +25,7 @@ const OF_BUCKETS: [&str; 10] = [
     "conditional write",
     "signed URL",
     "delete",
+    "garbage collection",
 ];
 
 const READ_ONLY: &str = "  maintenance: {readonly: {enabled: true}}\n";
@@ -146,6 +148,25 @@ fn allows_everything(store: &dyn ObjectStore) {
 fn each_operation_is_tried_on_azure_and_google() {
     allows_everything(&Azurite::start());
     allows_everything(&Google::start());
+}
+
+#[test]
+fn a_bucket_that_cannot_be_collected_fails_its_check() {
+    for (dialect, status, words) in [
+        (BucketDialect::Backblaze, "ok", ""),
+        (BucketDialect::WithoutExpiry, "failed", "have expired"),
+    ] {
+        let bucket = MockBucket::start(BucketOptions {
+            dialect,
+            ..BucketOptions::default()
+        });
+        let storage = seaweed::storage(&bucket.server.addr().to_string(), "root");
+        Checked::yaml(&format!("storage:\n{storage}")).has(
+            "storage: garbage collection",
+            status,
+            words,
+        );
+    }
 }
 
 #[test]

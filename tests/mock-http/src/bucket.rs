@@ -24,6 +24,18 @@ pub struct BucketOptions {
     pub ignores_start: bool,
     /// A `DELETE` removes any version, whatever its `If-Match` says, as in `MinIO`.
     pub ignores_delete_conditions: bool,
+    pub dialect: BucketDialect,
+}
+
+/// The answers in which stores differ.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum BucketDialect {
+    #[default]
+    Amazon,
+    /// An expired signature gets 401, and a change with a condition 501.
+    Backblaze,
+    /// Signatures never expire, as behind a proxy that signs each request itself.
+    WithoutExpiry,
 }
 
 #[derive(Debug)]
@@ -77,6 +89,24 @@ impl MockBucket {
     }
 }
 
+impl BucketDialect {
+    fn refusal(self, request: &Request) -> Option<Response> {
+        let is_expired = has_expired(request) == Some(true);
+        let is_change = matches!(request.method.as_str(), "PUT" | "DELETE");
+        let has_condition = ["if-match", "if-none-match"]
+            .into_iter()
+            .any(|name| request.header(name).is_some());
+        match self {
+            Self::Amazon if is_expired => Some(error(403, "AccessDenied")),
+            Self::Backblaze if is_expired => Some(Response::new(401).body(
+                "<Error><Code>UnauthorizedAccess</Code><Message>Request has expired</Message></Error>",
+            )),
+            Self::Backblaze if is_change && has_condition => Some(error(501, "NotImplemented")),
+            _ => None,
+        }
+    }
+}
+
 impl Objects {
     fn put(&mut self, key: &str, content: Vec<u8>) -> String {
         let salt = if self.options.is_encrypted { key } else { "" };
@@ -97,8 +127,10 @@ impl Objects {
         let differs = |wanted: &str| object.is_none_or(|it| it.etag != wanted);
         let ignores_condition =
             self.options.ignores_delete_conditions && request.method == "DELETE";
+        if let Some(refusal) = self.options.dialect.refusal(request) {
+            return refusal;
+        }
         match request.method.as_str() {
-            _ if has_expired(request) == Some(true) => error(403, "AccessDenied"),
             _ if !ignores_condition && request.header("if-match").is_some_and(differs) => {
                 error(412, "PreconditionFailed")
             }

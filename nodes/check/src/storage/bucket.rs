@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_objects::{Failure, ObjectDriver, list};
+use roadstead_objects::{Failure, ObjectDriver, fence, list};
 use roadstead_server::wiring::bucket::{self, BucketLocation, Writers};
 use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 
@@ -82,6 +82,11 @@ fn finding(operation: Operation, driver: &str, ended: Result<(), Refusal>) -> Fi
     Finding::of(name, failed(detail, refusal.remedy(operation, driver))).excused_if(only_cleans)
 }
 
+fn untried(operation: Operation) -> Finding {
+    let name = format!("storage: {}", operation.name());
+    Finding::of(name, skipped("an earlier operation has failed"))
+}
+
 async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration) -> Vec<Finding> {
     let mut trial = BucketTrial::new(driver, limit);
     let name = trial.driver();
@@ -109,11 +114,7 @@ async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration)
     for operation in operations {
         let needs_parts = matches!(operation, Operation::PartCopy | Operation::Abort);
         if is_silent || (needs_parts && !has_parts) {
-            let checked = skipped("an earlier operation has failed");
-            findings.push(Finding::of(
-                format!("storage: {}", operation.name()),
-                checked,
-            ));
+            findings.push(untried(operation));
             continue;
         }
         let ended = trial.run(operation).await;
@@ -125,12 +126,34 @@ async fn read_and_write(config: &Config, driver: &ObjectDriver, limit: Duration)
     let redirected = Box::pin(redirect::check(config, driver, Some(&key), limit)).await;
     findings.push(Finding::of(SIGNED_URL, redirected));
     let deleted = trial.run(Operation::Delete).await;
+    let can_collect = deleted.is_ok() && !is_silent;
     let mut deleted = finding(Operation::Delete, name, deleted);
     if let Some(remedy) = &mut deleted.remedy {
         *remedy = format!("{remedy}; then remove the objects {}.*", trial.prefix);
     }
     findings.push(deleted);
+
+    findings.push(if can_collect {
+        Box::pin(collection(config, driver, &mut trial)).await
+    } else {
+        untried(Operation::Collection)
+    });
     findings
+}
+
+/// Tries what a garbage collection needs beside pushes.
+async fn collection(config: &Config, driver: &ObjectDriver, trial: &mut BucketTrial) -> Finding {
+    let name = trial.driver();
+    let proved = trial.run(Operation::Collection).await;
+    if proved.is_err() {
+        let _the_first_error_counts = trial.run(Operation::Delete).await;
+    }
+
+    // At Azure and Google, a registry whose login cannot sign is collected while it is stopped.
+    let cannot_sign = name != "s3aws" && !fence::is_required(driver.service());
+    let collects_by_itself =
+        config.gc.interval.is_some() || config.proxy.is_some() || !config.mirrors.is_empty();
+    finding(Operation::Collection, name, proved).excused_if(cannot_sign && !collects_by_itself)
 }
 
 /// Reads a blob, if the bucket has one.

@@ -1,6 +1,9 @@
 //! The operations on a bucket: their use, and the permission that each needs.
 
+use std::io::ErrorKind;
+
 use roadstead_objects::{Failure, FailureCause};
+use roadstead_storage_driver::StoreError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -15,6 +18,7 @@ pub(super) enum Operation {
     ConditionalWrite,
     Abort,
     ListUploads,
+    Collection,
     Delete,
 }
 
@@ -32,6 +36,7 @@ impl Operation {
             Self::ConditionalWrite => "conditional write",
             Self::Abort => "abort upload",
             Self::ListUploads => "list uploads",
+            Self::Collection => "garbage collection",
             Self::Delete => "delete",
         }
     }
@@ -50,6 +55,7 @@ impl Operation {
             Self::ConditionalWrite => "keeps a late write from replacing a newer tag",
             Self::Abort => "removes the parts of abandoned uploads",
             Self::ListUploads => "finds the parts of abandoned uploads",
+            Self::Collection => "frees space while the registry runs",
             Self::Delete => "removes staged uploads, deleted images and garbage",
         }
     }
@@ -60,13 +66,13 @@ impl Operation {
             ("azure", Self::Read) => {
                 "assign the role Storage Blob Data Reader, or for pushes Storage Blob Data Contributor"
             }
-            ("azure", Self::SignedWrite) => {
+            ("azure", Self::SignedWrite | Self::Collection) => {
                 "assign the roles Storage Blob Data Contributor and, on the account, Storage Blob Delegator"
             }
             ("azure", _) => "assign the role Storage Blob Data Contributor",
             ("gcs", Self::Read) => "grant storage.objects.get (role Storage Object User)",
             ("gcs", Self::Delete) => "grant storage.objects.delete (role Storage Object User)",
-            ("gcs", Self::SignedWrite) => {
+            ("gcs", Self::SignedWrite | Self::Collection) => {
                 "grant storage.objects.create (role Storage Object User) and, without a key, the role Service Account Token Creator on the account itself"
             }
             ("gcs", Self::Copy | Self::Join) => {
@@ -88,6 +94,9 @@ impl Operation {
             }
             (_, Self::Abort) => "allow s3:AbortMultipartUpload",
             (_, Self::ListUploads) => "allow s3:ListBucketMultipartUploads",
+            (_, Self::Collection) => {
+                "allow s3:PutObject and s3:DeleteObject for presigned requests"
+            }
             (_, Self::Delete) => "allow s3:DeleteObject",
         }
     }
@@ -106,6 +115,8 @@ pub(super) enum RefusalKind {
     /// For another reason than a permission, such as a disabled account.
     Blocked,
     Full,
+    /// The store, or a proxy before it, limits the size of requests.
+    TooLarge,
     /// The store lacks the operation, or carries it out wrongly.
     Unsupported,
     /// No answer, or that of a busy store: it proves nothing about the operation.
@@ -116,6 +127,7 @@ impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
         let kind = match (failure.cause, failure.status) {
             _ if failure.names_lack_of_space() => RefusalKind::Full,
+            _ if failure.is_too_large() => RefusalKind::TooLarge,
             (FailureCause::Unsigned, _) => RefusalKind::Denied,
             _ if failure.is_transient() => RefusalKind::Unavailable,
             _ if failure.is_not_implemented() => RefusalKind::Unsupported,
@@ -125,6 +137,24 @@ impl From<Failure> for Refusal {
             _ => RefusalKind::Unsupported,
         };
         let error = failure.into_error().to_string();
+        Self { error, kind }
+    }
+}
+
+/// For the proof of the fences, which sends several requests.
+impl From<StoreError> for Refusal {
+    fn from(error: StoreError) -> Self {
+        let kind = match &error {
+            StoreError::Full(_) => RefusalKind::Full,
+            StoreError::ReadOnly(_) => RefusalKind::Denied,
+            StoreError::Io { source, .. } => match source.kind() {
+                ErrorKind::Unsupported => RefusalKind::Unsupported,
+                ErrorKind::PermissionDenied | ErrorKind::Other => RefusalKind::Denied,
+                _ => RefusalKind::Unavailable,
+            },
+            _ => RefusalKind::Unavailable,
+        };
+        let error = error.to_string();
         Self { error, kind }
     }
 }
@@ -147,6 +177,12 @@ impl Refusal {
                 "the store's answer has the reason: check the account, its billing, and its network and retention rules"
             }
             RefusalKind::Full => "make room in the store, or raise its quota",
+            RefusalKind::TooLarge => {
+                "raise the limit for request bodies above chunksize, at each proxy before the store (nginx: client_max_body_size)"
+            }
+            RefusalKind::Unsupported if operation == Operation::Collection => {
+                "the store and each proxy before it must refuse expired signatures and outdated conditions: correct or upgrade them"
+            }
             RefusalKind::Unsupported => {
                 "check the settings in storage, and that the store and each proxy before it support this request"
             }

@@ -1,4 +1,4 @@
-//! The requests of a push, on small objects named `roadstead/checks/<random>.*`.
+//! The requests of a push and of a garbage collection, on small objects named `roadstead/checks/<random>.*`.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
-use roadstead_objects::fence::FencedPutError;
+use roadstead_objects::fence::{EXPIRY, FencedPutError};
 use roadstead_objects::{
     Failure, LargeUpload, ObjectDriver, ObjectService, ObjectWrite, Part, PutCondition, replace,
 };
@@ -28,7 +28,7 @@ pub(super) const OF_PUSHES: [Operation; 4] = [
     Operation::Copy,
 ];
 
-/// Tries operations one at a time. All need the object of [`Operation::Write`]; [`Operation::Delete`] ends the trial.
+/// Tries operations one at a time. Most need the object of [`Operation::Write`]; [`Operation::Delete`] removes all objects.
 #[derive(Debug)]
 pub(super) struct BucketTrial {
     service: Arc<dyn ObjectService>,
@@ -75,6 +75,7 @@ impl BucketTrial {
             Operation::ConditionalReplace => self.conditional_replace(&key).boxed(),
             Operation::ConditionalWrite => self.conditional_write(&key).boxed(),
             Operation::Abort => self.abort(&key).boxed(),
+            Operation::Collection => self.prove_fences(&key).boxed(),
             Operation::Read => return self.read().boxed().await,
             Operation::ListUploads => {
                 let listing = self.service.incomplete(UNIX_EPOCH);
@@ -210,6 +211,12 @@ impl BucketTrial {
         aborted
     }
 
+    /// Each collection of a running registry begins with this proof, which may wait for a signature to expire.
+    async fn prove_fences(&self, key: &str) -> Result<(), Refusal> {
+        let limit = self.limit.saturating_add(EXPIRY);
+        within(limit, self.service.prove_fences(key)).await
+    }
+
     async fn delete(&mut self) -> Result<(), Refusal> {
         let keys = std::mem::take(&mut self.written);
         let mut deletions = Vec::new();
@@ -224,12 +231,12 @@ impl BucketTrial {
     }
 }
 
-pub(super) async fn within<T>(
+pub(super) async fn within<T, E: Into<Refusal>>(
     limit: Duration,
-    request: impl Future<Output = Result<T, Failure>>,
+    request: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Refusal> {
     match tokio::time::timeout(limit, Box::pin(request)).await {
-        Ok(ended) => Ok(ended?),
+        Ok(ended) => ended.map_err(Into::into),
         Err(_elapsed) => Err(Refusal {
             error: crate::no_answer(limit),
             kind: RefusalKind::Unavailable,

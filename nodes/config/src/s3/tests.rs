@@ -129,6 +129,28 @@ fn unknown_words_are_mistakes() {
 }
 
 #[test]
+fn amazons_directory_buckets_are_refused() {
+    const CLASS: &str = "storageclass: express_onezone";
+    let at = |host: &str| format!("bucket: b, regionendpoint: {host}, {CLASS}");
+    for (yaml, key) in [
+        ("bucket: b--use1-az4--x-s3, region: r".to_owned(), "bucket"),
+        (format!("bucket: b, region: r, {CLASS}"), "storageclass"),
+        (
+            at("s3express-use1-az4.us-east-1.amazonaws.com"),
+            "storageclass",
+        ),
+    ] {
+        let mistake = read("s3", &yaml).1.concat();
+        assert!(
+            mistake.starts_with(&format!("storage.s3.{key} ")),
+            "{mistake}"
+        );
+        assert!(mistake.contains("directory bucket"), "{mistake}");
+    }
+    assert_eq!(read("s3", &at("s3.waw.io.cloud.ovh.net")).1, [""; 0]);
+}
+
+#[test]
 fn booleans_of_go_are_accepted() {
     let (s3, mistakes) = read(
         "s3",

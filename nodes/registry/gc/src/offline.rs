@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
+use roadstead_config::DriverKind;
 use roadstead_content::{Backend, hold_periods};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
@@ -102,6 +103,7 @@ pub async fn collect(
         key: *key,
         at: None,
     });
+    let may_be_empty = is_served_bucket(node).await?;
     let policy = MarkPolicy {
         untagged: options.delete_untagged,
         grace: Duration::ZERO,
@@ -112,7 +114,7 @@ pub async fn collect(
         periods,
         unsaved_uses: &unsaved_uses.collect::<Vec<_>>(),
         journal: node.map(|node| &*node.journal),
-        may_be_empty: false,
+        may_be_empty,
     };
     let began = Instant::now();
     let pulls = PullFiles::list(store).await?;
@@ -136,6 +138,19 @@ pub async fn collect(
     };
     collection.print_marked(print);
     collection.sweep(print).await
+}
+
+/// Whether the storage is a bucket to which a server has given an id. Under a mistyped root there is none.
+async fn is_served_bucket(node: Option<&Backend>) -> Result<bool, StoreError> {
+    let Some(backend) = node else {
+        return Ok(false);
+    };
+    if matches!(backend.config.storage.driver, DriverKind::Filesystem { .. }) {
+        return Ok(false);
+    }
+
+    let id = backend.store.stat_optional(&layout::own::STORE_ID).await?;
+    Ok(id.is_some())
 }
 
 async fn mark(

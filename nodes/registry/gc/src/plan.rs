@@ -14,11 +14,11 @@ use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods, HoldRecords,
-    ImageNote, Inventory, MarkRules, MirrorScope, RepositoryView, UnsavedUse, holds,
+    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, HeldManifests, Hold, HoldPeriods,
+    HoldRecords, ImageNote, Inventory, MarkRules, MirrorScope, RepositoryView, UnsavedUse, holds,
     keep_moved_since, restorable_indexes,
 };
-use roadstead_storage_driver::{Driver, Intercepted, StorePath};
+use roadstead_storage_driver::{Driver, Intercepted, StorePath, layout};
 
 use crate::extent::{MarkExtent, ObjectFilter, object_key};
 use incomplete::FoundParts;
@@ -128,6 +128,29 @@ pub(crate) struct RemovalPlan {
 
 impl RemovalPlan {
     pub(crate) async fn new(
+        store: &dyn Driver,
+        inventory: &mut Inventory,
+        policy: &MarkPolicy<'_>,
+        depth: Depth,
+        extent: MarkExtent<'_>,
+    ) -> Result<Self, CollectError> {
+        match Box::pin(Self::read(store, inventory, policy, depth, extent)).await {
+            // SeaweedFS lists a directory for a while after its last object has gone. The empty listing may also be wrong,
+            // so it is believed only if there is no blob to lose.
+            Err(CollectError::Refused {
+                refusal: CollectRefusal::DanglingPath,
+                ..
+            }) if policy.may_be_empty
+                && policy.only.is_none()
+                && store.stat_optional(&layout::blobs()).await?.is_none() =>
+            {
+                Ok(Self::default())
+            }
+            planned => planned,
+        }
+    }
+
+    async fn read(
         store: &dyn Driver,
         inventory: &mut Inventory,
         policy: &MarkPolicy<'_>,

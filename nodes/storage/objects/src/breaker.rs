@@ -182,7 +182,7 @@ impl CircuitBreaker {
     pub(crate) fn failed(&self, failure: &Failure) {
         let mut record = self.record.lock();
         record.failures = record.failures.saturating_add(1);
-        record.is_throttled |= matches!(failure.status, Some(429 | 503));
+        record.is_throttled |= failure.is_throttled();
         record.wants_pause = failure.retry_after.is_some();
         record.last_failure = format!("{}: {}", failure.what, failure.details());
         self.probe_wanted.notify_one();

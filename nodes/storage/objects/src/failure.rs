@@ -1,24 +1,14 @@
 //! Failed requests, and the storage errors that they mean.
 
+mod classes;
+
 use std::io;
 use std::time::Duration;
 
 use roadstead_storage_driver::{StoreError, StorePath};
 
-use crate::fence::TIMEOUT;
-
-/// The statuses of a proxy that has lost its connection to the store, or has stopped waiting for it.
-const BAD_GATEWAY: u16 = 502;
-const GATEWAY_TIMEOUT: u16 = 504;
-
-/// Codes of a busy store that also come with a status of 200 or 400.
-const TRANSIENT_CODES: [&str; 5] = [
-    "InternalError",
-    "RequestLimitExceeded",
-    "RequestTimeout",
-    "SlowDown",
-    "Throttling",
-];
+/// A proxy's page has no message that could be shown.
+const SIZE_LIMIT: &str = "(the store, or a proxy before it, limits the size of requests)";
 
 /// A request that failed after all retries.
 #[derive(Debug)]
@@ -53,22 +43,26 @@ pub enum FailureCause {
     OtherKind,
     /// The object has blocks to which the store adds no others.
     OtherBlocks,
+    /// The answer has no room for a code, and its status is also that of a throttled request.
+    Unexplained,
     Other,
 }
 
 impl Failure {
     /// The store refused the request.
     pub fn refused(what: &str, status: u16, code: &str, message: &str) -> Self {
-        let kind = match status {
+        let mut failure = Self {
+            status: Some(status),
+            code: code.to_owned(),
+            ..Self::lost(what, io::ErrorKind::Other, message)
+        };
+        failure.kind = match status {
+            _ if failure.names_transient_cause() => io::ErrorKind::TimedOut,
             401 | 403 => io::ErrorKind::PermissionDenied,
             408 | 429 | 500 | 502..=504 => io::ErrorKind::TimedOut,
             _ => io::ErrorKind::Other,
         };
-        Self {
-            status: Some(status),
-            code: code.to_owned(),
-            ..Self::lost(what, kind, message)
-        }
+        failure
     }
 
     /// No response came.
@@ -122,124 +116,6 @@ impl Failure {
         }
     }
 
-    /// A retry may succeed: there was no response, or the store is busy.
-    pub fn is_transient(&self) -> bool {
-        match self.status {
-            None => self.cause == FailureCause::Other,
-            Some(_) if TRANSIENT_CODES.contains(&self.code.as_str()) => true,
-            // The body broke off.
-            Some(200..300) => self.code.is_empty(),
-            Some(status) => {
-                matches!(status, 408 | 429 | 500..600)
-                    && !self.is_not_implemented()
-                    && !self.names_lack_of_space()
-            }
-        }
-    }
-
-    /// Whether the attempt, which has taken this long, was given up here or by a proxy. The store may still carry it out.
-    pub(crate) fn is_timeout(&self, took: Duration) -> bool {
-        self.status == Some(GATEWAY_TIMEOUT) || (self.status.is_none() && took >= TIMEOUT)
-    }
-
-    /// Whether the store's answer has not arrived, because of a timeout or a broken connection.
-    pub(crate) fn is_unanswered(&self) -> bool {
-        matches!(self.status, None | Some(BAD_GATEWAY | GATEWAY_TIMEOUT))
-    }
-
-    /// A working store has given one of the answers that requests expect, such as that there is no such object. Any other
-    /// refusal may concern all requests, as that of an expired token does, so probes have to decide.
-    pub(crate) fn is_answer(&self) -> bool {
-        let is_beyond_the_end = self.status == Some(416);
-        let is_expected =
-            self.is_gone() || self.is_conflict() || is_beyond_the_end || self.is_not_implemented();
-        is_expected && !self.is_transient()
-    }
-
-    /// The store has rejected a write for a reason that no retry ends: a quota, a policy, an unpaid bill, a disabled key. Vendors
-    /// have no common code for these, and the registry does the same for all: it serves pulls, and lets operators free space.
-    pub fn is_write_refusal(&self) -> bool {
-        match self.status {
-            None | Some(200..400 | 404) => false,
-            Some(_) if self.names_lack_of_space() => true,
-            // Gateways in read-only mode answer so.
-            Some(405) => true,
-            Some(_) => {
-                self.cause == FailureCause::Retained || !(self.is_transient() || self.is_answer())
-            }
-        }
-    }
-
-    /// Whether the answer says that the store is full, so that it refuses the writes of other processes, too.
-    pub fn names_lack_of_space(&self) -> bool {
-        let is_in_code = ["Quota", "Full"]
-            .iter()
-            .any(|word| self.code.contains(word));
-        let is_in_message = ["quota is reached", "storage cap"]
-            .iter()
-            .any(|words| self.message.contains(words));
-        // With 429, a quota is one of requests.
-        self.status == Some(507) || (self.status != Some(429) && (is_in_code || is_in_message))
-    }
-
-    /// The login lacks a permission. Stores also answer 403 for a disabled account, an unpaid bill or a network rule. An
-    /// answer to `HEAD` or to a download may have no code.
-    pub fn lacks_permission(&self) -> bool {
-        const CODES: [&str; 6] = [
-            "",
-            "AccessDenied",
-            "AuthorizationPermissionMismatch",
-            "forbidden",
-            "required",
-            "Unauthorized",
-        ];
-        /// Google's `forbidden` has other reasons, too.
-        const OTHER_REASONS: [&str; 4] = [
-            "billing account",
-            " disabled",
-            "VPC Service Controls",
-            "organization's policy",
-        ];
-
-        matches!(self.status, Some(401 | 403))
-            && self.cause != FailureCause::Retained
-            && CODES
-                .iter()
-                .any(|code| code.eq_ignore_ascii_case(&self.code))
-            && !OTHER_REASONS.iter().any(|text| self.message.contains(text))
-    }
-
-    /// There is no such object.
-    pub fn is_absent(&self) -> bool {
-        self.cause == FailureCause::Absent
-    }
-
-    /// The object is not the expected version, or exists already.
-    pub fn is_changed(&self) -> bool {
-        self.status == Some(412) || self.code == "BlobAlreadyExists"
-    }
-
-    /// The expected version of the object does not exist any more.
-    pub fn is_gone(&self) -> bool {
-        self.is_absent() || self.is_changed()
-    }
-
-    /// Another request is writing the object.
-    pub fn is_conflict(&self) -> bool {
-        self.status == Some(409) && !self.is_changed()
-    }
-
-    /// The store does not support the operation, or one of its headers.
-    pub fn is_not_implemented(&self) -> bool {
-        matches!(self.status, Some(405 | 501)) || self.code == "NotImplemented"
-    }
-
-    /// The store refuses the request in this form; another form may work.
-    pub fn is_unsupported(&self) -> bool {
-        let is_transient = self.code == "RequestTimeout" || self.code.contains("Token");
-        self.is_not_implemented() || (self.status == Some(400) && !is_transient)
-    }
-
     /// As the error of reading a path.
     pub fn reading(self, path: &StorePath) -> StoreError {
         if self.is_absent() {
@@ -283,6 +159,7 @@ impl Failure {
             status.as_deref().unwrap_or_default(),
             &self.code,
             &self.message,
+            if self.is_too_large() { SIZE_LIMIT } else { "" },
         ];
         let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         parts.join(" ")

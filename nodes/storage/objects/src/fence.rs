@@ -163,14 +163,14 @@ pub fn may_retry(failure: &Failure) -> bool {
     let is_about_signature = failure.cause == FailureCause::Unsigned
         || failure.message.to_ascii_lowercase().contains(" expired")
         || matches!(failure.code.as_str(), "ExpiredToken" | TOO_SKEWED);
-    failure.is_transient() || (matches!(failure.status, Some(400..=403)) && is_about_signature)
+    failure.is_transient() || (failure.is_refusal() && is_about_signature)
 }
 
-/// Whether the store accepted a request that it should refuse as expired.
+/// Whether the store accepted a request that it should refuse as expired. Stores refuse it with various statuses.
 pub fn is_accepted(sent: Result<(), Failure>) -> Result<bool, StoreError> {
     match sent {
         Ok(()) => Ok(true),
-        Err(failure) if matches!(failure.status, Some(400 | 403)) => Ok(false),
+        Err(failure) if failure.is_refusal() && !failure.names_lack_of_space() => Ok(false),
         Err(failure) => Err(failure.writing()),
     }
 }

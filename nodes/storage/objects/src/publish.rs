@@ -124,14 +124,14 @@ impl Publication<'_> {
             return;
         };
 
-        // Any other failure counts as a no. A store may always answer the condition with 500, and the retries of a repeated
-        // test would then delay each push.
-        let test = async || {
-            let copied = self.service.copy_if_absent(source, self.key).await;
-            copied.is_err_and(|failure| failure.is_changed())
+        // A throttled test is repeated with the next blob. Any other failure counts as a no: a store may always answer the
+        // condition with 500, and the retries of a repeated test would then delay each push.
+        let test = async || match self.service.copy_if_absent(source, self.key).await {
+            Err(failure) if failure.is_throttled() => Err(failure),
+            copied => Ok(copied.is_err_and(|failure| failure.is_changed())),
         };
         let result = &self.service.bucket().has_conditional_copies;
-        result.get_or_init(test).await;
+        let _or_still_unknown = result.get_or_try_init(test).await;
     }
 
     /// Looks for the blob after a copy has failed. Another node may have published it, and removed the staged objects.

@@ -134,7 +134,8 @@ async fn put_until_decided(
         let failure = match put_one(service, token, &write, hung).await {
             Err(FencedPutError::ByStore(failure))
                 if write.condition != PutCondition::None
-                    && failure.cause != FailureCause::OtherKind =>
+                    && failure.cause != FailureCause::OtherKind
+                    && !failure.is_transient() =>
             {
                 failure
             }
@@ -183,7 +184,9 @@ pub(crate) async fn creates_once(service: &dyn ObjectService) -> Result<bool, St
         let write = ObjectWrite::new(&key, content.into(), PutCondition::IsAbsent);
         is_kept = match put_one(service, token, &write, &mut HungAttempts::of_write()).await {
             Ok(()) => false,
-            Err(FencedPutError::ByStore(failure)) if matches!(failure.status, Some(409 | 412)) => {
+            Err(FencedPutError::ByStore(failure))
+                if failure.is_changed() || failure.is_conflict() =>
+            {
                 true
             }
             Err(FencedPutError::ByStore(failure)) if failure.is_unsupported() => false,

@@ -189,18 +189,18 @@ async fn check(service: &dyn ObjectService) -> Result<(), Failure> {
     let request = http::Request::get(url).body(String::new());
     let request = request.map_err(|error| Failure::invalid(&what, error.to_string()))?;
     let client = service.connection().client();
-    match client.fetch(request, CHECK_TIMEOUT, CHECK_SIZE).await {
-        Ok(answer) if matches!(answer.status().as_u16(), 400..=403) => {
-            // Its message may repeat the URL.
-            let body = String::from_utf8_lossy(answer.body());
-            let message = "the store refuses signed URLs: allow them in its policies, and check this machine's clock";
-            Err(Failure::refused(
-                &what,
-                answer.status().as_u16(),
-                xml_element(&body, "Code"),
-                message,
-            ))
-        }
-        _ => Ok(()),
+    let Ok(answer) = client.fetch(request, CHECK_TIMEOUT, CHECK_SIZE).await else {
+        return Ok(());
+    };
+
+    // The store's message may repeat the URL.
+    let message =
+        "the store refuses signed URLs: allow them in its policies, and check this machine's clock";
+    let status = answer.status().as_u16();
+    let body = String::from_utf8_lossy(answer.body());
+    let failure = Failure::refused(&what, status, xml_element(&body, "Code"), message);
+    if matches!(status, 400..=403) && failure.is_refusal() {
+        return Err(failure);
     }
+    Ok(())
 }

@@ -24,8 +24,14 @@ const QUICK: RetryPolicy = RetryPolicy {
     ..LONG
 };
 
-/// Refusals that a wrong clock causes. The SDK takes the store's time from them, for its next signature.
-const CLOCK_ERRORS: [&str; 2] = ["RequestTimeTooSkewed", "SignatureDoesNotMatch"];
+/// Refusals that a new signature may end. The SDK takes the store's time from those of a wrong clock, and expired credentials
+/// are loaded again.
+const SIGNATURE_ERRORS: [&str; 4] = [
+    "RequestTimeTooSkewed",
+    "SignatureDoesNotMatch",
+    "ExpiredToken",
+    "ExpiredTokenException",
+];
 
 /// How long the store may need for a request.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +78,7 @@ impl S3Service {
     }
 }
 
-/// One attempt. It takes a second request if this machine's clock is wrong.
+/// One attempt. It takes a second request if this machine's clock is wrong, or the credentials have expired.
 pub(crate) async fn send_once<T, E, F>(
     operation: &str,
     key: &str,
@@ -82,15 +88,15 @@ where
     E: ProvideErrorMetadata + Error + 'static,
     F: Future<Output = Result<T, SdkError<E, HttpResponse>>>,
 {
-    let mut has_store_time = false;
+    let mut is_signed_again = false;
     loop {
         let failure = match request().await {
             Ok(output) => return Ok(output),
             Err(error) => failed(operation, key, &error),
         };
-        if has_store_time || !CLOCK_ERRORS.contains(&failure.code.as_str()) {
+        if is_signed_again || !SIGNATURE_ERRORS.contains(&failure.code.as_str()) {
             return Err(failure);
         }
-        has_store_time = true;
+        is_signed_again = true;
     }
 }

@@ -8,6 +8,9 @@ use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use roadstead_objects::{Failure, FailureCause};
 use roadstead_util::error_chain;
 
+/// The operation whose answers have no body, and so no error code.
+pub(crate) const HEAD_OBJECT: &str = "HeadObject";
+
 /// The name of a request in errors.
 pub(crate) fn describe(operation: &str, key: &str) -> String {
     format!("S3 {operation} {key}")
@@ -25,8 +28,12 @@ where
     };
     if let Some(response) = error.raw_response() {
         let code = metadata.code().unwrap_or_default();
-        let refused = Failure::refused(&what, response.status().as_u16(), code, &message);
-        return classified(refused).with_retry_after(response.headers().get("retry-after"));
+        let status = response.status().as_u16();
+        let mut refused = classified(Failure::refused(&what, status, code, &message));
+        if operation == HEAD_OBJECT && status == 400 {
+            refused.cause = FailureCause::Unexplained;
+        }
+        return refused.with_retry_after(response.headers().get("retry-after"));
     }
     let kind = match error {
         SdkError::TimeoutError(_) => io::ErrorKind::TimedOut,
@@ -63,4 +70,22 @@ pub(crate) fn classified(failure: Failure) -> Failure {
 /// The upload has ended: by an earlier attempt of this request, or by another request.
 pub(crate) fn is_ended_upload(failure: &Failure) -> bool {
     failure.status == Some(404) && matches!(failure.code.as_str(), "" | "NoSuchUpload")
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_runtime::retries::classifiers::{THROTTLING_ERRORS, TRANSIENT_ERRORS};
+
+    use super::*;
+
+    #[test]
+    fn each_code_that_amazons_sdk_retries_is_retried() {
+        let answer = |code: &str| classified(Failure::refused("put", 400, code, ""));
+        for code in THROTTLING_ERRORS {
+            assert!(answer(code).is_throttled(), "{code}");
+        }
+        for code in THROTTLING_ERRORS.iter().chain(TRANSIENT_ERRORS) {
+            assert!(answer(code).is_transient(), "{code}");
+        }
+    }
 }

@@ -1,16 +1,18 @@
 //! Removing objects, and leftovers of crashes.
 
-use std::io;
 use std::time::SystemTime;
 
 use aws_sdk_s3::error::BuildError;
+use aws_sdk_s3::operation::delete_objects::DeleteObjectsOutput;
 use aws_sdk_s3::types::{Delete, ObjectIdentifier};
 use roadstead_objects::{Failure, ObjectService as _, all_unordered};
 
-use crate::attempts::Pace;
-use crate::failure::{classified, describe, invalid};
+use crate::attempts::{Pace, send_once};
+use crate::failure::{describe, invalid};
 use crate::service::S3Service;
 use crate::{checksum, unfinished};
+
+const DELETE: &str = "DeleteObjects";
 
 /// S3 allows 1,000. But some stores remove them one by one, and a busy one then misses the time limit of a request.
 const IN_REQUEST: usize = 200;
@@ -27,7 +29,6 @@ pub(crate) async fn objects(store: &S3Service, keys: &[String]) -> Result<(), Fa
 }
 
 async fn many(store: &S3Service, keys: &[String]) -> Result<(), Failure> {
-    const DELETE: &str = "DeleteObjects";
     let prefix = keys.first().map_or("", String::as_str);
     let malformed = |error: BuildError| invalid(DELETE, prefix, error.to_string());
     let named = keys
@@ -42,24 +43,29 @@ async fn many(store: &S3Service, keys: &[String]) -> Result<(), Failure> {
         let delete = delete.clone().customize();
         delete.mutate_request(checksum::replace).send()
     };
-    let deleted = match store.send(Pace::Quick, DELETE, prefix, request).await {
-        Ok(deleted) => deleted,
-        Err(failure) if failure.is_not_implemented() => return store.delete_each(keys).await,
-        Err(failure) => return Err(failure),
+    let attempt = || async {
+        let deleted = send_once(DELETE, prefix, &request).await?;
+        check_each_key(deleted)
     };
+
+    let what = describe(DELETE, prefix);
+    match store.attempts(Pace::Quick).repeat(&what, attempt).await {
+        Err(failure) if failure.is_not_implemented() => store.delete_each(keys).await,
+        deleted => deleted,
+    }
+}
+
+/// The store reports the failures of single keys within its 200, also those of throttled ones.
+fn check_each_key(deleted: DeleteObjectsOutput) -> Result<(), Failure> {
     let mut errors = deleted.errors.unwrap_or_default().into_iter();
     let Some(error) = errors.find(|error| error.code() != Some("NoSuchKey")) else {
         return Ok(());
     };
+
     let what = describe(DELETE, error.key().unwrap_or_default());
-    Err(classified(Failure {
-        code: error.code.unwrap_or_default(),
-        ..Failure::lost(
-            &what,
-            io::ErrorKind::Other,
-            error.message.unwrap_or_default(),
-        )
-    }))
+    let code = error.code().unwrap_or_default();
+    let message = error.message().unwrap_or_default();
+    Err(Failure::refused(&what, 200, code, message))
 }
 
 /// Aborts unfinished publications that began before this time, and returns their number. Incomplete staged objects stay: an

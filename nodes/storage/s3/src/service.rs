@@ -25,7 +25,7 @@ use crate::attempts::Pace;
 use crate::connect::Clients;
 use crate::credentials::time_left;
 use crate::discards::Discards;
-use crate::failure::{describe, invalid, is_ended_upload};
+use crate::failure::{HEAD_OBJECT, describe, invalid, is_ended_upload};
 use crate::objects::{ObjectAttributes, etag, length, with_attributes};
 use crate::publish::ExistingTarget;
 use crate::{
@@ -103,14 +103,14 @@ impl ObjectService for S3Service {
     }
 
     async fn head(&self, key: &str) -> Result<ObjectInfo, Failure> {
-        const HEAD: &str = "HeadObject";
         let head = self.clients.quick.head_object();
         let head = head.bucket(&self.name).key(key);
-        let head = self.send(Pace::Quick, HEAD, key, || head.clone().send());
+        let head = self.send(Pace::Quick, HEAD_OBJECT, key, || head.clone().send());
         let head = head.await?;
         Ok(ObjectInfo {
             key: key.to_owned(),
-            size: length(head.content_length).ok_or_else(|| invalid(HEAD, key, "has no length"))?,
+            size: length(head.content_length)
+                .ok_or_else(|| invalid(HEAD_OBJECT, key, "has no length"))?,
             version: head.e_tag.unwrap_or_default(),
             modified: head.last_modified.and_then(|time| time.try_into().ok()),
             md5: None,

@@ -432,17 +432,11 @@ impl Coordinator {
                 })) if only.is_none() && !exists(&*self.store, &layout::blobs()).await? => {
                     return Ok(MarkResult::default());
                 }
-                // SeaweedFS lists a directory for a while after its last object has gone. The empty listing may also be
-                // wrong, so it is believed only if there is no blob to lose.
+                // A bucket may list a directory for a while after its last object has gone.
                 Err(StopReason::Collect(CollectError::Refused {
                     refusal: CollectRefusal::DanglingPath,
                     ..
-                })) if policy.may_be_empty => {
-                    if only.is_none() && !exists(&*self.store, &layout::blobs()).await? {
-                        return Ok(MarkResult::default());
-                    }
-                    sleep(MARK_PAUSE).await;
-                }
+                })) if policy.may_be_empty => sleep(MARK_PAUSE).await,
                 marked => return marked,
             }
         }

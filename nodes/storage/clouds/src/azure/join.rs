@@ -81,8 +81,12 @@ impl AzureService {
             return Ok(true);
         };
         let is_unread = matches!(failure.status, Some(401 | 403 | 501))
-            || (failure.code == "CannotVerifyCopySource" && !failure.is_transient());
-        if is_unread { Ok(false) } else { Err(failure) }
+            || failure.code == "CannotVerifyCopySource";
+        if is_unread && !failure.is_transient() {
+            Ok(false)
+        } else {
+            Err(failure)
+        }
     }
 
     async fn copy_block(&self, key: &str, block: &CopiedBlock<'_>) -> Result<(), Failure> {

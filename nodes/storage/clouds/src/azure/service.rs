@@ -131,7 +131,7 @@ impl ObjectService for AzureService {
                 let short = list(format!("{url}&startFrom={}", escaped(from))).await;
                 match short {
                     // Not every account knows the parameter.
-                    Err(failure) if failure.status == Some(400) => list(url).await,
+                    Err(failure) if failure.is_unsupported() => list(url).await,
                     listed => listed,
                 }
             }

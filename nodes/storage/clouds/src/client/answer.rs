@@ -145,16 +145,17 @@ pub(crate) fn refusal(what: &str, status: u16, code: &str, message: &str) -> Fai
     let is_about_bucket = NO_BUCKET.contains(&code) || message.starts_with(NO_BUCKET_TEXT);
     let is_retained =
         RETAINED.contains(&code) || (status == 403 && message.contains(RETAINED_TEXT));
+    let failure = Failure::refused(what, status, code, message);
     let cause = match code {
         _ if status == 404 && !is_about_bucket => FailureCause::Absent,
         _ if is_retained => FailureCause::Retained,
-        _ if matches!(status, 429 | 500 | 503) => FailureCause::Busy,
+        _ if failure.is_throttled() || status == 500 => FailureCause::Busy,
         "InvalidBlobType" => FailureCause::OtherKind,
         // The blocks have ids of another length.
         "InvalidBlobOrBlock" | "InvalidBlockId" => FailureCause::OtherBlocks,
         _ => FailureCause::Other,
     };
-    Failure::refused(what, status, code, message).with_cause(cause)
+    failure.with_cause(cause)
 }
 
 /// Code and message of an error: in XML, in Google's JSON, or in the plain text of Google's downloads.
@@ -223,6 +224,12 @@ mod tests {
         let cause = |message| cause(403, &json("forbidden", message));
         assert_eq!(cause(retained), FailureCause::Retained);
         assert_eq!(cause(denied), FailureCause::Other);
+    }
+
+    #[test]
+    fn a_rate_limit_is_told_from_a_missing_permission() {
+        let limited = json("userRateLimitExceeded", "Too many requests.");
+        assert_eq!(cause(403, &limited), FailureCause::Busy);
     }
 
     #[test]

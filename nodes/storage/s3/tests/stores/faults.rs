@@ -110,6 +110,22 @@ pub(crate) async fn slow_down(seaweed: &Seaweed) {
     assert_eq!(driver.requests(), 6, "six tries are enough");
 }
 
+/// The answer to a `HEAD` has no code, and a download may be throttled after its file was opened.
+pub(crate) async fn throttled_with_400(seaweed: &Seaweed) {
+    const BLOB: &str = "/docker/registry/v2/blobs/x";
+    const THROTTLED: ProxyFault = ProxyFault::Refused(1, 400, "ThrottlingException");
+    let proxy = proxy_to(seaweed);
+    let driver = behind(seaweed, &proxy, "throttled").await;
+
+    proxy.set(THROTTLED);
+    put(&driver, BLOB, "content".into()).await;
+    proxy.set(THROTTLED);
+    let opened = driver.open(&path(BLOB)).await.expect("opened");
+    proxy.set(THROTTLED);
+    assert_eq!(read(opened).await.expect("read").len(), "content".len());
+    assert_eq!(proxy.fault(), ProxyFault::None);
+}
+
 /// A refused request names the reason, and never the credentials.
 pub(crate) async fn refusals(seaweed: &Seaweed) {
     let direct = seaweed.driver("refused").await;

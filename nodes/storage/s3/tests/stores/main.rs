@@ -32,6 +32,7 @@ async fn on_seaweedfs() {
     faults::replaced_while_read(&seaweed).await;
     faults::blob_written_again_while_read(&seaweed).await;
     faults::slow_down(&seaweed).await;
+    faults::throttled_with_400(&seaweed).await;
     faults::refusals(&seaweed).await;
 }
 
