@@ -55,6 +55,7 @@ const ALLOWED: &str = "
     gateway: admission config dialler http-client http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
+    features: storage-driver
     fuzz: archive config content metadata-client oci replication storage-driver
     mock-http:
     models: machine oci replication
@@ -186,7 +187,7 @@ fn libraries_are_used_only_by_allowed_crates() {
     for (package, used) in dependencies() {
         if matches!(
             package.as_str(),
-            "tests" | "powercut" | "bench" | "seeded" | "simulation"
+            "tests" | "powercut" | "bench" | "features" | "seeded" | "simulation"
         ) {
             continue;
         }
@@ -205,6 +206,39 @@ fn libraries_are_used_only_by_allowed_crates() {
             }
         }
     }
+}
+
+/// Each package that these options select, with its features.
+fn features(options: &[&str]) -> BTreeSet<String> {
+    let tree = Run::new(env!("CARGO"))
+        .dir(root())
+        .args(["tree", "--offline", "--prefix=none", "--format={p} [{f}]"])
+        .args(options)
+        .ok();
+    let text = tree.text();
+    let packages = text.lines().map(|line| line.trim_end_matches(" (*)"));
+    packages.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_tests_reuse_each_library_of_the_first_run() {
+    let first_run = features(&["--edges=no-dev"]);
+    let built_again = &first_run - &features(&["--workspace"]);
+
+    assert!(first_run.len() > 100, "{first_run:#?}");
+    assert!(
+        built_again.is_empty(),
+        "the tests add features to these; name them in tests/features/Cargo.toml: {built_again:#?}"
+    );
+}
+
+#[test]
+fn the_installed_program_has_no_clock_for_tests() {
+    let mut installed = features(&["--edges=no-dev", "--package=roadstead"]);
+    installed.retain(|package| package.starts_with("tokio v"));
+
+    assert_eq!(installed.len(), 1, "{installed:#?}");
+    assert!(!installed.iter().any(|tokio| tokio.contains("test-util")));
 }
 
 /// `clippy.toml` forbids `std::env::var`, but not `var_os` and `vars`. Tests may read the environment: it selects the
