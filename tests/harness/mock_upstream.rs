@@ -8,6 +8,7 @@ mod content;
 mod fault;
 mod logins;
 mod profile;
+mod rate_limit;
 mod requests;
 mod state;
 mod tag_list;
@@ -24,6 +25,7 @@ pub use fault::Fault;
 use fault::FaultRule;
 pub use logins::{PASSWORD, UpstreamAuth};
 pub use profile::{Profile, Quirk};
+use rate_limit::RateLimit;
 use requests::Target;
 pub use requests::{SeenRequest, UpstreamRequest};
 use state::{Reply, State, Transfer};
@@ -177,6 +179,11 @@ impl MockUpstream {
         self.shared.lock().pulls_left = Some(left);
     }
 
+    /// Allows `burst` requests of this kind at once, and then one a second.
+    pub fn limit_rate(&self, kind: UpstreamRequest, burst: u32) {
+        self.shared.lock().rate_limit = Some(RateLimit::new(kind, burst));
+    }
+
     /// All requests meet this fault, until [`heal`](Self::heal).
     pub fn fail(&self, fault: Fault) {
         self.add_fault(None, fault, None);
@@ -253,7 +260,14 @@ impl MockUpstream {
     }
 
     pub fn forget_requests(&self) {
-        self.shared.lock().seen.clear();
+        let mut state = self.shared.lock();
+        state.seen.clear();
+        state.sent_bytes = 0;
+    }
+
+    /// The bytes of the manifests and blobs that [`requests`](Self::requests) have downloaded.
+    pub fn sent_bytes(&self) -> usize {
+        self.shared.lock().sent_bytes
     }
 
     /// The number of requests of this kind.

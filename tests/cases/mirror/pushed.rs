@@ -147,15 +147,39 @@ fn pushes_between_two_times_as_a_mirror_stay() {
     for tag in ["again", "mine", "cached"] {
         upstream.push("app", tag, &moved);
     }
-    repository.assert_serves("again", &again);
+    // The tag has the digest that the mirror fetched, so it follows. Its pushed image stays.
+    repository.assert_serves("again", &moved);
     repository.assert_serves("mine", &tagged);
     repository.assert_serves("cached", &moved);
     mirror(&second.config(), &["evict", APP]).ok();
     upstream.remove("app");
-    repository.assert_serves("again", &again);
+    repository.assert_serves(again.root().digest.as_str(), &again);
     repository.assert_serves("mine", &tagged);
     let gone = repository.manifest(&cached.root().digest.to_string());
     gone.expect_status(404);
+}
+
+#[test]
+fn tags_follow_the_upstream_after_a_copy_without_file_times() {
+    let (root, upstream) = (scratch(), MockUpstream::start());
+    let [cached, moved] = [315, 316].map(image);
+    let settings = partner(&upstream, "freshness: 0s");
+    let mut first = on(root.path(), &settings);
+    for tag in ["pulled", "refreshed"] {
+        upstream.push("app", tag, &cached);
+        fetch(&first, APP, tag, &cached);
+        upstream.push("app", tag, &moved);
+    }
+    first.stop();
+    // As if the records had been copied before the links.
+    age(&root.path().join("roadstead/mirror"), 2);
+    age(&root.path().join("docker"), 1);
+
+    let copy = on(root.path(), &settings);
+    mirror(&copy.config(), &["refresh", "partner/app:refreshed"]).ok();
+    for tag in ["pulled", "refreshed"] {
+        copy.repository(APP).assert_serves(tag, &moved);
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::content::{self, HostedRepository};
 use super::fault::{self, FaultRule};
 use super::logins::Logins;
+use super::rate_limit::RateLimit;
 use super::requests::{SeenRequest, Target};
 use super::{Quirk, UpstreamRequest, tag_list};
 use crate::image::Document;
@@ -31,7 +32,9 @@ pub(super) struct State {
     pub(super) refuses_authorization: bool,
     /// The manifests that may still be pulled.
     pub(super) pulls_left: Option<u32>,
+    pub(super) rate_limit: Option<RateLimit>,
     pub(super) seen: Vec<SeenRequest>,
+    pub(super) sent_bytes: usize,
 }
 
 /// A manifest or a blob that is being sent, from the first to the last byte of the range.
@@ -52,6 +55,11 @@ impl State {
     pub(super) fn reply(&mut self, request: &Request, target: &Target) -> Reply {
         if self.refuses_authorization && request.header("authorization").is_some() {
             return Reply::Short(Response::new(400).body("Only one auth mechanism allowed"));
+        }
+        if let Some(limit) = &mut self.rate_limit
+            && let Some(refusal) = limit.refuse(target.kind)
+        {
+            return Reply::Short(refusal);
         }
         self.failed_logins += usize::from(self.logins.has_wrong_password(request));
         let mut quirks = self.quirks.iter();
@@ -174,6 +182,7 @@ impl State {
         if request.method == "HEAD" {
             return Reply::Short(head.header("Content-Length", document.bytes.len()));
         }
+        self.sent_bytes += range.len();
         Reply::Body(Transfer {
             head,
             document,

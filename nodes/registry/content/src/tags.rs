@@ -98,6 +98,17 @@ impl Tags {
     ) -> Result<bool, RegistryError> {
         self.backend.check_deletion()?;
         self.check_deletable(name, tag)?;
+        self.remove(name, tag, expected, origin).await
+    }
+
+    /// As [`delete`](Self::delete), also where clients may not delete.
+    pub async fn remove(
+        &self,
+        name: &Name,
+        tag: &Tag,
+        expected: Option<&Digest>,
+        origin: &Origin,
+    ) -> Result<bool, RegistryError> {
         let Some((seen, old)) = self.read_version(name, tag).await? else {
             // An earlier attempt may have ended before it reported the removal.
             self.backend

@@ -6,7 +6,8 @@
 //!   <time of the manifest's link, in milliseconds; absent for a layer, and before the link is written>
 //! ```
 //! Every push of a manifest or a tag, by any registry, writes the manifest's link again, and a mirror never does. So the
-//! records of a manifest and its tags hold only while that link is not newer than they are.
+//! record of a manifest holds only while that link is not newer. A tag's record holds whatever the times: it lets the tag follow
+//! the upstream, and alone permits no removal.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -85,7 +86,7 @@ impl FetchRecord {
         Ok(directory_of(repository)?.join(&self.id())?)
     }
 
-    /// Whether the record exists, and its manifest has not been pushed since. `linked` is the time of that link.
+    /// Whether the record exists. With `linked`, the time of a manifest's link: and the manifest has not been pushed since.
     pub async fn holds(
         &self,
         store: &dyn Driver,

@@ -16,6 +16,7 @@ mod login;
 mod manifest;
 mod origin;
 mod probe;
+mod rate_limit;
 mod realm;
 mod refusal;
 mod secrets;
@@ -32,6 +33,7 @@ pub use exchange::LoginTrial;
 pub use login::basic_login;
 pub use login::docker::docker_login;
 pub use manifest::{FetchedManifest, ResolvedManifest};
+pub use rate_limit::retry_limited;
 
 /// The limit for the head of each response, and for the body of a document. It is longer than clients wait: their next
 /// attempt gets the result. Callers that have a cached copy set their own limit.

@@ -5,6 +5,7 @@ mod link;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::str::FromStr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Uri};
@@ -14,7 +15,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::exchange::PullRequest;
 use crate::origin::OtherHost;
-use crate::{PullError, PullIdentity, UpstreamRegistry, document};
+use crate::{PullError, PullIdentity, UpstreamRegistry, document, retry_limited};
 
 /// Tags or repositories that are requested at a time: Amazon's registries refuse more.
 const TAGS_AT_ONCE: usize = 1000;
@@ -24,6 +25,12 @@ const SHORTEST_PAGE: usize = 20;
 
 /// Bytes of a page of tags. Google's registries send one document that also describes each manifest.
 const LARGEST_TAG_PAGE: usize = 32 << 20;
+
+/// Bytes of a short list of tags: a full page of the longest tags, or Google's document for some hundred images.
+const LARGEST_SHORT_LIST: usize = 256 << 10;
+
+/// The wait for a later page under a rate limit. Beginning again would spend the allowance on the same pages.
+const LATER_PAGE_WITHIN: Duration = Duration::from_mins(2);
 
 /// Tags of a repository, or repositories, at most: they take some tens of megabytes.
 const MAX_TAGS: usize = 500_000;
@@ -101,6 +108,22 @@ impl UpstreamRegistry {
     pub async fn tags(&self, repository: &Name) -> Result<Vec<Tag>, PullError> {
         let list = list_request(repository, "tags/list".to_owned());
         self.entries(&list).await
+    }
+
+    /// Lists all tags with one request, in any order. `None` if that is not enough.
+    pub async fn short_tag_list(&self, repository: &Name) -> Result<Option<Vec<Tag>>, PullError> {
+        let request = list_request(repository, format!("tags/list?n={TAGS_AT_ONCE}"));
+        let page = self.page(PullIdentity::Configured, &request, LARGEST_SHORT_LIST);
+        let page: ListPage<TagListBody> = match page.await {
+            Err(PullError::Invalid(_)) => return Ok(None),
+            page => page?,
+        };
+
+        // The specification allows a shorter page without `Link` only at the end.
+        let listed = Tag::texts(page.document)?;
+        let is_whole = page.next.is_none() && listed.len() != TAGS_AT_ONCE;
+        let tags = listed.iter().filter_map(|text| text.parse().ok());
+        Ok(is_whole.then(|| tags.collect()))
     }
 
     /// Lists all repositories that the login sees, in lexical order.
@@ -183,8 +206,13 @@ impl UpstreamRegistry {
         let mut idle = 0;
         loop {
             let (has_links, known) = (request.link.is_some(), entries.len());
-            let page = self.page(PullIdentity::Configured, &request, LARGEST_TAG_PAGE);
-            let page: ListPage<T::Body> = match page.await {
+            let patience = if known > 0 {
+                LATER_PAGE_WITHIN
+            } else {
+                Duration::ZERO
+            };
+            let page = || self.page(PullIdentity::Configured, &request, LARGEST_TAG_PAGE);
+            let page: ListPage<T::Body> = match retry_limited(patience, page).await {
                 Err(error) if has_links => return Err(incomplete(error)),
                 page => page?,
             };

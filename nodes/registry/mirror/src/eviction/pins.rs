@@ -166,6 +166,11 @@ pub(crate) async fn add(store: &dyn Driver, image: &ImageName) -> Result<(), Sto
     store.put_one(&path(image)?, content.into()).await
 }
 
+/// Whether the image is pinned under this name, even if the pin is damaged.
+pub(super) async fn exists(store: &dyn Driver, image: &ImageName) -> Result<bool, StoreError> {
+    Ok(store.stat_optional(&path(image)?).await?.is_some())
+}
+
 /// Returns whether the image was pinned under this name.
 pub(crate) async fn remove(store: &dyn Driver, image: &ImageName) -> Result<bool, StoreError> {
     Ok(store.remove(&path(image)?).await.optional()?.is_some())

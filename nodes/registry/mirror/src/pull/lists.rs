@@ -8,13 +8,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_content::{Page, ReferrersQuery};
 use roadstead_oci::{Descriptor, Name, Tag};
-use roadstead_upstream::PullError;
+use roadstead_upstream::{PullError, retry_limited};
 use roadstead_util::SingleFlight;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::upstream_health::WAIT_WITH_CACHED;
-use super::{MirroredRepository, RequestedContent, WAIT_WITHOUT_CACHED, stopping};
+use super::{MirroredRepository, RequestedContent, WAIT_AT_LIMIT, WAIT_WITHOUT_CACHED, stopping};
 use crate::error::MirrorError;
 
 /// Time that a client waits for a registry that has just failed to respond.
@@ -27,14 +27,17 @@ const WAIT_FOR_ROOT: Duration = Duration::from_secs(3);
 /// in which cached content is served.
 const ASK_ROOT_AFTER: Duration = Duration::from_millis(500);
 
-/// Time for all pages of a list of tags.
-const LISTING_TIMEOUT: Duration = Duration::from_mins(5);
+/// Time for all pages of a list of tags: the longest list, at one page a second.
+const LISTING_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Lists of tags that are read at a time, and that are kept. Each may take tens of megabytes.
 const LISTS_AT_ONCE: usize = 8;
 
 /// Time for which a list of tags serves a client's further pages, or its next attempt.
 const KEPT_FOR: Duration = Duration::from_mins(1);
+
+/// Time for which a list that came too late waits for its first client. Update checkers come back after some minutes.
+const UNREAD_FOR: Duration = Duration::from_mins(15);
 
 /// All tags of a repository, in lexical order.
 type TagList = Arc<[Tag]>;
@@ -51,7 +54,7 @@ pub(super) struct TagLists {
 struct KeptList {
     repository: Name,
     tags: TagList,
-    at: Instant,
+    expires: Instant,
     /// It took longer than clients wait, so it also serves a first page.
     is_late: bool,
 }
@@ -70,9 +73,13 @@ impl Default for TagLists {
 impl TagLists {
     fn kept(&self, repository: &Name, is_first_page: bool) -> Option<TagList> {
         let mut kept = self.kept.lock();
-        kept.retain(|list| list.at.elapsed() < KEPT_FOR);
+        let now = Instant::now();
+        kept.retain(|list| now < list.expires);
 
-        let list = kept.iter().rfind(|list| list.repository == *repository)?;
+        let list = kept
+            .iter_mut()
+            .rfind(|list| list.repository == *repository)?;
+        list.expires = list.expires.min(now + KEPT_FOR);
         (list.is_late || !is_first_page).then(|| Arc::clone(&list.tags))
     }
 
@@ -90,7 +97,7 @@ impl TagLists {
         kept.push_back(KeptList {
             repository: repository.clone(),
             tags: Arc::clone(tags),
-            at: Instant::now(),
+            expires: Instant::now() + if is_late { UNREAD_FOR } else { KEPT_FOR },
             is_late,
         });
     }
@@ -227,7 +234,8 @@ impl MirroredRepository {
 
         let listing = async {
             let _slot = lists.slots.acquire().await;
-            let listed = Box::pin(self.mirror.upstream.tags(&self.upstream)).await;
+            let request = || self.mirror.upstream.tags(&self.upstream);
+            let listed = retry_limited(WAIT_AT_LIMIT, request).await;
             self.record_result(&"list of tags", &listed);
             listed
         };
@@ -299,4 +307,21 @@ pub fn merged_referrers(
     let mut page = Page::cut(by_digest.into_values().collect(), query.limit);
     page.more |= more;
     page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_list_waits_for_the_next_poll() {
+        let lists = TagLists::default();
+        let name = "a/b".parse().unwrap();
+        lists.keep(&name, &TagList::from(Vec::new()), true);
+
+        tokio::time::advance(5 * KEPT_FOR).await;
+        assert!(lists.kept(&name, true).is_some());
+        tokio::time::advance(KEPT_FOR).await;
+        assert!(lists.kept(&name, true).is_none());
+    }
 }

@@ -5,11 +5,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use roadstead_content::{StoredManifest, fetched};
+use roadstead_content::{RegistryError, StoredManifest, fetched};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_repository::{CollectError, FetchRecord, Inventory, MirrorScope};
 use roadstead_storage_driver::layout;
-use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_upstream::{PullError, PullIdentity, retry_limited};
 use roadstead_util::SingleFlight;
 use tokio::time::Instant;
 
@@ -17,8 +17,9 @@ use super::answers::{LastAnswer, Question};
 use super::delay::unreadable;
 use super::expiring_map::ExpiringMap;
 use super::manifests::PulledManifest;
-use super::{MirroredRepository, RequestedContent, WAIT_WITHOUT_CACHED, stopping};
+use super::{MirroredRepository, RequestedContent, WAIT_AT_LIMIT, WAIT_WITHOUT_CACHED, stopping};
 use crate::error::MirrorError;
+use crate::eviction::withdrawn_tags::CachedTag;
 
 /// A tag compared by a clock that is this much ahead counts as fresh.
 const CLOCK_SKEW: Duration = Duration::from_mins(1);
@@ -63,7 +64,14 @@ impl MirroredRepository {
                 return Ok((self.pulled_content(pulled)?, false));
             }
             Some(Ok(_same)) => false,
-            // "Not found" and "denied" are no failures: a tag that is gone upstream keeps its cached image.
+            // Some registries deny what they do not have. The tag keeps its cached image until it expires.
+            Some(Err(gone @ (PullError::NotFound | PullError::Denied(_)))) => {
+                if Box::pin(self.expire_tag(tag, &cached.digest)).await {
+                    let content = RequestedContent::Manifest(Reference::Tag(tag.clone()));
+                    return Err(self.pull_error(&content, gone));
+                }
+                false
+            }
             Some(Err(error)) => !error.is_answer(),
             // No answer in time. For an upstream that is known to be slow, that is no failure: otherwise clients would keep getting
             // the former image, and never pull the new one.
@@ -74,6 +82,34 @@ impl MirroredRepository {
             return Ok((former, true));
         }
         Ok((cached, true))
+    }
+
+    /// Returns whether a tag that the upstream has withdrawn is evicted now. In doubt, it stays.
+    async fn expire_tag(&self, tag: &Tag, digest: &Digest) -> bool {
+        match self.cached_tag(tag, digest).expire().await {
+            Ok(is_evicted) => is_evicted,
+            // Another request has evicted it.
+            Err(RegistryError::ManifestUnknown { .. }) => true,
+            Err(error) => {
+                tracing::warn!(%error, name = %self.name, %tag, "could not record or evict a tag that the upstream no longer has; its next pull tries again");
+                false
+            }
+        }
+    }
+
+    async fn confirm_tag(&self, tag: &Tag, digest: &Digest) {
+        if let Err(error) = self.cached_tag(tag, digest).confirm().await {
+            tracing::debug!(%error, name = %self.name, %tag, "could not record that the upstream has a tag; its next comparison tries again");
+        }
+    }
+
+    fn cached_tag<'a>(&'a self, tag: &'a Tag, digest: &'a Digest) -> CachedTag<'a> {
+        CachedTag {
+            evictor: &self.mirror.shared.evictor,
+            name: &self.name,
+            tag,
+            digest,
+        }
     }
 
     /// Fetches a tag that the store lacks. For the tag of an attachment, such as a signature, "not found" is cached too.
@@ -97,8 +133,9 @@ impl MirroredRepository {
                 return failure;
             }
         }
-        self.within(WAIT_WITHOUT_CACHED, self.check_tag(tag, false))
-            .await
+
+        let pulling = retry_limited(WAIT_AT_LIMIT, || self.check_tag(tag, false));
+        self.within(WAIT_WITHOUT_CACHED, pulling).await
     }
 
     /// Whether a node has compared the tag a short time ago.
@@ -177,7 +214,9 @@ impl MirroredRepository {
         let backend = &self.content().backend;
         let link = layout::tag_current(&self.name, tag);
         let is_delayed = self.is_delayed(tag);
-        let current = match backend.read_link(&link).await {
+        let confirming = Box::pin(self.confirm_tag(tag, &pulled.digest));
+        let (current, ()) = tokio::join!(backend.read_link(&link), confirming);
+        let current = match current {
             Ok(current) => current,
             Err(error) if is_delayed => return Err(unreadable(&error)),
             // A tag that cannot be read may have been pushed, so serve the upstream's image without overwriting the tag.
@@ -237,7 +276,7 @@ impl MirroredRepository {
         Ok(served)
     }
 
-    /// Whether the tag counts as pushed: its manifest exists, and nothing shows that a mirror has fetched the tag.
+    /// Whether the tag counts as pushed: its manifest exists, and nothing shows that a mirror has fetched this digest under the tag.
     pub(crate) async fn is_pushed_tag(
         &self,
         tag: &Tag,
@@ -248,12 +287,12 @@ impl MirroredRepository {
         let name = &self.name;
 
         // The CNCF registry leaves tags without a manifest in its cache.
-        let Some(linked) = fetched::linked_at(backend, name, digest).await? else {
+        if fetched::linked_at(backend, name, digest).await?.is_none() {
             return Ok(false);
-        };
+        }
 
         let record = FetchRecord::Tag(tag.clone(), digest.clone());
-        if record.holds(store, name, Some(linked)).await? {
+        if record.holds(store, name, None).await? {
             return Ok(false);
         }
 

@@ -58,6 +58,22 @@ async fn a_list_that_cannot_be_completed_is_an_error() {
 }
 
 #[tokio::test]
+async fn a_short_list_is_whole_or_none() {
+    let kinds: [fn(&Request) -> Response; 4] = [
+        |_| page(0, 30),
+        |_| page(0, 2500),
+        |_| page(0, 1000),
+        linked,
+    ];
+    for (kind, expected) in kinds.into_iter().zip([Some(30), Some(2500), None, None]) {
+        let server = MockServer::start(kind);
+        let listed = registry(&server).short_tag_list(name()).await.unwrap();
+        assert_eq!(listed.map(|tags| tags.len()), expected);
+        assert_eq!(server.requests().len(), 1);
+    }
+}
+
+#[tokio::test]
 async fn a_link_takes_no_login_to_another_host() {
     let other = MockServer::start(|_| page(500, 2000));
     let link = format!("<{}/pages/2>; rel=next", other.url());

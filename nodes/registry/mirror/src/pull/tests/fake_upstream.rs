@@ -267,6 +267,13 @@ impl FakeUpstream {
         Ok(tags.map(|(_, tag)| tag.parse().unwrap()).collect())
     }
 
+    pub(crate) async fn short_tag_list(
+        &self,
+        repository: &Name,
+    ) -> Result<Option<Vec<Tag>>, PullError> {
+        self.tags(repository).await.map(Some)
+    }
+
     pub(crate) async fn find_tags(
         &self,
         identity: PullIdentity,
