@@ -1,5 +1,6 @@
 //! The pull-through mirror: images of other registries, which this one serves and keeps.
 
+mod attestations;
 mod bucket;
 mod bytes;
 mod clients;
@@ -7,6 +8,7 @@ mod cluster;
 mod credentials;
 mod delay;
 mod doubtful;
+mod looking;
 mod migration;
 mod moved_tags;
 mod operators;
@@ -22,8 +24,10 @@ mod signatures;
 mod space;
 mod streaming;
 mod tags;
+mod upstream_traffic;
 mod visibility;
 mod whole_images;
+mod withdrawn_tags;
 
 use std::fmt::Write as _;
 use std::time::Duration;

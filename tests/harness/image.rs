@@ -140,6 +140,19 @@ impl Content {
         index
     }
 
+    /// The index that stands in for the referrers API, with one artifact.
+    pub fn referrers(artifact: &Self) -> Self {
+        let manifest: Value = serde_json::from_slice(&artifact.root().bytes).expect("JSON");
+        let mut entry = artifact.root().descriptor();
+        entry["artifactType"] = manifest["artifactType"].clone();
+
+        let media_type = Family::Oci.index();
+        let index = json!({"schemaVersion": 2, "mediaType": media_type, "manifests": [entry]});
+        let mut list = artifact.clone();
+        list.manifests.push(Document::of_json(media_type, &index));
+        list
+    }
+
     /// The entry of an index for this content.
     fn entry(&self) -> Value {
         let mut entry = self.root().descriptor();

@@ -4,6 +4,7 @@
 //! Every value is valid, since parsing is the only way to create it.
 //! This crate has no I/O, no async code and no HTTP library.
 
+mod attestation;
 mod digest;
 mod entries;
 mod error;
@@ -18,6 +19,7 @@ mod references;
 mod sha256;
 mod text;
 
+pub use attestation::Attestation;
 pub use digest::{Algorithm, Digest, DigestError};
 pub use entries::merge_entries;
 pub use error::{ErrorCode, ErrorDocument, ErrorEntry};

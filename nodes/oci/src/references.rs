@@ -9,7 +9,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::{Algorithm, Digest};
+use crate::attestation::ATTESTED_IMAGE;
+use crate::{Algorithm, Attestation, Digest, Manifest};
 
 /// Levels below a field of the manifest whose keys are examined. Known descriptors are at the second. Each level parses the
 /// text below it again.
@@ -21,11 +22,13 @@ const LONGEST: usize = 6 * ("sha512:".len() + 128) + 2;
 /// The digests in a manifest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct References {
-    /// Layers, configs, and all other digests outside `manifests` and `subject`.
+    /// The config, and then the layers and all other digests outside `manifests` and `subject`.
     pub blobs: Vec<Digest>,
     pub manifests: Vec<Digest>,
     /// Subjects. A reference to a subject does not keep it.
     pub subjects: Vec<Digest>,
+    /// Those of `manifests` that describe another one. Only a valid index has any.
+    pub attestations: Vec<Attestation>,
 }
 
 impl References {
@@ -34,6 +37,12 @@ impl References {
         let text = String::from_utf8_lossy(bytes);
         let mut found = Self::default();
         if each_member(&text, |key, value| found.take(key, value)).is_ok() {
+            if !found.manifests.is_empty()
+                && text.contains(ATTESTED_IMAGE)
+                && let Ok(index) = Manifest::parse(bytes, None)
+            {
+                found.attestations.extend(index.attestations());
+            }
             return found;
         }
         let mut blobs = Vec::new();
@@ -44,14 +53,26 @@ impl References {
         }
     }
 
+    /// The blobs of an image without its config.
+    pub fn layers(&self) -> &[Digest] {
+        self.blobs.get(1..).unwrap_or_default()
+    }
+
     fn take(&mut self, key: &str, value: &RawValue) {
-        let into = match folded(key).as_str() {
+        let key = folded(key);
+        let into = match key.as_str() {
             "schemaversion" | "mediatype" | "annotations" => return,
             "subject" => &mut self.subjects,
             "manifests" => &mut self.manifests,
             _ => &mut self.blobs,
         };
+        let before = into.len();
         gather(value, LEVELS, into);
+
+        // The keys may have any order.
+        if key == "config" && before < into.len() {
+            into.swap(0, before);
+        }
     }
 }
 

@@ -73,24 +73,26 @@ impl Release {
     }
 
     fn wait_until_whole(&self, root: &Path) {
-        for part in [
-            &self.platform,
-            &self.attestation,
-            &self.referrer,
-            &self.signature,
-        ] {
+        for part in [&self.platform, &self.attestation] {
             for blob in part.blobs() {
                 wait_until_cached(root, REPOSITORY, blob);
             }
+            wait_for_answers(root, REPOSITORY, part.root());
         }
+    }
+
+    /// Only an operator's command fetches the attachments.
+    fn assert_served_with_attachments_in_outage(&self, repository: &Repository) {
+        self.assert_served_in_outage(repository);
+        assert_whole(repository, &self.referrer);
+        repository.assert_serves(&signature_tag(self.index.root()), &self.signature);
     }
 
     fn assert_served_in_outage(&self, repository: &Repository) {
         self.hub.fail(Fault::Status(503));
-        for part in [&self.platform, &self.attestation, &self.referrer] {
+        for part in [&self.platform, &self.attestation] {
             assert_whole(repository, part);
         }
-        repository.assert_serves(&signature_tag(self.index.root()), &self.signature);
 
         assert_eq!(
             repository.referrers(&self.attestation.root().digest).len(),
@@ -113,12 +115,13 @@ impl Release {
 }
 
 #[test]
-fn one_pulled_layer_caches_its_platform_with_the_attachments() {
+fn one_pulled_layer_caches_its_platform_and_the_answers_about_attachments() {
     let release = Release::publish();
     let mut registry = registry(&release.settings(""));
     release.pull_manifests(&registry.repository(REPOSITORY));
     release.pull_top_layer(&registry.repository(REPOSITORY));
     release.wait_until_whole(registry.root());
+    assert_eq!(release.hub.count(UpstreamRequest::ManifestGet), 3);
 
     registry.stop();
     registry.restart();
@@ -150,7 +153,7 @@ fn a_pull_that_is_spread_over_nodes_caches_the_image_for_all() {
 }
 
 #[test]
-fn a_plain_pull_uses_no_further_pulls_of_a_limit() {
+fn a_plain_pull_uses_one_further_pull_of_a_limit_for_the_attestation() {
     let release = Release::publish();
     release.hub.limit_pulls(100);
     let registry = registry(&release.settings(""));
@@ -161,7 +164,7 @@ fn a_plain_pull_uses_no_further_pulls_of_a_limit() {
     for blob in release.platform.blobs() {
         wait_until_cached(registry.root(), REPOSITORY, blob);
     }
-    assert_eq!(release.hub.count(UpstreamRequest::ManifestGet), 2);
+    assert_eq!(release.hub.count(UpstreamRequest::ManifestGet), 3);
 
     release.hub.fail(Fault::Status(503));
     assert_whole(&repository, &release.platform);
@@ -174,9 +177,9 @@ fn a_plain_pull_uses_no_further_pulls_of_a_limit() {
 }
 
 #[test]
-fn a_process_that_has_fetched_no_manifest_uses_no_pulls_of_a_limit() {
+fn a_process_that_has_fetched_no_manifest_leaves_the_last_pulls_to_clients() {
     let release = Release::publish();
-    release.hub.limit_pulls(100);
+    release.hub.limit_pulls(10);
     let mut registry = registry(&release.settings(""));
     release.pull_manifests(&registry.repository(REPOSITORY));
     registry.stop();
@@ -198,7 +201,7 @@ fn a_prefetch_brings_the_attachments_despite_a_limit() {
         &["prefetch", "--platform", "linux/amd64", IMAGE],
     )
     .ok();
-    release.assert_served_in_outage(&registry.repository(REPOSITORY));
+    release.assert_served_with_attachments_in_outage(&registry.repository(REPOSITORY));
 }
 
 #[test]
@@ -221,7 +224,7 @@ fn a_pin_completes_the_image_and_keeps_its_attachments() {
     wait_until("the later image is evicted", RECOVERS_WITHIN, || {
         !crate::retention::runs::has_any(registry.root(), unpinned.manifests())
     });
-    release.assert_served_in_outage(&registry.repository(REPOSITORY));
+    release.assert_served_with_attachments_in_outage(&registry.repository(REPOSITORY));
 }
 
 #[test]

@@ -35,6 +35,13 @@ fn subjects_are_separate_and_annotations_are_ignored() {
 }
 
 #[test]
+fn the_config_is_no_layer_wherever_it_stands() {
+    let [a, b, _] = digests();
+    let image = format!(r#"{{"layers":[{{"digest":"{a}"}}],"config":{{"digest":"{b}"}}}}"#);
+    assert_eq!(of(&image).layers(), [a]);
+}
+
+#[test]
 fn unknown_fields_may_reference_blobs_at_any_depth() {
     let [a, b, c] = digests();
     let (open, close) = ("[".repeat(100_000), "]".repeat(100_000));

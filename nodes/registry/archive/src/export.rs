@@ -20,6 +20,7 @@ use crate::layout::docker::SavedImage;
 use crate::layout::index::NewIndex;
 use crate::layout::writer::LayoutWriter;
 use crate::layout::{Layout, LayoutSource, needs_all_platforms, sound_manifest};
+use crate::partial_platforms::partial_manifests;
 use crate::report::{ImageStatus, Observer, Tracker};
 use crate::selection::Selection;
 
@@ -54,6 +55,7 @@ pub async fn export(
         options,
         push_time,
         absent: Mutex::default(),
+        partial: Mutex::default(),
     };
     let (mut planned, mut sizes) = (Vec::new(), HashMap::new());
     let (mut names, earlier) = (
@@ -180,6 +182,8 @@ struct StoreSource<'a> {
     push_time: &'a PushTimes,
     /// The platforms that the registry lacks.
     absent: Mutex<BTreeSet<Digest>>,
+    /// Manifests that count as absent, since a mirror has only parts of their platforms.
+    partial: Mutex<HashMap<Name, HashSet<Digest>>>,
 }
 
 impl StoreSource<'_> {
@@ -214,7 +218,18 @@ impl StoreSource<'_> {
         if !repository.selected.is_empty() || self.options.untagged {
             Box::pin(self.add_untagged(&mut repository)).await?;
         }
+        if self.content.backend.is_mirrored(&name) {
+            let partial = Box::pin(partial_manifests(self.content, &repository)).await;
+            self.partial.lock().insert(name, partial);
+        }
         Ok(repository)
+    }
+
+    fn is_partial(&self, name: &Name, manifest: &Digest) -> bool {
+        let partial = self.partial.lock();
+        partial
+            .get(name)
+            .is_some_and(|manifests| manifests.contains(manifest))
     }
 
     /// Adds the referrers of all that the selected tags lead to, or else all manifests.
@@ -303,11 +318,19 @@ impl RepositoryFilter for StoreSource<'_> {
 
 impl ManifestSource for StoreSource<'_> {
     async fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<Bytes>, ArchiveError> {
+        if self.is_partial(name, digest) {
+            return Ok(None);
+        }
         sound_manifest(self.content, name, digest).await
     }
 
     fn missing(&self, name: &Name, digest: &Digest, is_platform: bool) -> Option<String> {
-        let lacks = self.lacks(name, &format!("manifest {digest}"));
+        let part = if self.is_partial(name, digest) {
+            format!("a manifest, a layer or the attestation of {digest}")
+        } else {
+            format!("manifest {digest}")
+        };
+        let lacks = self.lacks(name, &part);
         if !is_platform {
             return Some(lacks);
         }

@@ -8,6 +8,7 @@ mod export;
 mod image;
 mod import;
 mod layout;
+mod partial_platforms;
 mod report;
 mod selection;
 

@@ -36,6 +36,7 @@ mod upload_token;
 mod uploads;
 mod usage;
 mod usage_report;
+mod whole_images;
 mod withheld;
 mod write_refusals;
 
@@ -90,5 +91,6 @@ pub use uploads::{AppendedChunk, BlobObserver, Chunk, Uploads};
 pub use usage::quotas::{Quotas, SpaceReservation};
 pub use usage::{FreedBytes, HeldBytes, QuotaStatus, SpaceReport, UsageCounter};
 pub use usage_report::{ContentId, ContentSizes, QuotaRefusal, SpaceUsage, UsageReport};
+pub use whole_images::{Completeness, StoredPlatform, WholeImages};
 pub use withheld::WithheldBlobs;
 pub use write_refusals::{PushRefusal, WriteRefusals};

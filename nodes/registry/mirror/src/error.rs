@@ -41,6 +41,10 @@ pub enum OperatorError {
         "it could not be stored: the mirror is full (`maxsize`), or the log of the registry has the reason"
     )]
     NotStored,
+    #[error("the mirror has no room for it without evicting other images (`maxsize`)")]
+    NoSpareRoom,
+    #[error("its attestation would take one of the last pulls that the upstream allows")]
+    FewPullsLeft,
     #[error("with its attachments, it has more than {manifests} manifests or {blobs} blobs")]
     TooManyParts { manifests: usize, blobs: usize },
     #[error("the image is cached, but not all of its signatures and other attachments: {0}")]

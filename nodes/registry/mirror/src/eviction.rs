@@ -1,4 +1,5 @@
-//! Evicts the content of mirrors: what was not used for `ttl`, and the least recently used images above `maxsize`.
+//! Evicts the content of mirrors: what was not used for `ttl`, and above `maxsize` what no client has pulled, and then the least
+//! recently used images.
 //!
 //! ```text
 //! read the mirrors ──▶ decide ──▶ list the data ──▶ remove the links ──▶ remove the data ──▶ remove the list
@@ -21,6 +22,7 @@ mod shared_space;
 mod space;
 mod takeover;
 pub(crate) mod unmanaged;
+pub(crate) mod withdrawn_tags;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,6 +40,7 @@ use mirror_cache::MirrorCache;
 pub use mirror_cache::MirrorSpaceStatus;
 pub(crate) use plan::CachedAmount;
 pub use shared_space::read_mirror_space;
+use space::SpareRoom;
 use takeover::CncfSchedule;
 
 /// Records pulls from mirrors, and evicts their content. Cheap to clone.
@@ -94,6 +97,11 @@ impl Evictor {
     pub fn has_room(&self, repository: &Name, bytes: u64) -> bool {
         let mirror = self.caches.mirror(repository);
         mirror.is_none_or(|mirror| mirror.space.has_room(bytes))
+    }
+
+    /// Room for content that no client has asked for. `None` if that would displace other content.
+    pub(crate) fn reserve_spare_room(&self, repository: &Name, bytes: u64) -> Option<SpareRoom> {
+        self.caches.mirror(repository)?.space.reserve(bytes)
     }
 
     /// Saves this node's pulls, and exchanges the sizes of the mirrors with other nodes, until cancelled.

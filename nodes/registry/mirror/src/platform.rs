@@ -1,10 +1,10 @@
 //! Platforms whose images an operator wants: `linux/arm64`, `linux/arm/v7`, or `all`.
 
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::fmt;
 use std::str::FromStr;
 
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Manifest};
 use serde::Deserialize;
 
 use crate::error::OperatorError;
@@ -33,7 +33,6 @@ pub struct PlatformError;
 pub(crate) struct PlatformImage {
     pub(crate) digest: Digest,
     platform: Option<ImagePlatform>,
-    annotations: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Deserialize)]
@@ -42,10 +41,16 @@ struct IndexDocument {
     manifests: Vec<PlatformImage>,
 }
 
-/// The images of an index with their platforms.
+/// The images of an index with their platforms, without attestations.
 pub(crate) fn images_of(index: &[u8]) -> Vec<PlatformImage> {
-    let index = serde_json::from_slice::<IndexDocument>(index);
-    index.map_or_else(|_no_index| Vec::new(), |index| index.manifests)
+    let document = serde_json::from_slice::<IndexDocument>(index);
+    let mut images = document.map_or_else(|_no_index| Vec::new(), |index| index.manifests);
+
+    if let Ok(index) = Manifest::parse(index, None) {
+        let platforms: HashSet<_> = index.platforms().map(|entry| &entry.digest).collect();
+        images.retain(|image| platforms.contains(&image.digest));
+    }
+    images
 }
 
 /// The images of an index for these platforms. Each platform has to be there.
@@ -85,15 +90,6 @@ impl PlatformImage {
                 && own.architecture == other.architecture
                 && own.variant() == other.variant()
         })
-    }
-
-    /// If it is an attestation of BuildKit: the image that it describes.
-    pub(crate) fn attested(&self) -> Option<Digest> {
-        self.annotations
-            .as_ref()?
-            .get("vnd.docker.reference.digest")?
-            .parse()
-            .ok()
     }
 }
 

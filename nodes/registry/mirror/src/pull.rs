@@ -5,6 +5,7 @@
 
 mod answers;
 mod attachments;
+mod background_pause;
 mod blobs;
 mod claims;
 mod cncf_tags;
@@ -20,6 +21,7 @@ mod image_walk;
 mod lists;
 mod manifests;
 mod public_repositories;
+mod pulled_images;
 mod referrers;
 mod routing;
 mod tags;
@@ -47,6 +49,7 @@ use tokio::sync::Semaphore;
 use crate::error::MirrorError;
 use crate::eviction::Evictor;
 use answers::UnstoredAnswers;
+use background_pause::BackgroundPause;
 use completion::Completions;
 use delay::{LostPart, WaitingTags};
 pub use downloads::{BlobSource, DownloadEvent, Downloads, RemoteBlobs};
@@ -60,6 +63,7 @@ pub use lists::merged_referrers;
 use manifests::ManifestPulls;
 use public_repositories::PublicRepositories;
 pub use public_repositories::RequestedContent;
+use pulled_images::RecentPulls;
 use referrers::ReferrerCalls;
 pub use routing::RepositoryRoute;
 use tags::{CheckedTags, TagChecks};
@@ -76,6 +80,9 @@ const UNSTORED_MANIFESTS: u32 = 16 * 1024;
 
 /// Time that a client waits for content that is not cached. containerd and the gateway wait for 30 s.
 const WAIT_WITHOUT_CACHED: Duration = Duration::from_secs(25);
+
+/// Time that a client of uncached content waits after a 429: the mirror's own requests may have used up this second's allowance.
+const WAIT_AT_LIMIT: Duration = Duration::from_secs(3);
 
 /// The registries to mirror.
 #[derive(Debug, Clone, Default)]
@@ -187,6 +194,7 @@ struct Mirror {
     metrics: Metrics,
     upstream_metrics: UpstreamMetrics,
     health: UpstreamHealth,
+    background_pause: BackgroundPause,
     failed: FailedPulls,
     manifest_pulls: ManifestPulls,
     manifest_slots: Semaphore,
@@ -201,6 +209,9 @@ struct Mirror {
     referrer_calls: ReferrerCalls,
     unstored_answers: UnstoredAnswers,
     completions: Completions,
+    recent_pulls: RecentPulls,
+    /// Attestations and attachments that the upstream lists, but lacks.
+    lost_manifests: ExpiringMap<(Name, Digest), ()>,
     waiting_tags: WaitingTags,
     /// Images that `delay` holds, each with the last part that a client has missed.
     incomplete_images: ExpiringMap<(Name, Digest), LostPart>,
@@ -222,6 +233,7 @@ impl Mirror {
             metrics,
             settings,
             health: UpstreamHealth::default(),
+            background_pause: BackgroundPause::default(),
             failed: FailedPulls::default(),
             manifest_pulls: ManifestPulls::default(),
             manifest_slots: Semaphore::new(MANIFESTS_AT_ONCE),
@@ -235,6 +247,8 @@ impl Mirror {
             referrer_calls: ReferrerCalls::default(),
             unstored_answers: ExpiringMap::default(),
             completions: Completions::default(),
+            recent_pulls: RecentPulls::default(),
+            lost_manifests: ExpiringMap::default(),
             waiting_tags: WaitingTags::default(),
             incomplete_images: ExpiringMap::default(),
         }
@@ -298,6 +312,7 @@ impl MirroredRepository {
         self.mirror.health.record_result(&registry, &subject, error);
         self.count_request(result(response));
         if let Some(error) = error {
+            self.mirror.background_pause.record_error(error);
             self.report(error);
         }
     }

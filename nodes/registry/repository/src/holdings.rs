@@ -241,6 +241,11 @@ impl Inventory {
             }
         }
 
+        for revision in &view.revisions {
+            let attestations = self.refs(revision.content).attestations().iter();
+            named_subjects.extend(attestations.map(|[manifest, image]| (*manifest, *image)));
+        }
+
         let manifests = view.revisions.iter().map(|revision| CachedManifest {
             link: CachedLink {
                 name: revision.name,
@@ -297,7 +302,7 @@ impl Inventory {
             let mut is_fetched = false;
             if let Some(tag) = &tag {
                 let record = FetchRecord::Tag(tag.clone(), digest.clone());
-                is_fetched = records.take(store, &record, link.written).await?;
+                is_fetched = records.take(store, &record, None).await?;
                 let at = link.written.filter(|_| fetched.contains(&link.name));
                 if let (false, Some(at)) = (is_fetched, at) {
                     is_fetched = records.was_dangling(store, (tag, digest), at).await?;

@@ -56,9 +56,9 @@ pub struct CachedRepository {
 #[derive(Debug)]
 pub struct CachedManifest {
     pub link: CachedLink,
-    /// Child manifests and blobs, of which the repository may lack any.
+    /// Child manifests, or the config and then the layers, of which the repository may lack any.
     pub children: Box<[DigestId]>,
-    /// The manifests to which it is attached, as a referrer or by the name of a tag.
+    /// The manifests to which it is attached, as a referrer, as an attestation in an index, or by the name of a tag.
     pub subjects: Box<[DigestId]>,
 }
 

@@ -10,10 +10,17 @@ pub struct ManifestRefs {
     ids: Box<[DigestId]>,
     manifests_at: usize,
     subjects_at: usize,
+    /// Each attestation of an index, with the platform that it describes.
+    attestations: Box<[[DigestId; 2]]>,
 }
 
 impl ManifestRefs {
     pub fn new(references: &References, digests: &mut DigestIds) -> Self {
+        let attestations = references.attestations.iter().map(|attestation| {
+            [&attestation.manifest, &attestation.image].map(|digest| digests.id(digest))
+        });
+        let attestations = attestations.collect();
+
         let ids = references.blobs.iter().chain(&references.manifests);
         let ids = ids
             .chain(&references.subjects)
@@ -22,6 +29,7 @@ impl ManifestRefs {
             ids: ids.collect(),
             manifests_at: references.blobs.len(),
             subjects_at: references.blobs.len() + references.manifests.len(),
+            attestations,
         }
     }
 
@@ -42,11 +50,21 @@ impl ManifestRefs {
         &self.ids[self.subjects_at..]
     }
 
+    pub(crate) fn attestations(&self) -> &[[DigestId; 2]] {
+        &self.attestations
+    }
+
     pub(crate) fn renumbered(&self, from: &DigestIds, to: &mut DigestIds) -> Self {
+        let mut renumber = |id: DigestId| to.id(&from.digest(id));
         Self {
-            ids: self.ids.iter().map(|id| to.id(&from.digest(*id))).collect(),
+            ids: self.ids.iter().copied().map(&mut renumber).collect(),
             manifests_at: self.manifests_at,
             subjects_at: self.subjects_at,
+            attestations: self
+                .attestations
+                .iter()
+                .map(|ids| ids.map(&mut renumber))
+                .collect(),
         }
     }
 }

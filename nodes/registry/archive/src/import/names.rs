@@ -189,6 +189,10 @@ async fn settle_digest(
         observer.warning(&format!(
             "{image} has a new digest, since the archive lacks the original manifest; to keep the digest, save the image with skopeo copy --all --preserve-digests"
         ));
+    } else if source.lacks_attestation(name, digest).await? {
+        observer.warning(&format!(
+            "{image} lacks the attestation of a platform in the layout, so Docker 29 cannot pull that platform; export the image with its attestations"
+        ));
     }
     Ok(())
 }

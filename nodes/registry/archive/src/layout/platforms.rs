@@ -7,10 +7,32 @@ use super::{LayoutSource, needs_all_platforms};
 use crate::error::{ArchiveError, refusal};
 use crate::image::{ManifestSource as _, may_be_manifest};
 
-/// The system of an entry that holds the attestations of a platform.
-const ATTESTATIONS: &str = "unknown";
-
 impl LayoutSource<'_> {
+    /// Whether a platform of this index is there without its attestation.
+    pub(crate) async fn lacks_attestation(
+        &self,
+        name: &Name,
+        index: &Digest,
+    ) -> Result<bool, ArchiveError> {
+        let bytes = refusal(self.manifest(name, index).await)?.unwrap_or_default();
+        let Ok(index) = Manifest::parse(&bytes.unwrap_or_default(), None) else {
+            return Ok(false);
+        };
+
+        for attestation in index.attestations() {
+            if self.lacks(name, &attestation.manifest).await?
+                && !self.lacks(name, &attestation.image).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn lacks(&self, name: &Name, manifest: &Digest) -> Result<bool, ArchiveError> {
+        Ok(refusal(self.manifest(name, manifest).await)? == Ok(None))
+    }
+
     /// The image to import instead of an index that the registry would refuse for its missing platforms: the only one that is
     /// there, or an index of those that are.
     pub(crate) async fn present_platforms(
@@ -37,15 +59,13 @@ impl LayoutSource<'_> {
                     .absent
                     .as_ref()
                     .is_none_or(|it| it.contains(&entry.digest));
-            are_present
-                .push(!may_lack || refusal(self.manifest(name, &entry.digest).await)? != Ok(None));
+            are_present.push(!may_lack || !self.lacks(name, &entry.digest).await?);
         }
         let present = entries.iter().zip(&are_present).filter(|it| *it.1);
         let present: Vec<_> = present.map(|it| it.0).collect();
         let has_image = present
             .iter()
-            .flat_map(|it| &it.platform)
-            .any(|it| it.os != ATTESTATIONS);
+            .any(|entry| entry.platform.is_some() && !entry.is_attestation());
         if present.len() == entries.len() || !has_image {
             return Ok(None);
         }

@@ -25,6 +25,8 @@ pub(super) struct ManifestNode {
     pub(super) children: usize,
     /// A pin of an index holds for its manifests.
     pub(super) is_pinned: bool,
+    /// A client has pulled its image, and not only read about it; or it is pinned.
+    pub(super) is_pulled: bool,
     pub(super) is_gone: bool,
 }
 
@@ -32,6 +34,8 @@ pub(super) struct ManifestNode {
 pub(super) struct LayerNode {
     /// Manifests that name the layer, and remain.
     pub(super) holders: usize,
+    /// Those of them that are pulled.
+    pulled_holders: usize,
     pub(super) is_gone: bool,
 }
 
@@ -63,17 +67,66 @@ impl<'a> ImageGraph<'a> {
                 }
             }
         }
+        graph.mark_pulled_images();
         graph.pass_on_uses(&holder);
         graph.pass_on_to_platforms();
         for pinned in &repository.pinned {
             if let Some(at) = graph.manifest(*pinned) {
                 for at in graph.manifests_of(at) {
                     graph.manifests[at].is_pinned = true;
+                    graph.manifests[at].is_pulled = true;
                 }
             }
         }
         graph.pass_on_to_attachments();
+        graph.count_pulled_holders();
         graph
+    }
+
+    /// A shared layer may have been pulled for another image. So the layers that an image shares with the fewest others decide.
+    fn mark_pulled_images(&mut self) {
+        let UsedRepository {
+            content, pulled, ..
+        } = self.repository;
+
+        let mut holders = HashMap::<DigestId, usize>::new();
+        for child in content
+            .manifests
+            .iter()
+            .flat_map(|manifest| &manifest.children)
+        {
+            *holders.entry(*child).or_default() += 1;
+        }
+
+        for (manifest, node) in content.manifests.iter().zip(&mut self.manifests) {
+            // Update checkers read the config, so it counts only if there is nothing else.
+            let layers = match &*manifest.children {
+                [_config, layers @ ..] if !layers.is_empty() => layers,
+                config => config,
+            };
+            let fewest = layers.iter().filter_map(|layer| holders.get(layer)).min();
+            let mut telling = layers.iter().filter(|layer| holders.get(*layer) == fewest);
+            node.is_pulled = node.children == 0 && telling.any(|layer| pulled.contains(layer));
+        }
+    }
+
+    fn count_pulled_holders(&mut self) {
+        for at in 0..self.manifests.len() {
+            if self.manifests[at].is_pulled {
+                for layer in self.layers_of(at) {
+                    self.layers[layer].pulled_holders += 1;
+                }
+            }
+        }
+    }
+
+    /// The stored layers of a manifest, with its config.
+    fn layers_of(&self, at: usize) -> Vec<usize> {
+        let children = self.repository.content.manifests[at].children.iter();
+        let blobs = children.filter(|child| !self.manifest_at.contains_key(*child));
+        blobs
+            .filter_map(|blob| self.layer_at.get(blob).copied())
+            .collect()
     }
 
     /// A client that has the image asks only for its index. Its platform is unknown, so that use counts for all.
@@ -101,7 +154,7 @@ impl<'a> ImageGraph<'a> {
         }
     }
 
-    /// A signature stays as long as its image, although few clients pull it.
+    /// A signature or an attestation stays as long as its image, although few clients pull it.
     fn pass_on_to_attachments(&mut self) {
         let mut attachments = HashMap::<usize, Vec<usize>>::new();
         for (at, manifest) in self.repository.content.manifests.iter().enumerate() {
@@ -117,13 +170,20 @@ impl<'a> ImageGraph<'a> {
         let mut pending: Vec<usize> = attachments.keys().copied().collect();
         while let Some(subject) = pending.pop() {
             let ManifestNode {
-                used, is_pinned, ..
+                used,
+                is_pinned,
+                is_pulled,
+                ..
             } = self.manifests[subject];
             for at in attachments.get(&subject).into_iter().flatten() {
                 let attachment = &mut self.manifests[*at];
-                if attachment.used < used || (is_pinned && !attachment.is_pinned) {
+                if attachment.used < used
+                    || (is_pinned && !attachment.is_pinned)
+                    || (is_pulled && !attachment.is_pulled)
+                {
                     attachment.used = attachment.used.max(used);
                     attachment.is_pinned |= is_pinned;
+                    attachment.is_pulled |= is_pulled;
                     pending.push(*at);
                 }
             }
@@ -206,12 +266,25 @@ impl<'a> ImageGraph<'a> {
         }
         let mut pending: Vec<usize> = (0..self.manifests.len()).collect();
         while let Some(at) = pending.pop() {
-            let used = self.manifests[at].used;
+            let ManifestNode {
+                used, is_pulled, ..
+            } = self.manifests[at];
             for parent in self.manifests[at].parents.clone() {
-                if self.manifests[parent].used < used {
-                    self.manifests[parent].used = used;
+                let index = &mut self.manifests[parent];
+                if index.used < used || (is_pulled && !index.is_pulled) {
+                    index.used = index.used.max(used);
+                    index.is_pulled |= is_pulled;
                     pending.push(parent);
                 }
+            }
+        }
+    }
+
+    /// Evicts the layers of a manifest that no pulled image needs.
+    pub(super) fn evict_unpulled_layers(&mut self, at: usize, space: &mut UsedSpace<'_>) {
+        for layer in self.layers_of(at) {
+            if self.layers[layer].pulled_holders == 0 {
+                self.evict_layer(layer, space);
             }
         }
     }
@@ -226,15 +299,13 @@ impl<'a> ImageGraph<'a> {
             let repository = self.repository;
             let manifest = &repository.content.manifests[at];
             space.release(manifest.link.content);
-            for child in &manifest.children {
-                if self.manifest_at.contains_key(child) {
-                    continue;
-                }
-                if let Some(layer) = self.layer_at.get(child).copied() {
-                    self.layers[layer].holders = self.layers[layer].holders.saturating_sub(1);
-                    if self.layers[layer].holders == 0 {
-                        self.evict_layer(layer, space);
-                    }
+            let was_pulled = usize::from(self.manifests[at].is_pulled);
+            for layer in self.layers_of(at) {
+                let node = &mut self.layers[layer];
+                node.holders = node.holders.saturating_sub(1);
+                node.pulled_holders = node.pulled_holders.saturating_sub(was_pulled);
+                if node.holders == 0 {
+                    self.evict_layer(layer, space);
                 }
             }
             for parent in self.manifests[at].parents.clone() {
@@ -297,6 +368,10 @@ impl<'a> UsedSpace<'a> {
         }
     }
 
+    pub(super) fn size_of(&self, content: DigestId) -> u64 {
+        self.sizes.get(&content).copied().unwrap_or(0)
+    }
+
     fn release(&mut self, content: DigestId) {
         let Some(links) = self.links.get_mut(&content) else {
             return;
@@ -304,7 +379,7 @@ impl<'a> UsedSpace<'a> {
         *links = links.saturating_sub(1);
         if *links == 0 {
             self.links.remove(&content);
-            self.size -= self.sizes.get(&content).copied().unwrap_or(0);
+            self.size -= self.size_of(content);
             self.unlinked.push(content);
         }
     }

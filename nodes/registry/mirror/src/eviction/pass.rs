@@ -7,7 +7,8 @@ use std::time::Duration;
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_repository::{
-    CachedContent, CachedLink, CachedRepository, CollectError, Inventory, ManifestKey, MirrorScope,
+    CachedContent, CachedLink, CachedRepository, CollectError, DigestId, Inventory, ManifestKey,
+    MirrorScope,
 };
 use roadstead_storage_driver::{Driver, Optional as _};
 
@@ -20,6 +21,9 @@ use crate::waiting::WaitRecord;
 
 /// Pulls of content that the last listing did not find are kept for this time: it may have been stored since.
 const KEPT_PULLS: Duration = Duration::from_hours(1);
+
+/// Another node saves its pulls within five minutes. Until then, a layer that it has stored counts as pulled.
+const PULLS_SAVED_WITHIN: Duration = Duration::from_mins(6);
 
 /// The state of a pass between its steps.
 #[derive(Debug, Default)]
@@ -205,9 +209,39 @@ impl Evictor {
                 .map(|it| last_use(&it.link))
                 .collect(),
             layers: content.layers.iter().map(last_use).collect(),
+            pulled: self.pulled_blobs(&content, inventory, now),
             content,
             is_pinned: false,
             pinned: Vec::new(),
         }
+    }
+
+    /// The blobs that clients have asked for, also those that are still arriving.
+    fn pulled_blobs(
+        &self,
+        content: &CachedRepository,
+        inventory: &Inventory,
+        now: Timestamp,
+    ) -> HashSet<DigestId> {
+        let named = content
+            .manifests
+            .iter()
+            .flat_map(|manifest| &manifest.children);
+        let stored = content.layers.iter().map(|layer| &layer.name);
+        let mut pulled: HashSet<DigestId> = named.chain(stored).copied().collect();
+        pulled.retain(|blob| {
+            let key = ManifestKey::mirrored(&content.name, &inventory.digest(*blob));
+            self.pulls.last_pull(key).is_some()
+        });
+
+        if !self.content.backend.lease.is_single_registry() {
+            let saved_until = Some(now.minus(PULLS_SAVED_WITHIN));
+            let recent = content
+                .layers
+                .iter()
+                .filter(|layer| layer.written > saved_until);
+            pulled.extend(recent.map(|layer| layer.name));
+        }
+        pulled
     }
 }

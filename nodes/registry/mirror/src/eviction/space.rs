@@ -1,5 +1,7 @@
 //! The space that a mirror takes: the last measurement, and what all nodes have stored since.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use roadstead_metadata_client::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,21 @@ pub(super) struct SpaceAccount {
     /// `maxsize`.
     limit: Option<u64>,
     known: Mutex<KnownSpace>,
+    /// The sum of all [`SpareRoom`].
+    reserved: Arc<Mutex<u64>>,
+}
+
+/// Room for downloads that no client has asked for, until it is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct SpareRoom {
+    reserved: Arc<Mutex<u64>>,
+    bytes: u64,
+}
+
+impl Drop for SpareRoom {
+    fn drop(&mut self) {
+        *self.reserved.lock() -= self.bytes;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +70,7 @@ impl SpaceAccount {
         Self {
             limit,
             known: Mutex::default(),
+            reserved: Arc::default(),
         }
     }
 
@@ -81,6 +99,21 @@ impl SpaceAccount {
     pub(super) fn has_room(&self, bytes: u64) -> bool {
         self.limit
             .is_none_or(|limit| bytes <= limit && self.known.lock().size() <= limit)
+    }
+
+    /// `None` if so many further bytes would cause an eviction.
+    pub(super) fn reserve(&self, bytes: u64) -> Option<SpareRoom> {
+        let Some(limit) = self.limit else {
+            return Some(SpareRoom::default());
+        };
+        let free = limit.saturating_sub(self.known.lock().size());
+
+        let mut reserved = self.reserved.lock();
+        *reserved = reserved.checked_add(bytes).filter(|sum| *sum <= free)?;
+        Some(SpareRoom {
+            reserved: Arc::clone(&self.reserved),
+            bytes,
+        })
     }
 
     pub(super) fn stored(&self, bytes: u64) {
@@ -155,6 +188,16 @@ mod tests {
         space.end_measurement(bytes(30), Timestamp(1));
         assert!(space.has_room(1), "30 measured, 60 stored since");
         assert!(SpaceAccount::new(None).has_room(u64::MAX));
+    }
+
+    #[test]
+    fn background_downloads_share_the_spare_room() {
+        let space = SpaceAccount::new(Some(100));
+        space.stored(60);
+        let first = space.reserve(30).unwrap();
+        assert!(space.reserve(11).is_none() && space.reserve(u64::MAX).is_none());
+        drop(first);
+        assert!(space.reserve(40).is_some());
     }
 
     #[test]

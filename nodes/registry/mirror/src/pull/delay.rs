@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{Completeness, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Child, Digest, Manifest, Reference, Tag};
 use roadstead_storage_driver::{StoreError, layout};
@@ -16,7 +16,6 @@ use super::MirroredRepository;
 use super::manifests::PulledManifest;
 use crate::image_name::ImageName;
 use crate::platform::images_of;
-use crate::stored_images::is_attestation;
 use crate::waiting::{Sighting, WaitRecord};
 
 /// Long enough for the comparison that follows at once.
@@ -109,7 +108,8 @@ impl MirroredRepository {
             return false;
         }
 
-        let is_cached = self.is_whole(&held.digest).await.unwrap_or(true);
+        let completeness = self.stored_images().completeness(&held.digest).await;
+        let is_cached = !completeness.is_ok_and(|completeness| completeness < Completeness::Whole);
         is_cached || self.confirm_upstream(&held.digest).await != Err(PullError::NotFound)
     }
 
@@ -150,7 +150,7 @@ impl MirroredRepository {
                 Some(stored) => blocklist.find_manifest(&image.digest, &stored.content),
                 None => blocklist.find(&image.digest),
             };
-            if blocked.is_some() && image.attested().is_none() {
+            if blocked.is_some() {
                 return true;
             }
         }
@@ -244,7 +244,7 @@ impl MirroredRepository {
         records
     }
 
-    /// Whether the image, or one of its platforms, cannot run without this part.
+    /// Whether the image, or one of its platforms, is not whole without this part.
     async fn needs(&self, image: &Digest, part: &LostPart) -> bool {
         let mut pending = vec![image.clone()];
         while let Some(digest) = pending.pop() {
@@ -257,7 +257,6 @@ impl MirroredRepository {
 
             for child in manifest.children() {
                 match child {
-                    Child::Manifest(listed) if is_attestation(listed) => {}
                     Child::Manifest(listed)
                         if *part == LostPart::Manifest(listed.digest.clone()) =>
                     {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use roadstead_content::{RegistryError, StoredManifest};
+use roadstead_content::StoredManifest;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 
 use super::MirroredRepository;
@@ -41,11 +41,6 @@ impl MirroredRepository {
             ..PulledManifest::cached(&stored)
         };
         self.pulled_content(passed_on).ok()
-    }
-
-    /// Whether the store has all blobs of the image, or of one platform of the index.
-    pub(super) async fn is_whole(&self, root: &Digest) -> Result<bool, RegistryError> {
-        self.stored_images().is_whole(root).await
     }
 
     pub(super) fn stored_images(&self) -> StoredImages<'_> {

@@ -1,11 +1,14 @@
 //! The parts of an image that a mirror stores: for `prefetch`, for `pin`, and after a client's pull.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use roadstead_content::{RegistryError, StoredManifest};
 use roadstead_oci::{Child, Digest, Manifest, Reference};
 
+use super::answers::{LastAnswer, Question};
+use super::attachments::AttachmentSearch;
 use super::{BlobSource as _, MirroredRepository};
 use crate::error::{MirrorError, OperatorError};
 use crate::platform::{WantedPlatform, chosen_images, images_of};
@@ -21,6 +24,12 @@ const MAX_BLOBS: usize = 100_000;
 /// The same without an operator's command. Some referrers are whole images in another format.
 const MAX_UNASKED_MANIFESTS: usize = 50;
 const MAX_UNASKED_ATTACHMENT_BYTES: u64 = 100_000_000;
+
+/// The last pulls of an upstream's limit are left to clients: a fifth of what Docker Hub allows without a login.
+const FEW_PULLS: u64 = 20;
+
+/// For this time, pulls cause no further request for an attestation that the upstream lacks.
+const LOST_FOR: Duration = Duration::from_hours(1);
 
 /// With their sizes.
 pub(crate) type Blobs = BTreeMap<Digest, u64>;
@@ -44,7 +53,12 @@ pub(crate) struct ImageWalk<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Part {
+    /// An index, or a platform.
     Image(Digest),
+    /// It belongs to the [whole image](roadstead_content::WholeImages).
+    Attestation(Digest),
+    /// An attachment of an attestation, without which Docker's pull fails.
+    AttestationSignature(Digest),
     Attachment(Digest),
 }
 
@@ -58,22 +72,59 @@ impl From<ImageTooLarge> for OperatorError {
 }
 
 impl ImageWalk<'_> {
-    /// Stores the manifests of the image, and returns their blobs.
+    /// Stores the manifests of the image and of its attestations, and returns their blobs.
     pub(crate) async fn store_manifests(self) -> Result<Blobs, OperatorError> {
-        self.walk(false).await
+        self.walk(None).await
     }
 
-    /// Stores signatures, attestations and other referrers, and the answers that there are none.
+    /// Stores signatures and other referrers, and the answers that there are none.
     pub(crate) async fn store_attachments(self) -> Result<(), OperatorError> {
         if !self.is_prefetch() {
             self.repository.learn_pull_limit(self.root).await?;
         }
 
-        let mut blobs = self.walk(true).await?;
+        let search = if self.is_unasked() {
+            Box::pin(AttachmentSearch::in_background(self.repository)).await
+        } else {
+            AttachmentSearch::for_operator(self.repository)
+        };
+        let blobs = self.walk(Some(&search)).await?;
         if self.is_unasked() {
-            blobs = smallest_within(blobs, MAX_UNASKED_ATTACHMENT_BYTES);
+            let blobs = smallest_within(blobs, MAX_UNASKED_ATTACHMENT_BYTES);
+            return self.store_lacking(blobs, &HashSet::new()).await.map(drop);
         }
         self.store_blobs(&blobs, |_size| {}).await
+    }
+
+    /// Stores blobs that nobody has asked for, unless that would evict an image. Clients are downloading those in `under_way`.
+    /// Returns whether any other was lacking.
+    pub(super) async fn store_lacking(
+        self,
+        blobs: Blobs,
+        under_way: &HashSet<Digest>,
+    ) -> Result<bool, OperatorError> {
+        let repository = self.repository;
+
+        let mut lacking = Blobs::new();
+        let mut bytes = 0_u64;
+        for (digest, size) in blobs {
+            if repository.blobs().cached_blob(&digest).await.is_some() {
+                continue;
+            }
+            bytes = bytes.saturating_add(size);
+            if !under_way.contains(&digest) {
+                lacking.insert(digest, size);
+            }
+        }
+        if lacking.is_empty() {
+            return Ok(false);
+        }
+
+        let evictor = &repository.mirror.shared.evictor;
+        let room = evictor.reserve_spare_room(&repository.name, bytes);
+        let _room = room.ok_or(OperatorError::NoSpareRoom)?;
+        self.store_blobs(&lacking, |_size| {}).await?;
+        Ok(true)
     }
 
     /// A blob that fails does not stop the others. `stored` gets the size of each.
@@ -110,8 +161,10 @@ impl ImageWalk<'_> {
         matches!(self.platforms, Platforms::One(_))
     }
 
-    fn may_download_attachments(self) -> bool {
-        self.is_prefetch() || !self.repository.has_pull_limit()
+    /// Docker cannot pull the image without its attestation, so that is worth a pull, except for the last ones.
+    fn may_download_attestation(self) -> bool {
+        let allowance = self.repository.mirror.upstream.allowance();
+        !self.is_unasked() || allowance.is_none_or(|pulls| pulls > FEW_PULLS)
     }
 
     fn bounds(self) -> RemoteWalk {
@@ -127,10 +180,10 @@ impl ImageWalk<'_> {
         }
     }
 
-    /// Returns the blobs of the attachments, or else those of the image.
-    async fn walk(self, for_attachments: bool) -> Result<Blobs, OperatorError> {
+    /// Returns the blobs of the attachments that `search` finds, or else those of the image.
+    async fn walk(self, search: Option<&AttachmentSearch<'_>>) -> Result<Blobs, OperatorError> {
         let root = Part::Image(self.root.clone());
-        let read = move |part: Part| async move { self.read(&part, for_attachments).await }.boxed();
+        let read = move |part: Part| async move { self.read(&part, search).await }.boxed();
         let found = self.bounds().manifests(&root, read).boxed().await?;
         Ok(found.into_iter().flatten().collect())
     }
@@ -138,12 +191,13 @@ impl ImageWalk<'_> {
     async fn read(
         self,
         part: &Part,
-        for_attachments: bool,
+        search: Option<&AttachmentSearch<'_>>,
     ) -> Result<Option<WalkStep<Blobs, Part>>, OperatorError> {
-        let Some(stored) = Box::pin(self.manifest(part)).await? else {
+        let for_attachments = search.is_some();
+        let Some(stored) = Box::pin(self.manifest(part, for_attachments)).await? else {
             return Ok(None);
         };
-        let is_attachment = matches!(part, Part::Attachment(_));
+        let is_attachment = matches!(part, Part::Attachment(_) | Part::AttestationSignature(_));
 
         let mut blobs = Blobs::new();
         let mut children = Vec::new();
@@ -160,16 +214,18 @@ impl ImageWalk<'_> {
             }
         }
         if !is_attachment {
-            children = self
-                .parts_of_index(&stored.content, for_attachments)
-                .await?;
+            children = self.parts_of_index(&manifest, &stored.content).await?;
         }
 
-        if for_attachments {
-            let finding = self
-                .repository
-                .find_attachments(&stored.digest, self.may_download_attachments());
+        if let Some(search) = search {
+            let finding = search.find(&stored.digest);
             children.extend(Box::pin(finding).await?.into_iter().map(Part::Attachment));
+
+            if let Part::Attestation(attestation) = part {
+                let signatures = Box::pin(self.signatures_of(attestation)).await;
+                children.retain(|child| !matches!(child, Part::Attachment(digest) if signatures.contains(digest)));
+                children.extend(signatures.into_iter().map(Part::AttestationSignature));
+            }
         }
         Ok(Some(WalkStep {
             held: blobs.len(),
@@ -178,20 +234,40 @@ impl ImageWalk<'_> {
         }))
     }
 
-    /// The chosen platforms. BuildKit puts their attestations into the index, too.
+    /// The referrers of an attestation that Docker pulls.
+    async fn signatures_of(self, attestation: &Digest) -> Vec<Digest> {
+        let question = Question::Referrers(attestation.clone());
+        let listed = match self.repository.last_answer(&question).await {
+            LastAnswer::Known(answer) => answer.listed.into(),
+            // The search downloads no tag, and a registry without the API has the list in one.
+            _ if self.may_download_attestation() => {
+                let listing = Box::pin(self.repository.listed_referrers(attestation));
+                listing.await.unwrap_or_default()
+            }
+            _ => return Vec::new(),
+        };
+
+        listed
+            .iter()
+            .filter(|referrer| referrer.is_attestation_signature())
+            .map(|signature| signature.digest.clone())
+            .collect()
+    }
+
+    /// The chosen platforms with their attestations.
     async fn parts_of_index(
         self,
-        index: &[u8],
-        with_attestations: bool,
+        index: &Manifest,
+        bytes: &[u8],
     ) -> Result<Vec<Part>, OperatorError> {
-        let images = images_of(index);
+        let images = images_of(bytes);
         let mut chosen = Vec::new();
         match self.platforms {
             Platforms::Wanted(wanted) => chosen = chosen_images(&images, wanted)?,
             Platforms::One(digest) => chosen.push(digest.clone()),
             Platforms::Cached => {
                 for image in images.iter().take(MAX_MANIFESTS) {
-                    if image.attested().is_none() && self.cached(&image.digest).await.is_some() {
+                    if self.cached(&image.digest).await.is_some() {
                         chosen.push(image.digest.clone());
                     }
                 }
@@ -202,33 +278,43 @@ impl ImageWalk<'_> {
         for image in images {
             if chosen.contains(&image.digest) {
                 parts.push(Part::Image(image.digest));
-            } else if with_attestations
-                && image
-                    .attested()
-                    .is_some_and(|platform| chosen.contains(&platform))
-            {
-                parts.push(Part::Attachment(image.digest));
+            }
+        }
+        for attestation in index.attestations() {
+            if chosen.contains(&attestation.image) {
+                parts.push(Part::Attestation(attestation.manifest));
             }
         }
         Ok(parts)
     }
 
     /// `None` if the walk leaves it out.
-    async fn manifest(self, part: &Part) -> Result<Option<StoredManifest>, OperatorError> {
+    async fn manifest(
+        self,
+        part: &Part,
+        for_attachments: bool,
+    ) -> Result<Option<StoredManifest>, OperatorError> {
         let repository = self.repository;
         let (digest, may_download) = match part {
             Part::Image(digest) => (digest, self.is_prefetch()),
-            Part::Attachment(digest) => (digest, self.may_download_attachments()),
+            Part::Attestation(digest) if for_attachments => (digest, false),
+            Part::Attestation(digest) => (digest, self.must_fetch_attestation(digest).await?),
+            Part::AttestationSignature(digest) => (digest, self.may_download_attestation()),
+            // Any upstream may count it as a pull.
+            Part::Attachment(digest) => (digest, !self.is_unasked()),
         };
 
         if may_download {
-            match (Box::pin(repository.manifest_by_digest(digest)).await, part) {
-                // A list of referrers can outlast its entries.
-                (
-                    Err(MirrorError::Registry(RegistryError::ManifestUnknown { .. })),
-                    Part::Attachment(_),
-                ) => return Ok(None),
-                (fetched, _) => drop(fetched?),
+            match Box::pin(repository.manifest_by_digest(digest)).await {
+                // A list of referrers can outlast its entries, and an index may have been copied without its attestations.
+                Err(MirrorError::Registry(RegistryError::ManifestUnknown { .. }))
+                    if !matches!(part, Part::Image(_)) =>
+                {
+                    let key = (repository.name.clone(), digest.clone());
+                    repository.mirror.lost_manifests.insert(key, (), LOST_FOR);
+                    return Ok(None);
+                }
+                fetched => drop(fetched?),
             }
         }
         let Some(stored) = self.cached(digest).await else {
@@ -245,6 +331,23 @@ impl ImageWalk<'_> {
             repository.record_pull(digest);
         }
         Ok(Some(stored))
+    }
+
+    async fn must_fetch_attestation(self, digest: &Digest) -> Result<bool, OperatorError> {
+        let repository = self.repository;
+        let key = (repository.name.clone(), digest.clone());
+        let is_lost = self.is_unasked() && repository.mirror.lost_manifests.get(&key).is_some();
+        if is_lost || self.cached(digest).await.is_some() {
+            return Ok(false);
+        }
+
+        if self.is_unasked() {
+            Box::pin(repository.learn_pull_limit(self.root)).await?;
+        }
+        if !self.may_download_attestation() {
+            return Err(OperatorError::FewPullsLeft);
+        }
+        Ok(true)
     }
 
     async fn cached(self, digest: &Digest) -> Option<StoredManifest> {

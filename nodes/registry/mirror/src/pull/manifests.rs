@@ -4,11 +4,11 @@ use bytes::Bytes;
 use roadstead_content::{Cause, Missing, Origin, RegistryError, SMALL, StoredManifest, TagMoves};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::ProxiedContent;
-use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
+use roadstead_upstream::{FetchedManifest, PullError, PullIdentity, retry_limited};
 use roadstead_util::SingleFlight;
 
 use super::delay::LostPart;
-use super::{MirroredRepository, RequestedContent, WAIT_WITHOUT_CACHED, stopping};
+use super::{MirroredRepository, RequestedContent, WAIT_AT_LIMIT, WAIT_WITHOUT_CACHED, stopping};
 use crate::error::MirrorError;
 
 /// Calls that fetch a manifest, by repository and digest.
@@ -44,8 +44,8 @@ impl MirroredRepository {
         };
         self.record_pull(&found.digest);
         self.mirror
-            .completions
-            .record_manifest(&self.name, &found.digest);
+            .recent_pulls
+            .record_manifest(&self.name, &found.digest, is_hit);
         let length = found.content.len() as u64;
         self.count_served(ProxiedContent::Manifest, length, is_hit);
         Ok(found)
@@ -60,9 +60,8 @@ impl MirroredRepository {
         if let Some(cached) = self.cached_manifest(&reference).await {
             return Ok((cached, true));
         }
-        let pulled = self
-            .within(WAIT_WITHOUT_CACHED, self.pull_manifest(digest))
-            .await;
+        let pulling = retry_limited(WAIT_AT_LIMIT, || self.pull_manifest(digest));
+        let pulled = self.within(WAIT_WITHOUT_CACHED, pulling).await;
         let content = RequestedContent::Manifest(reference);
         let pulled = pulled.map_err(|error| self.pull_error(&content, error))?;
         Ok((self.pulled_content(pulled)?, false))

@@ -40,7 +40,7 @@ impl MirroredRepository {
         }
     }
 
-    async fn listed_referrers(&self, subject: &Digest) -> Listed {
+    pub(super) async fn listed_referrers(&self, subject: &Digest) -> Listed {
         let last = self
             .last_answer(&Question::Referrers(subject.clone()))
             .await;

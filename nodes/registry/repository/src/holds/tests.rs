@@ -21,9 +21,9 @@ fn repository<const N: usize>(
     let ids = manifests.map(|(letter, children, subjects)| {
         let id = inventory.digests.id(&digest(letter));
         let references = References {
-            blobs: Vec::new(),
             manifests: children.chars().map(digest).collect(),
             subjects: subjects.chars().map(digest).collect(),
+            ..References::default()
         };
         inventory.remember(id, &references);
         id

@@ -1,7 +1,5 @@
-use std::collections::HashSet;
-
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_repository::{CachedLink, CachedManifest, DigestIds};
+use roadstead_repository::{CachedManifest, DigestIds};
 
 use super::*;
 
@@ -52,13 +50,21 @@ impl TestMirror {
                 pinned: Vec::new(),
                 manifests: Vec::new(),
                 layers: Vec::new(),
+                pulled: HashSet::new(),
             });
             self.repositories.len() - 1
         });
         &mut self.repositories[at]
     }
 
+    /// A blob that a client has asked for.
     fn layer(&mut self, repository: &str, name: &'static str, used: u64) {
+        self.unpulled_layer(repository, name, used);
+        let link = self.link(name);
+        self.repository(repository).pulled.insert(link.name);
+    }
+
+    fn unpulled_layer(&mut self, repository: &str, name: &'static str, used: u64) {
         let link = self.link(name);
         let repository = self.repository(repository);
         repository.content.layers.push(link);
@@ -148,6 +154,46 @@ fn a_full_mirror_evicts_the_least_recently_used_images_and_makes_some_room() {
     assert_eq!(plan.kept.bytes, 20, "a tenth stays free");
     let plan = mirror.plan(None, Some(10), 3);
     assert_eq!(plan.kept.bytes, 20, "an image that is being pulled stays");
+}
+
+#[test]
+fn content_that_no_client_has_pulled_goes_first_and_displaces_nothing() {
+    let mut mirror = TestMirror::default();
+    mirror.layer("a", "base", 1);
+    mirror.layer("a", "prod1", 1);
+    mirror.manifest("a", "prod", &["prod-config", "base", "prod1"], 1);
+    mirror.layer("a", "read-config", 99);
+    mirror.unpulled_layer("a", "read1", 99);
+    mirror.manifest("a", "read", &["read-config", "base", "read1"], 100);
+    mirror.manifest("b", "other", &["other-config", "other1"], 100);
+
+    // The manifest may have taken over the tag of the pulled image.
+    let plan = mirror.plan(None, Some(40), 100);
+    assert_eq!(mirror.evicted(&plan), ["other", "read-config", "read1"]);
+    let plan = mirror.plan(None, Some(30), 100);
+    assert_eq!(
+        mirror.evicted(&plan),
+        ["other", "read", "read-config", "read1"]
+    );
+    let plan = mirror.plan(None, Some(29), 100);
+    assert_eq!(
+        plan.kept.bytes, 10,
+        "the manifest keeps no layer of the pulled image"
+    );
+}
+
+#[test]
+fn an_attestation_stays_as_long_as_its_platform() {
+    let mut mirror = TestMirror::default();
+    mirror.unpulled_layer("a", "provenance", 1);
+    mirror.manifest("a", "attestation", &["provenance"], 1);
+    mirror.image("a", "amd64", "amd64-1", 90);
+    mirror.manifest("a", "index", &["amd64", "attestation"], 89);
+    mirror.repositories[0].content.manifests[0].subjects = [mirror.link("amd64").name].into();
+
+    assert_eq!(mirror.plan(Some(TTL), None, 110).kept.bytes, 50);
+    let plan = mirror.plan(None, Some(49), 110);
+    assert_eq!(mirror.evicted(&plan), ["amd64", "amd64-1"]);
 }
 
 #[test]
