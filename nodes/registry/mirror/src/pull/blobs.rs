@@ -8,12 +8,12 @@ use async_trait::async_trait;
 use roadstead_content::FoundBlob;
 use roadstead_oci::{Digest, Name};
 use roadstead_telemetry::metrics::{ProxiedContent, UpstreamResult};
-use roadstead_upstream::{BlobDownload, PullError, PullIdentity};
+use roadstead_upstream::{BlobDownload, PullError, PullIdentity, retry_limited};
 
-use super::MirroredRepository;
 use super::RequestedContent::Blob;
 use super::delay::LostPart;
 use super::downloads::{BlobSource, DownloadEvent, RemoteBlobs};
+use super::{MirroredRepository, WAIT_AT_LIMIT};
 use crate::error::MirrorError;
 
 impl MirroredRepository {
@@ -31,7 +31,7 @@ impl MirroredRepository {
             Some(found) => Ok(found),
             None => match self.mirror.failed.recent(&self.name, digest) {
                 Some(error) => Err(error),
-                None => blobs.pull_blob(digest).await,
+                None => retry_limited(WAIT_AT_LIMIT, || blobs.pull_blob(digest)).await,
             },
         };
         if let Err(PullError::NotFound) = &found {
