@@ -37,7 +37,7 @@ pub struct S3Settings {
     pub skip_verify: bool,
     pub encryption: S3Encryption,
     /// `storageclass` (word): or `NONE`, `STANDARD_IA`, `ONEZONE_IA`, `INTELLIGENT_TIERING`, `OUTPOSTS`, `GLACIER_IR`,
-    /// `EXPRESS_ONEZONE` (not at Amazon), `REDUCED_REDUNDANCY`. Default: `STANDARD`. `None` for `NONE`.
+    /// `REDUCED_REDUNDANCY`, or outside Amazon `EXPRESS_ONEZONE`. Default: `STANDARD`. `None` for `NONE`.
     pub storage_class: Option<String>,
     /// `objectacl` (word): canned ACL. Default: `private`.
     pub object_acl: String,
