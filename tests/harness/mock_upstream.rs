@@ -179,9 +179,9 @@ impl MockUpstream {
         self.shared.lock().pulls_left = Some(left);
     }
 
-    /// Allows `burst` requests of this kind at once, and then one a second.
-    pub fn limit_rate(&self, kind: UpstreamRequest, burst: u32) {
-        self.shared.lock().rate_limit = Some(RateLimit::new(kind, burst));
+    /// Allows `burst` requests of these kinds at once, and then one a second.
+    pub fn limit_rate(&self, kinds: &[UpstreamRequest], burst: u32) {
+        self.shared.lock().rate_limit = Some(RateLimit::new(kinds, burst));
     }
 
     /// All requests meet this fault, until [`heal`](Self::heal).

@@ -230,3 +230,31 @@ fn an_export_has_only_whole_platforms() {
     import.arg("--config").arg(target.config()).ok();
     release.assert_docker_pulls(&target);
 }
+
+#[test]
+fn a_later_pull_brings_the_referrers_that_the_upstream_failed_to_list() {
+    let release = Release::new(10);
+    let (hub, registry) = start(&release, 76, "");
+    let repository = registry.repository(REPOSITORY);
+    let pull = || {
+        repository.manifest("3").expect_status(200);
+        repository.assert_serves(release.amd64.root().digest.as_str(), &release.amd64);
+    };
+
+    hub.fail_for(UpstreamRequest::Referrers, Fault::Status(503));
+    pull();
+    wait_for_blobs(&registry, &release.attestation);
+    wait_until("the search has failed", RECOVERS_WITHIN, || {
+        registry.log().contains("could not cache the rest")
+    });
+
+    hub.heal();
+    hub.forget_requests();
+    wait_until("the search is repeated", RECOVERS_WITHIN, || {
+        pull();
+        hub.count(UpstreamRequest::Referrers) > 0
+    });
+    wait_for_answers(registry.root(), REPOSITORY, release.attestation.root());
+    hub.fail(Fault::Status(503));
+    release.assert_docker_pulls(&registry);
+}

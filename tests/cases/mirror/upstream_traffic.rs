@@ -222,11 +222,35 @@ fn another_cache_in_between_costs_no_further_pulls() {
 #[test]
 fn a_pull_succeeds_after_the_mirror_has_used_up_the_allowance() {
     let (hub, releases) = publish();
-    hub.limit_rate(UpstreamRequest::ManifestGet, 3);
+    hub.limit_rate(&[UpstreamRequest::ManifestGet], 3);
     let mirror = cache(Kind::Roadstead, &hub.url());
 
     releases[0].pull(&mirror);
     releases[1].read(&mirror, &[]);
+}
+
+#[test]
+fn an_image_becomes_whole_at_one_request_a_second() {
+    let (hub, releases) = publish();
+    let limited = [UpstreamRequest::ManifestHead, UpstreamRequest::ManifestGet];
+    hub.limit_rate(&limited, 1);
+    releases[0].pull(&cache(Kind::Roadstead, &hub.url()));
+}
+
+#[test]
+fn a_completion_goes_on_after_a_rate_limit() {
+    let (hub, releases) = publish();
+    hub.limit_rate(&[UpstreamRequest::BlobGet], 1);
+    let mirror = cache(Kind::Roadstead, &hub.url());
+
+    let release = &releases[0];
+    release.read(&mirror, &release.platform.blobs()[1..2]);
+    for blob in [&release.attestation, &release.platform]
+        .into_iter()
+        .flat_map(Content::blobs)
+    {
+        wait_until_cached(mirror.root(), APP, blob);
+    }
 }
 
 #[test]
@@ -235,7 +259,7 @@ fn a_long_list_of_tags_completes_under_a_rate_limit() {
     let further: Vec<String> = (0..50).map(|number| format!("build-{number}")).collect();
     hub.tag_again(APP, &releases[0].tag, &further);
     hub.behave(Quirk::LimitsTagPages(10));
-    hub.limit_rate(UpstreamRequest::Tags, 4);
+    hub.limit_rate(&[UpstreamRequest::Tags], 4);
 
     let mirror = registry(&proxy(&hub.url(), ""));
     assert_eq!(mirror.repository(APP).tags().len(), TAGS + further.len());

@@ -15,20 +15,28 @@ fn pulls_keep_no_withdrawn_tag_unless_it_is_pinned() {
     let hub = hub(&image);
     hub.push(ALPINE, "kept", &image);
     hub.push(ALPINE, "pinned", &pinned);
+    let signature = Image::new(3).build();
+    let [revoked, signed] =
+        [&image, &pinned].map(|subject| format!("sha256-{}.sig", subject.root().digest.hex()));
+    hub.push(ALPINE, &revoked, &signature);
+    hub.push(ALPINE, &signed, &signature);
     let registry = registry(&mirrors(&[("m", &hub.url(), "freshness: 0s\nttl: 2s")]));
     mirror(&registry.config(), &["pin", "m/library/alpine:pinned"]).ok();
     let repository = registry.repository("m/library/alpine");
     repository.assert_serves("pinned", &pinned);
     repository.assert_serves("3", &image);
+    repository.assert_serves(&revoked, &signature);
+    repository.assert_serves(&signed, &signature);
 
     hub.remove(ALPINE);
     hub.push(ALPINE, "kept", &image);
     wait_until("the withdrawn tag is gone", RECOVERS_WITHIN, || {
         repository.manifest("pinned").expect_status(200);
         repository.assert_serves("kept", &image);
-        repository.manifest("3").status == 404
+        repository.manifest(&signed).expect_status(200);
+        ["3", &revoked].map(|tag| repository.manifest(tag).status) == [404, 404]
     });
-    assert_eq!(repository.tags(), ["kept", "pinned"]);
+    assert_eq!(repository.tags(), ["kept", "pinned", &signed]);
     repository.assert_serves("pinned", &pinned);
 
     hub.fail(Fault::Status(503));
@@ -42,21 +50,31 @@ fn has_withdrawal(root: &Path) -> bool {
 }
 
 #[test]
-fn a_tag_that_returns_within_the_ttl_no_longer_counts_as_withdrawn() {
+fn neither_an_outage_nor_a_tag_that_returns_counts_as_a_withdrawal() {
     let image = Image::new(1).build();
     let hub = hub(&image);
     let registry = registry(&proxy(&hub.url(), ""));
     let repository = registry.repository(ALPINE);
     repository.manifest("3").expect_status(200);
 
-    hub.fail(Fault::Status(404));
+    for status in [403, 404] {
+        hub.fail(Fault::Status(status));
+        repository.manifest("3").expect_status(200);
+        assert!(
+            !has_withdrawal(registry.root()),
+            "{status} for all requests"
+        );
+    }
+
+    hub.heal();
+    hub.remove(ALPINE);
     wait_until("the withdrawal is recorded", RECOVERS_WITHIN, || {
         repository.manifest("3").expect_status(200);
         has_withdrawal(registry.root())
     });
     repository.manifest("3").expect_status(200);
 
-    hub.heal();
+    hub.push(ALPINE, "3", &image);
     wait_until("the withdrawal is forgotten", RECOVERS_WITHIN, || {
         repository.manifest("3").expect_status(200);
         !has_withdrawal(registry.root())

@@ -82,3 +82,21 @@ fn a_stopped_registry_collects_an_emptied_bucket_but_no_mistyped_root() {
         .env("REGISTRY_STORAGE_S3_ROOTDIRECTORY", "mistyped")
         .fails();
 }
+
+#[test]
+fn a_stopped_registry_keeps_the_blobs_of_a_bucket_without_repositories() {
+    shorten_protocol_times();
+    let seaweed = Seaweed::start();
+    let mut served = without_undo(seaweed.storage("half-copied"));
+    served.stop();
+
+    let image = Image::new(1).build();
+    let hex = image.config().digest.hex();
+    let shard = hex.split_at(2).0;
+    let blob = format!("half-copied/docker/registry/v2/blobs/sha256/{shard}/{hex}/data");
+    seaweed.write(&blob, &image.config().bytes);
+    assert!(seaweed.has("half-copied/roadstead/store"));
+
+    collection(&served).fails();
+    assert!(seaweed.has(&blob));
+}

@@ -10,19 +10,19 @@ use super::UpstreamRequest;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Allows `burst` requests of one kind at once, and then one a second.
+/// Allows `burst` requests of some kinds at once, and then one a second.
 #[derive(Debug)]
 pub(super) struct RateLimit {
-    kind: UpstreamRequest,
+    kinds: Vec<UpstreamRequest>,
     burst: u32,
     /// The time at which the whole burst is allowed again.
     restored_at: Instant,
 }
 
 impl RateLimit {
-    pub(super) fn new(kind: UpstreamRequest, burst: u32) -> Self {
+    pub(super) fn new(kinds: &[UpstreamRequest], burst: u32) -> Self {
         Self {
-            kind,
+            kinds: kinds.to_vec(),
             burst,
             restored_at: Instant::now(),
         }
@@ -30,7 +30,7 @@ impl RateLimit {
 
     /// Counts a request, or refuses it.
     pub(super) fn refuse(&mut self, kind: UpstreamRequest) -> Option<Response> {
-        if kind != self.kind {
+        if !self.kinds.contains(&kind) {
             return None;
         }
 

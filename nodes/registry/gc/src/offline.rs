@@ -103,7 +103,7 @@ pub async fn collect(
         key: *key,
         at: None,
     });
-    let may_be_empty = is_served_bucket(node).await?;
+    let may_be_empty = is_emptied_bucket(node).await?;
     let policy = MarkPolicy {
         untagged: options.delete_untagged,
         grace: Duration::ZERO,
@@ -140,8 +140,9 @@ pub async fn collect(
     collection.sweep(print).await
 }
 
-/// Whether the storage is a bucket to which a server has given an id. Under a mistyped root there is none.
-async fn is_served_bucket(node: Option<&Backend>) -> Result<bool, StoreError> {
+/// Whether the storage is a bucket without blobs to which a server has given an id. Under a mistyped root there is none. Blobs without
+/// repositories may be a copy that has not finished.
+async fn is_emptied_bucket(node: Option<&Backend>) -> Result<bool, StoreError> {
     let Some(backend) = node else {
         return Ok(false);
     };
@@ -150,7 +151,12 @@ async fn is_served_bucket(node: Option<&Backend>) -> Result<bool, StoreError> {
     }
 
     let id = backend.store.stat_optional(&layout::own::STORE_ID).await?;
-    Ok(id.is_some())
+    Ok(id.is_some()
+        && backend
+            .store
+            .stat_optional(&layout::blobs())
+            .await?
+            .is_none())
 }
 
 async fn mark(

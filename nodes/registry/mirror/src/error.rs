@@ -45,6 +45,8 @@ pub enum OperatorError {
     NoSpareRoom,
     #[error("its attestation would take one of the last pulls that the upstream allows")]
     FewPullsLeft,
+    #[error("the search for its signatures and other attachments has just failed")]
+    SearchPaused,
     #[error("with its attachments, it has more than {manifests} manifests or {blobs} blobs")]
     TooManyParts { manifests: usize, blobs: usize },
     #[error("the image is cached, but not all of its signatures and other attachments: {0}")]
@@ -59,4 +61,14 @@ pub enum OperatorError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Collect(#[from] CollectError),
+}
+
+impl OperatorError {
+    pub(crate) fn is_rate_limit(&self) -> bool {
+        matches!(
+            self,
+            Self::Pull(PullError::RateLimited { .. })
+                | Self::Mirror(MirrorError::Upstream(PullError::RateLimited { .. }))
+        )
+    }
 }

@@ -168,9 +168,15 @@ pub fn may_retry(failure: &Failure) -> bool {
 
 /// Whether the store accepted a request that it should refuse as expired. Stores refuse it with various statuses.
 pub fn is_accepted(sent: Result<(), Failure>) -> Result<bool, StoreError> {
+    // These concern the object, the route or the space, and so say nothing about the signature.
+    let has_other_reason = |failure: &Failure| {
+        failure.is_answer()
+            || matches!(failure.status, Some(404 | 405))
+            || failure.names_lack_of_space()
+    };
     match sent {
         Ok(()) => Ok(true),
-        Err(failure) if failure.is_refusal() && !failure.names_lack_of_space() => Ok(false),
+        Err(failure) if failure.is_refusal() && !has_other_reason(&failure) => Ok(false),
         Err(failure) => Err(failure.writing()),
     }
 }

@@ -68,6 +68,7 @@ impl<'a> ImageGraph<'a> {
             }
         }
         graph.mark_pulled_images();
+        graph.mark_possibly_pulled_images();
         graph.pass_on_uses(&holder);
         graph.pass_on_to_platforms();
         for pinned in &repository.pinned {
@@ -99,14 +100,30 @@ impl<'a> ImageGraph<'a> {
         }
 
         for (manifest, node) in content.manifests.iter().zip(&mut self.manifests) {
-            // Update checkers read the config, so it counts only if there is nothing else.
-            let layers = match &*manifest.children {
-                [_config, layers @ ..] if !layers.is_empty() => layers,
-                config => config,
-            };
+            let layers = without_config(&manifest.children);
             let fewest = layers.iter().filter_map(|layer| holders.get(layer)).min();
             let mut telling = layers.iter().filter(|layer| holders.get(*layer) == fewest);
             node.is_pulled = node.children == 0 && telling.any(|layer| pulled.contains(layer));
+        }
+    }
+
+    /// A client skips the layers that it has, so it may have pulled only shared ones. If no pulled image explains such a layer, any
+    /// image with it may be the client's.
+    fn mark_possibly_pulled_images(&mut self) {
+        let UsedRepository {
+            content, pulled, ..
+        } = self.repository;
+
+        let mut unexplained = pulled.clone();
+        for (manifest, node) in content.manifests.iter().zip(&self.manifests) {
+            for layer in manifest.children.iter().filter(|_| node.is_pulled) {
+                unexplained.remove(layer);
+            }
+        }
+
+        for (manifest, node) in content.manifests.iter().zip(&mut self.manifests) {
+            let mut layers = without_config(&manifest.children).iter();
+            node.is_pulled |= node.children == 0 && layers.any(|it| unexplained.contains(it));
         }
     }
 
@@ -338,6 +355,14 @@ impl<'a> ImageGraph<'a> {
             layers: layers.map(|(layer, _)| layer.name).collect(),
         };
         (!evicted.manifests.is_empty() || !evicted.layers.is_empty()).then_some(evicted)
+    }
+}
+
+/// Update checkers read an image's config, so it shows a pull only if there is nothing else.
+fn without_config(blobs: &[DigestId]) -> &[DigestId] {
+    match blobs {
+        [_config, layers @ ..] if !layers.is_empty() => layers,
+        config => config,
     }
 }
 

@@ -46,8 +46,12 @@ impl<'a> CachedTag<'a> {
         Ok(())
     }
 
-    /// The upstream has just answered that it lacks the tag. Returns whether the tag is evicted now.
-    pub(crate) async fn expire(self) -> Result<bool, RegistryError> {
+    /// The upstream has just answered that it lacks the tag. Returns whether the tag is evicted now. Each write first awaits
+    /// `is_withdrawal`, which tells that answer from an outage.
+    pub(crate) async fn expire(
+        self,
+        is_withdrawal: impl Future<Output = bool>,
+    ) -> Result<bool, RegistryError> {
         let Some(ttl) = self.ttl() else {
             return Ok(false);
         };
@@ -57,14 +61,18 @@ impl<'a> CachedTag<'a> {
 
         let now = self.evictor.caches.now();
         let record = withdrawal_of(self.name, &self.fetch_record())?;
-        let Some(withdrawal) = record.load_lenient(self.store()).await? else {
+        let withdrawal = record.load_lenient(self.store()).await?;
+        let is_waiting = withdrawal
+            .as_ref()
+            .is_some_and(|it| it.since.plus(ttl) > now);
+        if is_waiting || !is_withdrawal.await {
+            return Ok(false);
+        }
+        if withdrawal.is_none() {
             record
                 .save(self.store(), &Withdrawal { since: now })
                 .await?;
             tracing::info!(name = %self.name, tag = %self.tag, ?ttl, "the upstream no longer has a cached tag: unless it is pinned, it is evicted after the ttl");
-            return Ok(false);
-        };
-        if withdrawal.since.plus(ttl) > now {
             return Ok(false);
         }
 

@@ -27,10 +27,16 @@ const MAX_WAITING: usize = 256;
 /// The layers of one pull share the requests for attachments.
 const ONE_PULL: Duration = Duration::from_mins(1);
 
+/// After the search for attachments has failed, pulls start no other for this time.
+const AFTER_FAILED_SEARCH: Duration = Duration::from_secs(10);
+
+/// Attempts at an image that meets a rate limit. Each waits for the end of the pause, and keeps what it has fetched.
+const ATTEMPTS_AT_LIMIT: usize = 8;
+
 /// The state of one mirror.
 pub(super) struct Completions {
-    /// By repository, index and platform.
-    with_attachments: ExpiringMap<(Name, Digest, Digest), ()>,
+    /// Whether the last search for attachments has succeeded, by repository, index and platform.
+    with_attachments: ExpiringMap<(Name, Digest, Digest), bool>,
     /// The blobs that clients have asked for. Each repository in it has a task.
     waiting: Mutex<HashMap<Name, HashSet<Digest>>>,
     slots: Semaphore,
@@ -111,7 +117,14 @@ impl MirroredRepository {
     async fn complete(&self, blobs: &HashSet<Digest>) -> Result<(), OperatorError> {
         let mut result = Ok(());
         for image in self.pulled_images(blobs).boxed().await? {
-            let completed = self.complete_image(&image, blobs).boxed().await;
+            let mut completed = self.complete_image(&image, blobs).boxed().await;
+            for _ in 1..ATTEMPTS_AT_LIMIT {
+                if !completed.as_ref().is_err_and(OperatorError::is_rate_limit) {
+                    break;
+                }
+                self.mirror.background_pause.wait().await;
+                completed = self.complete_image(&image, blobs).boxed().await;
+            }
             result = result.and(completed);
 
             if !image.fetched.is_empty()
@@ -156,7 +169,7 @@ impl MirroredRepository {
             // If the layers find no room, the rest is not worth a request.
             self.complete_layers(&image, &none).boxed().await?;
             self.complete_attestations(&image).boxed().await?;
-            self.complete_attachments(&image).boxed().await;
+            self.complete_attachments(&image).boxed().await?;
         }
         Ok(())
     }
@@ -175,10 +188,12 @@ impl MirroredRepository {
         let is_new = !image.fetched.is_empty()
             || matches!(attestations, Ok(true))
             || matches!(layers, Ok(true));
-        if is_new {
-            self.complete_attachments(image).boxed().await;
-        }
-        layers.and(attestations).map(drop)
+        let attachments = if is_new {
+            self.complete_attachments(image).boxed().await
+        } else {
+            Ok(())
+        };
+        layers.and(attestations).and(attachments)
     }
 
     /// Returns whether a layer or the config was lacking.
@@ -217,18 +232,24 @@ impl MirroredRepository {
         Ok(was_lacking)
     }
 
-    async fn complete_attachments(&self, image: &PulledImage) {
+    async fn complete_attachments(&self, image: &PulledImage) -> Result<(), OperatorError> {
         let walk = self.index_walk(image);
         let with_attachments = &self.mirror.completions.with_attachments;
         let key = (self.name.clone(), walk.root.clone(), image.manifest.clone());
-        if with_attachments.get(&key).is_some() {
-            return;
+        match with_attachments.get(&key) {
+            Some(true) => return Ok(()),
+            Some(false) => return Err(OperatorError::SearchPaused),
+            None => {}
         }
-        with_attachments.insert(key, (), ONE_PULL);
 
-        if let Err(error) = walk.store_attachments().await {
-            tracing::info!(repository = %self.name, digest = %walk.root, %error, "could not cache the signatures and other attachments of a pulled image; they are fetched when a client asks");
+        let stored = walk.store_attachments().await;
+        match &stored {
+            Ok(()) => with_attachments.insert(key, true, ONE_PULL),
+            // The background's pause delays the next attempt.
+            Err(error) if error.is_rate_limit() => {}
+            Err(_) => with_attachments.insert(key, false, AFTER_FAILED_SEARCH),
         }
+        stored
     }
 
     fn platform_walk<'a>(&'a self, image: &'a PulledImage) -> ImageWalk<'a> {

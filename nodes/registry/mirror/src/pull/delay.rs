@@ -157,7 +157,7 @@ impl MirroredRepository {
         false
     }
 
-    async fn confirm_upstream(&self, digest: &Digest) -> Result<(), PullError> {
+    pub(super) async fn confirm_upstream(&self, digest: &Digest) -> Result<(), PullError> {
         let reference = Reference::Digest(digest.clone());
         let resolved = Box::pin(self.mirror.upstream.resolve(
             PullIdentity::Configured,

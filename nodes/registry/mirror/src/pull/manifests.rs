@@ -60,7 +60,7 @@ impl MirroredRepository {
         if let Some(cached) = self.cached_manifest(&reference).await {
             return Ok((cached, true));
         }
-        let pulling = retry_limited(WAIT_AT_LIMIT, || self.pull_manifest(digest));
+        let pulling = self.pull_manifest(digest);
         let pulled = self.within(WAIT_WITHOUT_CACHED, pulling).await;
         let content = RequestedContent::Manifest(reference);
         let pulled = pulled.map_err(|error| self.pull_error(&content, error))?;
@@ -124,11 +124,15 @@ impl MirroredRepository {
             let cached = self.cached_manifest(reference).await;
             cached.map(|cached| Ok(PulledManifest::cached(&cached)))
         };
-        let fetch = || async {
-            let fetched = match self.content().backend.caches().lookups.manifest(digest) {
+        let request = || async {
+            match self.content().backend.caches().lookups.manifest(digest) {
                 Some(cached) => self.confirm_manifest(reference, cached.bytes).await,
                 None => self.request_manifest(reference).await,
-            };
+            }
+        };
+        let fetch = || async {
+            // Only this request is repeated: another `HEAD` for its tag would take the next second's allowance, too.
+            let fetched = retry_limited(WAIT_AT_LIMIT, request).await;
             let failed = &self.mirror.failed;
             failed.record_result(&self.name, digest, &fetched);
             Ok(self.keep_manifest(fetched?).await)

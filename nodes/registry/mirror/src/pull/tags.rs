@@ -11,13 +11,16 @@ use roadstead_repository::{CollectError, FetchRecord, Inventory, MirrorScope};
 use roadstead_storage_driver::layout;
 use roadstead_upstream::{PullError, PullIdentity, retry_limited};
 use roadstead_util::SingleFlight;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::answers::{LastAnswer, Question};
 use super::delay::unreadable;
 use super::expiring_map::ExpiringMap;
 use super::manifests::PulledManifest;
-use super::{MirroredRepository, RequestedContent, WAIT_AT_LIMIT, WAIT_WITHOUT_CACHED, stopping};
+use super::{
+    MirroredRepository, RequestedContent, WAIT_AT_LIMIT, WAIT_WITH_CACHED, WAIT_WITHOUT_CACHED,
+    stopping,
+};
 use crate::error::MirrorError;
 use crate::eviction::withdrawn_tags::CachedTag;
 
@@ -86,7 +89,11 @@ impl MirroredRepository {
 
     /// Returns whether a tag that the upstream has withdrawn is evicted now. In doubt, it stays.
     async fn expire_tag(&self, tag: &Tag, digest: &Digest) -> bool {
-        match self.cached_tag(tag, digest).expire().await {
+        let is_withdrawal = async {
+            let asked = timeout(WAIT_WITH_CACHED, Box::pin(self.is_withdrawal(tag))).await;
+            asked.unwrap_or(false)
+        };
+        match self.cached_tag(tag, digest).expire(is_withdrawal).await {
             Ok(is_evicted) => is_evicted,
             // Another request has evicted it.
             Err(RegistryError::ManifestUnknown { .. }) => true,
@@ -95,6 +102,17 @@ impl MirroredRepository {
                 false
             }
         }
+    }
+
+    /// A firewall may refuse every request. And the signature of a withdrawn image stays for as long as that image does.
+    async fn is_withdrawal(&self, tag: &Tag) -> bool {
+        if let Some((subject, _ending)) = tag.attachment()
+            && let reference = Reference::Digest(subject.clone())
+            && self.cached_manifest(&reference).await.is_some()
+        {
+            return self.confirm_upstream(&subject).await.is_ok();
+        }
+        self.mirror.upstream.is_up().await
     }
 
     async fn confirm_tag(&self, tag: &Tag, digest: &Digest) {

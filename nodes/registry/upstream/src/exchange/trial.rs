@@ -54,6 +54,15 @@ impl UpstreamRegistry {
         }
     }
 
+    /// Whether a registry answers, and not a firewall or an ingress in its place. The caller limits the time.
+    pub async fn is_up(&self) -> bool {
+        ping(&self.exchange, None).await.is_ok_and(|response| {
+            let (status, headers) = (response.status(), response.headers());
+            (status.is_success() && !is_page(headers))
+                || (status == StatusCode::UNAUTHORIZED && AuthChallenge::of(headers).is_some())
+        })
+    }
+
     /// Tries the login of these settings. A refusal is an error.
     pub async fn try_login(&self, settings: &MirrorSettings) -> Result<LoginTrial, PullError> {
         let exchange = &*self.exchange;

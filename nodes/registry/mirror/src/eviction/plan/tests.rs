@@ -183,6 +183,18 @@ fn content_that_no_client_has_pulled_goes_first_and_displaces_nothing() {
 }
 
 #[test]
+fn a_pulled_layer_counts_although_a_manifest_that_was_only_read_shares_it() {
+    let mut mirror = TestMirror::default();
+    mirror.image("a", "cold", "cold1", 1);
+    mirror.layer("a", "app", 100);
+    mirror.manifest("a", "read", &["read-config", "alpine", "app"], 99);
+    mirror.manifest("a", "pulled", &["pulled-config", "debian", "app"], 100);
+
+    let plan = mirror.plan(None, Some(40), 100);
+    assert_eq!(mirror.evicted(&plan), ["cold", "cold1"]);
+}
+
+#[test]
 fn an_attestation_stays_as_long_as_its_platform() {
     let mut mirror = TestMirror::default();
     mirror.unpulled_layer("a", "provenance", 1);

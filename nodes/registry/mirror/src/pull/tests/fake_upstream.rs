@@ -256,6 +256,10 @@ impl FakeUpstream {
         })
     }
 
+    pub(crate) async fn is_up(&self) -> bool {
+        !self.is_down().await
+    }
+
     pub(crate) async fn is_down(&self) -> bool {
         self.state.lock().failure.is_some()
     }

@@ -43,7 +43,13 @@ fn any_refusal_of_an_expired_request_proves_the_fence() {
     }
 
     // These have other reasons than the signature.
-    for (status, code) in [(403, "QuotaExceeded"), (501, "NotImplemented")] {
+    for (status, code) in [
+        (403, "QuotaExceeded"),
+        (404, ""),
+        (405, ""),
+        (412, "PreconditionFailed"),
+        (501, "NotImplemented"),
+    ] {
         is_accepted(Err(answer(status, code))).unwrap_err();
     }
 }
