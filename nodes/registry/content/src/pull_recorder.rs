@@ -597,4 +597,24 @@ mod tests {
             .expect("the pulls");
         assert!(saved.find(key).pulled.is_some());
     }
+
+    #[tokio::test]
+    async fn the_lag_of_a_buckets_time_makes_no_pull_look_older() {
+        let store: Arc<dyn Driver> = Arc::new(MemoryDriver::new());
+        let clock: Clock = Arc::new(|| system_clock()() + Duration::from_millis(1200));
+        let recorder = PullRecorder::new(
+            Arc::clone(&store),
+            PullFormat::Manifests,
+            Arc::clone(&clock),
+        );
+        let name = "app".parse().expect("a name");
+        let key = ManifestKey::of(&name, &Digest::of(Algorithm::Sha256, b"image"));
+
+        let pushed = clock() - Duration::from_millis(10);
+        recorder.record_key(key, true);
+        recorder.save(&[]).await.expect("a saved pull");
+
+        let saved = PullTimes::load(&*store, HoldPeriod::Stored).await;
+        assert!(saved.expect("the pulls").find(key).pulled >= Some(pushed.into()));
+    }
 }

@@ -18,6 +18,9 @@ use super::{PullRecorder, RecentPull};
 /// A node that appends lists the files this often. The next merge corrects a file with an outdated period.
 const LIST_EVERY: Duration = Duration::from_mins(1);
 
+/// A bucket's time is a whole second, and arrives late. So it can lag by more than a second, although the clocks agree.
+const STORE_TIME_LAG: Duration = Duration::from_secs(2);
+
 /// A copy of the unsaved pulls. They stay in the recorder until the store has them.
 struct PullsToSave {
     recent: HashMap<ManifestKey, RecentPull, lru::DefaultHasher>,
@@ -152,8 +155,8 @@ impl PullRecorder {
             PullFormat::Mirror => asked,
         };
 
-        // A slow answer must not date a pull after the change that followed it.
-        let agrees = (asked..=(self.clock)()).contains(&told);
+        // A slow answer must not date a pull after the change that followed it, nor a lagging one before the push of its tag.
+        let agrees = asked <= told + STORE_TIME_LAG && told <= (self.clock)();
         let now = if agrees { asked } else { told };
         Ok(PullsToSave {
             recent,
