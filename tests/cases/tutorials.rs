@@ -137,7 +137,7 @@ fn the_first_commands_of_the_readme_serve_a_push_and_a_pull() {
     let workspace = include_str!("../../Cargo.toml");
     let profile = between(serve.commands, "cargo run --profile ", " ");
     assert!(workspace.contains(&format!("\n[profile.{profile}]\n")));
-    assert!(workspace.contains("\ndefault-members = [\"nodes/roadstead\"]\n"));
+    assert!(workspace.contains("\ndefault-members = [\"nodes/roadstead\", \"tests/features\"]\n"));
     let machine = laptop();
     machine.add_image("alpine");
     let mut first = Terminal::open(&machine, "first");
