@@ -116,3 +116,37 @@ fn an_outage_moves_no_tag_back_to_an_image_with_more_platforms() {
     hub.fail(Fault::Status(503));
     moved.pull(&registry, &moved.arm64);
 }
+
+#[test]
+fn a_failing_search_for_attachments_costs_a_moved_tag_no_platform() {
+    let [former, moved] = [10, 20].map(|seed| {
+        [(0, "amd64"), (1, "arm64"), (2, "s390x")].map(|(offset, architecture)| {
+            Image::new(seed + offset).architecture(architecture).build()
+        })
+    });
+    let former_index = Content::index(Family::Oci, &former);
+    let moved_index = Content::index(Family::Oci, &moved);
+
+    let hub = hub(&former_index);
+    hub.fail_for(UpstreamRequest::Referrers, Fault::Status(503));
+    let registry = registry(&mirrors(&[("docker.io", &hub.url(), "freshness: 0s")]));
+    assert_tag_has(&registry, &former_index);
+    for platform in &former {
+        pull(&registry, platform.root().digest.as_str(), platform);
+    }
+
+    hub.push("library/alpine", "3", &moved_index);
+    assert_tag_has(&registry, &moved_index);
+
+    // A single layer starts a single completion.
+    let repository = registry.repository(REPOSITORY);
+    let pulled = &moved[0];
+    let layer = &pulled.blobs()[1];
+    repository
+        .manifest(pulled.root().digest.as_str())
+        .expect_status(200);
+    repository.blob(&layer.digest).expect_status(200);
+    for platform in &moved {
+        wait_until_whole(&registry, platform);
+    }
+}

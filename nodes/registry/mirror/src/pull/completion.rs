@@ -117,14 +117,7 @@ impl MirroredRepository {
     async fn complete(&self, blobs: &HashSet<Digest>) -> Result<(), OperatorError> {
         let mut result = Ok(());
         for image in self.pulled_images(blobs).boxed().await? {
-            let mut completed = self.complete_image(&image, blobs).boxed().await;
-            for _ in 1..ATTEMPTS_AT_LIMIT {
-                if !completed.as_ref().is_err_and(OperatorError::is_rate_limit) {
-                    break;
-                }
-                self.mirror.background_pause.wait().await;
-                completed = self.complete_image(&image, blobs).boxed().await;
-            }
+            let completed = self.complete_despite_limit(&image, blobs).boxed().await;
             result = result.and(completed);
 
             if !image.fetched.is_empty()
@@ -138,6 +131,20 @@ impl MirroredRepository {
                 .record_completion(&self.name, &image);
         }
         result
+    }
+
+    async fn complete_despite_limit(
+        &self,
+        image: &PulledImage,
+        under_way: &HashSet<Digest>,
+    ) -> Result<(), OperatorError> {
+        for _ in 1..ATTEMPTS_AT_LIMIT {
+            match self.complete_image(image, under_way).boxed().await {
+                Err(error) if error.is_rate_limit() => self.mirror.background_pause.wait().await,
+                completed => return completed,
+            }
+        }
+        self.complete_image(image, under_way).boxed().await
     }
 
     /// A tag has one image for all clients, so its new index needs the platforms that they have pulled of the former one.
@@ -154,6 +161,7 @@ impl MirroredRepository {
         }
 
         let none = HashSet::new();
+        let mut attachments = Ok(());
         for manifest in lost {
             self.learn_pull_limit(index).await?;
             if self.has_pull_limit() {
@@ -169,9 +177,10 @@ impl MirroredRepository {
             // If the layers find no room, the rest is not worth a request.
             self.complete_layers(&image, &none).boxed().await?;
             self.complete_attestations(&image).boxed().await?;
-            self.complete_attachments(&image).boxed().await?;
+            // An upstream may fail only the search for attachments, and the next platform still needs its layers.
+            attachments = attachments.and(self.complete_attachments(&image).boxed().await);
         }
-        Ok(())
+        attachments
     }
 
     /// A step that fails does not stop the others: the client may be pulling the missing part itself.

@@ -96,7 +96,7 @@ impl ImageWalk<'_> {
         self.store_blobs(&blobs, |_size| {}).await
     }
 
-    /// Stores blobs that nobody has asked for, unless that would evict an image. Clients are downloading those in `under_way`.
+    /// Stores blobs that no client has asked for, unless that would evict an image. Clients are downloading those in `under_way`.
     /// Returns whether any other was lacking.
     pub(super) async fn store_lacking(
         self,

@@ -56,11 +56,13 @@ impl UpstreamRegistry {
 
     /// Whether a registry answers, and not a firewall or an ingress in its place. The caller limits the time.
     pub async fn is_up(&self) -> bool {
-        ping(&self.exchange, None).await.is_ok_and(|response| {
-            let (status, headers) = (response.status(), response.headers());
-            (status.is_success() && !is_page(headers))
-                || (status == StatusCode::UNAUTHORIZED && AuthChallenge::of(headers).is_some())
-        })
+        let Ok(response) = ping(&self.exchange, None).await else {
+            return false;
+        };
+        match response.status() {
+            StatusCode::UNAUTHORIZED => AuthChallenge::of(response.headers()).is_some(),
+            status => status.is_success() && !is_page(response.headers()),
+        }
     }
 
     /// Tries the login of these settings. A refusal is an error.
