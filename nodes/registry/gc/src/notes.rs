@@ -17,7 +17,7 @@ use crate::plan::MarkResult;
 #[derive(Clone, Copy)]
 pub(crate) struct NoteWriter<'a> {
     pub(crate) store: &'a dyn Driver,
-    /// The journal of this process, which keeps the notes that the storage refuses.
+    /// The journal of this process, which keeps the notes that the storage does not take.
     pub(crate) journal: Option<&'a Journal>,
 }
 
@@ -125,7 +125,12 @@ impl NoteWriter<'_> {
     async fn save(self, notes: Vec<ImageNote>) {
         let saved = Box::pin(Journal::save_notes(self.store, &notes)).await;
         match (saved, self.journal) {
-            (Err(error), Some(journal)) if error.is_write_refused() => journal.keep_unsaved(notes),
+            (Err(error), Some(journal)) => {
+                journal.keep_unsaved(notes);
+                if !error.is_write_refused() {
+                    warn(Err(error));
+                }
+            }
             (saved, _) => warn(saved),
         }
     }

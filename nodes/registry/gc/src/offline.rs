@@ -22,7 +22,7 @@ use crate::extent::MarkExtent;
 use crate::notes::NoteWriter;
 use crate::online::{end_abandoned_uploads, open_uploads};
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
-use crate::remove::{ManifestsByRepository, TagIndexEntries, note_collected};
+use crate::remove::{ManifestsByRepository, TagIndexEntries, tell_replication};
 
 /// Directories that are printed, and then removed, together.
 const REMOVED_TOGETHER: usize = 256;
@@ -273,7 +273,7 @@ impl OfflineCollection<'_> {
         } else {
             plan.revisions.iter().filter_map(name_and_digest).collect()
         };
-        note_collected(self.store, manifests.clone()).await;
+        tell_replication(self.store, manifests.clone()).await;
 
         if !self.options.dry_run {
             Box::pin(self.write_notes(manifests.into_iter().collect())).await;

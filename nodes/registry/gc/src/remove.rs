@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{Journal, object_digest};
+use roadstead_content::Journal;
 use roadstead_machine::GcObject;
 use roadstead_oci::{Digest, Name};
 use roadstead_repository::walk::{
@@ -21,7 +21,7 @@ const ORPHANS_TOGETHER: usize = 256;
 /// Removes these objects. Before each step, the store calls `still` to check that the caller may continue. Returns the objects
 /// that remain. After an error, any of them may remain.
 ///
-/// Links go before the blobs that they lead to: an interrupted removal leaves no link without its blob. `entries` may
+/// Remove links before the blobs that they lead to, so that an interrupted removal leaves no link without its blob. `entries` may
 /// have been read for more objects than these: reading them lists all tags of a repository.
 pub async fn remove_objects(
     store: &dyn Driver,
@@ -29,39 +29,23 @@ pub async fn remove_objects(
     entries: &mut TagIndexEntries,
     still: StillAllowed<'_>,
 ) -> Result<Vec<GcObject>, CollectError> {
-    let (blobs, links): (Vec<&GcObject>, Vec<&GcObject>) = objects
-        .iter()
-        .partition(|object| matches!(object, GcObject::Data { .. }));
-
     // An entry that remains does no harm: it only records the tag's history.
-    let entries_of_links = entries.take(links.iter().filter_map(|object| manifest(object)));
-    store.remove_fenced(&entries_of_links, still).await?;
+    let entries_of_manifests = entries.take(objects.iter().filter_map(manifest));
+    store.remove_fenced(&entries_of_manifests, still).await?;
 
-    let mut remaining = remove(store, &links, still).await?;
+    let directories: Vec<StorePath> = objects.iter().map(directory).collect();
+    let removed = store.remove_fenced(&directories, still).await?;
 
-    // A blob stays if a link to it could not be removed.
-    let still_linked: BTreeSet<Digest> = remaining
+    let remaining = objects
         .iter()
-        .map(|object| object_digest(object).clone())
-        .collect();
-    let (linked, unlinked): (Vec<&GcObject>, Vec<&GcObject>) = blobs
-        .into_iter()
-        .partition(|object| still_linked.contains(object_digest(object)));
-    remaining.extend(linked.into_iter().cloned());
-    remaining.append(&mut remove(store, &unlinked, still).await?);
-
-    let manifests = links.iter().filter_map(|object| match object {
-        GcObject::Revision { repository, digest } if !remaining.contains(object) => {
-            Some((repository.clone(), digest.clone()))
-        }
-        _ => None,
-    });
-    note_collected(store, manifests.collect()).await;
-    Ok(remaining)
+        .zip(removed)
+        .filter(|(_, outcome)| *outcome == RemovalOutcome::NotEmpty)
+        .map(|(object, _)| object.clone());
+    Ok(remaining.collect())
 }
 
 /// Records the removed manifests for replication. Call it after removing the blobs: a full storage has no room before that.
-pub(crate) async fn note_collected(store: &dyn Driver, manifests: Vec<(Name, Digest)>) {
+pub(crate) async fn tell_replication(store: &dyn Driver, manifests: Vec<(Name, Digest)>) {
     if let Err(error) = Box::pin(Journal::note_collected(store, manifests)).await {
         tracing::warn!(%error, "could not note the removed manifests for replication, which may copy them again from a peer");
     }
@@ -75,22 +59,6 @@ fn manifest(object: &GcObject) -> Option<(StorePath, Digest)> {
         }
         GcObject::Layer { .. } | GcObject::Data { .. } => None,
     }
-}
-
-async fn remove(
-    store: &dyn Driver,
-    objects: &[&GcObject],
-    still: StillAllowed<'_>,
-) -> Result<Vec<GcObject>, CollectError> {
-    let directories: Vec<StorePath> = objects.iter().map(|object| directory(object)).collect();
-    let removed = store.remove_fenced(&directories, still).await?;
-
-    let remaining = objects
-        .iter()
-        .zip(removed)
-        .filter(|(_, outcome)| *outcome == RemovalOutcome::NotEmpty)
-        .map(|(object, _)| (*object).clone());
-    Ok(remaining.collect())
 }
 
 fn directory(object: &GcObject) -> StorePath {

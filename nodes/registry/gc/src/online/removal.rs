@@ -10,6 +10,7 @@ use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
     MAX_GC_OBJECTS,
 };
+use roadstead_oci::{Digest, Name};
 use roadstead_repository::CollectError;
 use roadstead_repository::manifests::READ_LIMIT;
 use roadstead_storage_driver::StoreError;
@@ -18,6 +19,7 @@ use tokio::time::sleep;
 use super::collector::Collector;
 use super::coordinator::Coordinator;
 use crate::notes::{DeletedManifests, NoteWriter, warn};
+use crate::remove::tell_replication;
 use crate::{TagIndexEntries, UnneededObject, remove_objects};
 
 /// Attempts to remove objects before the run fails, and the pause between them.
@@ -74,8 +76,31 @@ impl Coordinator {
             return Ok(());
         }
 
+        let (blobs, links): (Vec<_>, Vec<_>) = objects
+            .iter()
+            .cloned()
+            .partition(|object| matches!(object, GcObject::Data { .. }));
+        let manifests = links.iter().filter_map(manifest_of).collect();
+
+        self.remove_all(links, entries, collection).await?;
+        // The note names an index's platforms, so it precedes the removal of the index's bytes: the next leader could not read them.
+        // No client can push these objects until the removal is recorded, so each new push is later than the note.
+        self.note_collected(objects, deleted).await;
+        self.remove_all(blobs, entries, collection).await?;
+
+        // Do these before the metadata service records the removal. After a crash in between, the next leader repeats them.
+        tell_replication(&*self.store, manifests).await;
+        self.report.notify_removed(objects).await;
+        self.record_removed(objects, collection).await
+    }
+
+    async fn remove_all(
+        &self,
+        mut remaining: Vec<GcObject>,
+        entries: &mut TagIndexEntries,
+        collection: &CollectionState,
+    ) -> Result<(), StopReason> {
         let still_leads = self.lead_check(collection);
-        let mut remaining = objects.to_vec();
         for _ in 0..ATTEMPTS {
             let removed = remove_objects(&*self.store, &remaining, entries, &still_leads).await;
             remaining = match removed {
@@ -84,12 +109,7 @@ impl Coordinator {
             };
 
             if remaining.is_empty() {
-                // Send the events before the metadata service records the removal. After a crash in between, the next leader
-                // sends them again, so none is lost.
-                self.report.notify_removed(objects).await;
-                // No client can push these objects until the removal is recorded, so each new push is later than this note.
-                self.note_collected(objects, deleted).await;
-                return self.record_removed(objects, collection).await;
+                return Ok(());
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -126,19 +146,13 @@ impl Coordinator {
             .await
     }
 
-    /// Enters the manifests among these removed objects in the journal and the log.
+    /// Enters the manifests among these objects in the journal and the log.
     async fn note_collected(&self, objects: &[GcObject], deleted: &DeletedManifests) {
-        let mut manifests = BTreeSet::new();
+        let mut manifests: BTreeSet<_> = objects.iter().filter_map(manifest_of).collect();
         for object in objects {
-            match object {
-                GcObject::Revision { repository, digest } => {
-                    manifests.insert((repository.clone(), digest.clone()));
-                }
-                GcObject::Data { digest } => {
-                    let names = deleted.get(digest).into_iter().flatten();
-                    manifests.extend(names.map(|name| (name.clone(), digest.clone())));
-                }
-                GcObject::Layer { .. } => {}
+            if let GcObject::Data { digest } = object {
+                let names = deleted.get(digest).into_iter().flatten();
+                manifests.extend(names.map(|name| (name.clone(), digest.clone())));
             }
         }
 
@@ -190,6 +204,13 @@ impl Coordinator {
             CollectOutcome::Removed => Ok(()),
             _fenced => Err(StopReason::NotLeading),
         }
+    }
+}
+
+fn manifest_of(object: &GcObject) -> Option<(Name, Digest)> {
+    match object {
+        GcObject::Revision { repository, digest } => Some((repository.clone(), digest.clone())),
+        GcObject::Layer { .. } | GcObject::Data { .. } => None,
     }
 }
 

@@ -16,7 +16,10 @@ use roadstead_metadata_client::{
     Metadata as _, Outcome, SINGLE_NODE_EPOCH,
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage_driver::{MemoryDriver, Put, layout};
+use roadstead_storage_driver::{
+    CallStats, Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation, Put,
+    StorePath, layout,
+};
 use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 
@@ -41,8 +44,12 @@ impl TestRegistry {
         Box::pin(Self::configured(Config::default())).await
     }
 
+    async fn configured(config: Config) -> Self {
+        Box::pin(Self::on(Arc::new(MemoryDriver::new()), config)).await
+    }
+
     /// A registry with a cache of descriptors. It has no push window, since these tests condemn without a wait.
-    async fn configured(mut config: Config) -> Self {
+    async fn on(store: Arc<dyn Driver>, mut config: Config) -> Self {
         (config.gc.window, config.gc.grace) = (Duration::ZERO, Duration::ZERO);
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let service = Arc::<LocalMetadata>::clone(&metadata);
@@ -52,7 +59,7 @@ impl TestRegistry {
         };
         let cache = Cache::build(options, None).await;
         let parts = BackendParts {
-            store: Arc::new(MemoryDriver::new()),
+            store,
             metadata: service,
             config,
             cache,
@@ -394,41 +401,93 @@ async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
     test.push("lost").await.unwrap();
 }
 
+/// Stops the first removal of a directory for ever, once the directory is gone.
+#[derive(Debug)]
+struct HangsAfterRemoval {
+    directory: StorePath,
+    hangs: CancellationToken,
+}
+
+impl Interceptor for HangsAfterRemoval {
+    async fn after(&self, call: &DriverCall<'_>, _result: &CallStats) {
+        if call.operation == Operation::RemoveFenced
+            && call.paths.contains(&self.directory)
+            && !self.hangs.is_cancelled()
+        {
+            self.hangs.cancel();
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
 #[tokio::test]
-async fn the_next_leader_notes_the_platforms_of_an_index_that_was_being_removed() {
-    let test = TestRegistry::new().await;
-    test.follow();
+async fn a_collected_index_is_noted_with_its_platforms_wherever_its_leader_ends() {
     let platform = digest("platform");
     let index = format!(
         r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[{{"mediaType":"application/vnd.oci.image.manifest.v1+json","digest":"{platform}","size":8}}]}}"#
     );
-    let data = Put {
-        path: layout::blob_data(&digest(&index)),
-        content: index.clone().into(),
-    };
-    test.registry.backend.store.put(vec![data]).await.unwrap();
+    let top = digest(&index);
 
-    // The former leader has removed the link, and nothing more.
-    let reaped = [GcObject::Revision {
-        repository: name(),
-        digest: digest(&index),
-    }];
-    let version = test.condemn_all(reaped.to_vec()).await;
-    test.reap_all(&reaped, version).await;
+    for directory in [layout::revision(&name(), &top), layout::blob(&top)] {
+        let hangs = CancellationToken::new();
+        let interceptor = HangsAfterRemoval {
+            directory: directory.clone(),
+            hangs: hangs.clone(),
+        };
+        let store = Arc::new(Intercepted::with(
+            Arc::new(MemoryDriver::new()),
+            interceptor,
+        ));
+        let test = Box::pin(TestRegistry::on(store, Config::default())).await;
+        test.follow();
 
-    let collector = super::collector(&test.registry).await;
-    let settings = GcSettings {
-        interval: Some(Duration::from_hours(1)),
-        ..GcSettings::default()
-    };
-    let collecting = tokio::spawn(super::collect(collector, settings, test.ended.clone()));
-    let journal = &test.registry.backend.journal;
-    test.until("the removal is noted", async |_| {
-        !journal.notes(&name()).await.unwrap().is_empty()
-    })
-    .await;
-    test.ended.cancel();
-    collecting.await.unwrap();
+        let files = vec![
+            Put {
+                path: layout::blob_data(&top),
+                content: index.clone().into(),
+            },
+            Put {
+                path: layout::revision_link(&name(), &top),
+                content: top.to_string().into(),
+            },
+        ];
+        test.registry.backend.store.put(files).await.unwrap();
 
-    assert_eq!(journal.notes(&name()).await.unwrap()[0].parts, [platform]);
+        let reaped = [
+            GcObject::Revision {
+                repository: name(),
+                digest: top.clone(),
+            },
+            GcObject::Data {
+                digest: top.clone(),
+            },
+        ];
+        let version = test.condemn_all(reaped.to_vec()).await;
+        test.reap_all(&reaped, version).await;
+
+        let lead = async || {
+            let collector = super::collector(&test.registry).await;
+            let settings = GcSettings {
+                interval: Some(Duration::from_hours(1)),
+                ..GcSettings::default()
+            };
+            super::collect(collector, settings, test.ended.clone()).await;
+        };
+        let first = hangs.run_until_cancelled(Box::pin(lead()));
+        assert_eq!(tokio::time::timeout(SOON, first).await, Ok(None));
+
+        let is_over = test.until("the run is over", async |test| {
+            test.collection().await.run().is_none()
+        });
+        tokio::select! {
+            () = Box::pin(lead()) => panic!("the second leader has ended"),
+            () = is_over => test.ended.cancel(),
+        }
+
+        let notes = test.registry.backend.journal.notes(&name()).await.unwrap();
+        assert!(
+            notes.iter().any(|note| note.parts == [platform.clone()]),
+            "after the removal of {directory}: {notes:?}"
+        );
+    }
 }
