@@ -84,11 +84,10 @@ fn a_stopped_registry_collects_an_emptied_bucket_but_no_mistyped_root() {
 }
 
 #[test]
-fn a_stopped_registry_keeps_the_blobs_of_a_bucket_without_repositories() {
+fn no_collection_takes_the_blobs_of_a_half_copied_bucket() {
     shorten_protocol_times();
     let seaweed = Seaweed::start();
     let mut served = without_undo(seaweed.storage("half-copied"));
-    served.stop();
 
     let image = Image::new(1).build();
     let hex = image.config().digest.hex();
@@ -98,5 +97,9 @@ fn a_stopped_registry_keeps_the_blobs_of_a_bucket_without_repositories() {
     assert!(seaweed.has("half-copied/roadstead/store"));
 
     collection(&served).fails();
-    assert!(seaweed.has(&blob));
+    assert!(seaweed.has(&blob), "the running registry has taken it");
+
+    served.stop();
+    collection(&served).fails();
+    assert!(seaweed.has(&blob), "the stopped registry has taken it");
 }

@@ -44,7 +44,7 @@ pub struct MarkPolicy<'a> {
     /// The journal of this process, which may have changes that a full bucket has refused.
     pub journal: Option<&'a Journal>,
     /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
-    /// no such disks, and none of its directories outlives its content.
+    /// no such disks, and none of its directories outlives its content. Its blobs then go only if it has a journal.
     pub may_be_empty: bool,
 }
 
@@ -164,7 +164,10 @@ impl RemovalPlan {
             now: policy.now,
         };
 
-        let mut views = Box::pin(read_views(store, inventory, policy, extent)).await?;
+        let StoreContent {
+            mut views,
+            has_journal,
+        } = Box::pin(read_views(store, inventory, policy, extent)).await?;
         let dangling = inventory.add_implied(store, &mut views).await?;
         let unreadable = views.iter().flat_map(|view| &view.unreadable).cloned();
         let damaged = unreadable.chain(dangling).collect();
@@ -205,6 +208,7 @@ impl RemovalPlan {
             policy,
             extent,
             needed,
+            has_journal,
             has_unneeded_links: false,
             parts: FoundParts::default(),
             plan,
@@ -252,13 +256,18 @@ fn deleted_indexes(views: &[RepositoryView], holds: &[Vec<Hold>], depth: Depth) 
     needed
 }
 
+struct StoreContent {
+    views: Vec<RepositoryView>,
+    has_journal: bool,
+}
+
 /// All repositories, with their records and manifests.
 async fn read_views(
     store: &dyn Driver,
     inventory: &mut Inventory,
     policy: &MarkPolicy<'_>,
     extent: MarkExtent<'_>,
-) -> Result<Vec<RepositoryView>, CollectError> {
+) -> Result<StoreContent, CollectError> {
     let mirrors = policy.mirrors;
     let listed = Intercepted::around(store, inventory.list_tree(store).await?);
     let paths = walk::repositories(&listed).await?;
@@ -272,7 +281,8 @@ async fn read_views(
     }
     let journals = JournalListing::read(store, policy.journal).await?;
     let has_undo = !records.undo.history.present().is_zero();
-    if policy.untagged || has_undo || !journals.is_empty() {
+    let has_journal = !journals.is_empty();
+    if policy.untagged || has_undo || has_journal {
         records.read_pulls(store, policy.periods).await?;
         records.add_unsaved_uses(policy.unsaved_uses, policy.periods);
         journals
@@ -302,7 +312,7 @@ async fn read_views(
         inventory.mark_fetched(store, view).await
     }));
     reads.try_collect::<()>().await?;
-    Ok(views)
+    Ok(StoreContent { views, has_journal })
 }
 
 struct Planner<'a> {
@@ -312,6 +322,7 @@ struct Planner<'a> {
     policy: &'a MarkPolicy<'a>,
     extent: MarkExtent<'a>,
     needed: DigestSet,
+    has_journal: bool,
     /// There is a link that no manifest needs.
     has_unneeded_links: bool,
     parts: FoundParts,

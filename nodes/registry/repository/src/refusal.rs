@@ -107,7 +107,7 @@ impl CollectRefusal {
         match self {
             Self::MissingDirectory => "Check that the storage is configured correctly, and mounted",
             Self::NoRepositories => {
-                "Check that all of the storage is mounted; to delete every image, remove the blobs by hand"
+                "Check that all of the storage is mounted, or that its copy is complete; to delete every image, remove the blobs by hand"
             }
             Self::UnknownName => "Move the directory out of the storage, or rename it",
             Self::DanglingPath => "Restore the target, or remove the entry",

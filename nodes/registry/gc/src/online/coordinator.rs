@@ -432,9 +432,9 @@ impl Coordinator {
                 })) if only.is_none() && !exists(&*self.store, &layout::blobs()).await? => {
                     return Ok(MarkResult::default());
                 }
-                // A bucket may list a directory for a while after its last object has gone.
+                // A bucket may list a directory for a while after its last object has gone, and its first blob precedes its link.
                 Err(StopReason::Collect(CollectError::Refused {
-                    refusal: CollectRefusal::DanglingPath,
+                    refusal: CollectRefusal::DanglingPath | CollectRefusal::NoRepositories,
                     ..
                 })) if policy.may_be_empty => sleep(MARK_PAUSE).await,
                 marked => return marked,

@@ -69,6 +69,12 @@ impl Planner<'_> {
         }
     }
 
+    /// A copy of a bucket gets its blobs first, and its journal last. A bucket that has lost its last repository to deletions has a
+    /// journal, and the later marks of a run look only at objects that its first mark has found.
+    fn may_be_unfinished_copy(&self) -> bool {
+        self.plan.repositories.is_empty() && !self.has_journal && self.policy.only.is_none()
+    }
+
     fn plan_blob(
         &mut self,
         digest: Digest,
@@ -92,6 +98,10 @@ impl Planner<'_> {
         // If the blob's directory has no file yet, a push may be writing it.
         if self.is_online() && (file.is_none() || self.rules.is_young(modified)) {
             return Ok(());
+        }
+
+        if self.may_be_unfinished_copy() {
+            return Err(CollectRefusal::NoRepositories.at(&layout::repositories()));
         }
 
         self.try_remove(Candidate {
