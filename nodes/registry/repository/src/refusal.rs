@@ -44,8 +44,8 @@ pub enum CollectRefusal {
     /// A directory whose name is neither a digest nor part of a repository's name.
     #[display("no registry creates a directory of this name")]
     UnknownName,
-    /// A symbolic link without a target, or a file in place of a directory.
-    #[display("a symbolic link without a target, or not a directory")]
+    /// A symbolic link without a target, a file in place of a directory, or a bucket's directory just after its last object.
+    #[display("it is listed, but is no directory with content")]
     DanglingPath,
     /// A link without a digest in it, as a crash leaves it, or a directory in place of a link.
     #[display("not a file with a digest")]
@@ -105,12 +105,16 @@ impl CollectRefusal {
 
     pub(crate) fn remedy(&self) -> &'static str {
         match self {
-            Self::MissingDirectory => "Check that the storage is configured correctly, and mounted",
+            Self::MissingDirectory => {
+                "Check that the storage is configured correctly and mounted, or that its copy is complete"
+            }
             Self::NoRepositories => {
                 "Check that all of the storage is mounted, or that its copy is complete; to delete every image, remove the blobs by hand"
             }
             Self::UnknownName => "Move the directory out of the storage, or rename it",
-            Self::DanglingPath => "Restore the target, or remove the entry",
+            Self::DanglingPath => {
+                "If it is a symbolic link, restore its target, or remove it. A bucket may list an emptied directory for some minutes, so try again later"
+            }
             Self::TornLink => {
                 "Push the image again, which repairs the link, or remove the directory that contains it"
             }
