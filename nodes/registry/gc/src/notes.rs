@@ -1,6 +1,6 @@
 //! What a collection enters in the journal: the images that it has removed, and the missing tags that it has noticed.
 //!
-//! No failure stops the collection. A removal without a note only lacks its date, and a missing tag is noticed again.
+//! No failed write stops the collection: the note waits in memory, and a missing tag is noticed again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Display;
@@ -59,19 +59,16 @@ impl NoteWriter<'_> {
         deleted
     }
 
-    /// Records that these manifests were removed.
+    /// Records that these manifests were removed. Fails only if the storage does not tell its time.
     pub(crate) async fn collected(
         self,
         inventory: &Inventory,
         manifests: &BTreeSet<(Name, Digest)>,
-    ) {
+    ) -> Result<(), StoreError> {
         if manifests.is_empty() {
-            return;
+            return Ok(());
         }
-        let now = match store_time(self.store).await {
-            Ok(now) => now.into(),
-            Err(error) => return warn(Err(error)),
-        };
+        let now = store_time(self.store).await?.into();
 
         let mut notes = Vec::new();
         for (name, digest) in manifests {
@@ -87,6 +84,7 @@ impl NoteWriter<'_> {
             notes.push(note);
         }
         self.save(notes).await;
+        Ok(())
     }
 
     /// Records the missing tags, which starts their period, and ends that of tags that have returned. Reads each tag again first: a

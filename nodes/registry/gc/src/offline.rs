@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::emptied::remove_emptied;
 use crate::extent::MarkExtent;
-use crate::notes::NoteWriter;
+use crate::notes::{NoteWriter, warn};
 use crate::online::{end_abandoned_uploads, open_uploads};
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
 use crate::remove::{ManifestsByRepository, TagIndexEntries, tell_replication};
@@ -298,7 +298,7 @@ impl OfflineCollection<'_> {
         for (digest, names) in notes.find_deleted(repositories, &blobs).await {
             manifests.extend(names.into_iter().map(|name| (name, digest.clone())));
         }
-        notes.collected(self.inventory, &manifests).await;
+        warn(notes.collected(self.inventory, &manifests).await);
     }
 
     /// Removes the directories of these links, and sends the same events as a running registry.

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::collector::Collector;
 use super::coordinator::Coordinator;
-use crate::notes::{DeletedManifests, NoteWriter, warn};
+use crate::notes::{DeletedManifests, NoteWriter};
 use crate::remove::tell_replication;
 use crate::{TagIndexEntries, UnneededObject, remove_objects};
 
@@ -41,7 +41,7 @@ impl Coordinator {
         self.collector.state.end_epochs().await?;
 
         let objects: Vec<GcObject> = run.reaping().iter().cloned().collect();
-        self.read_manifests_among(&objects).boxed().await;
+        self.read_manifests_among(&objects).boxed().await?;
 
         let mut entries = TagIndexEntries::of_objects(&*self.store, &objects).await?;
         for objects in objects.chunks(MAX_GC_OBJECTS) {
@@ -53,7 +53,7 @@ impl Coordinator {
 
     /// The note of a collected index names its platforms, which only the coordinator that marked it has read. Without them, earlier
     /// pulls of the index would count as pulls of untagged platforms, and keep those.
-    async fn read_manifests_among(&mut self, objects: &[GcObject]) {
+    async fn read_manifests_among(&mut self, objects: &[GcObject]) -> Result<(), CollectError> {
         let manifests: Vec<_> = objects
             .iter()
             .filter_map(|object| match object {
@@ -61,7 +61,7 @@ impl Coordinator {
                 GcObject::Layer { .. } | GcObject::Data { .. } => None,
             })
             .collect();
-        warn(self.inventory.read_unknown(&*self.store, &manifests).await);
+        self.inventory.read_unknown(&*self.store, &manifests).await
     }
 
     /// Removes objects until none exists. Then clients may push them again.
@@ -85,7 +85,7 @@ impl Coordinator {
         self.remove_all(links, entries, collection).await?;
         // The note names an index's platforms, so it precedes the removal of the index's bytes: the next leader could not read them.
         // No client can push these objects until the removal is recorded, so each new push is later than the note.
-        self.note_collected(objects, deleted).await;
+        self.note_collected(objects, deleted).await?;
         self.remove_all(blobs, entries, collection).await?;
 
         // Do these before the metadata service records the removal. After a crash in between, the next leader repeats them.
@@ -147,7 +147,11 @@ impl Coordinator {
     }
 
     /// Enters the manifests among these objects in the journal and the log.
-    async fn note_collected(&self, objects: &[GcObject], deleted: &DeletedManifests) {
+    async fn note_collected(
+        &self,
+        objects: &[GcObject],
+        deleted: &DeletedManifests,
+    ) -> Result<(), StoreError> {
         let mut manifests: BTreeSet<_> = objects.iter().filter_map(manifest_of).collect();
         for object in objects {
             if let GcObject::Data { digest } = object {
@@ -162,7 +166,7 @@ impl Coordinator {
         self.notes()
             .collected(&self.inventory, &manifests)
             .boxed()
-            .await;
+            .await
     }
 
     pub(super) async fn remove_orphaned(
