@@ -288,6 +288,7 @@ fn fail(cluster: &mut Cluster, keys: &str, shared: &Shared, asleep_for: usize) {
         condemned(cluster) > 0 || !shared.has_no_violation()
     });
     let asleep = (coordinator(cluster) + 1) % 3;
+    shared.set_paused(Some(asleep));
     cluster.signal(asleep, Signal::STOP);
     let before = runs(cluster);
     wait_until(
@@ -296,6 +297,7 @@ fn fail(cluster: &mut Cluster, keys: &str, shared: &Shared, asleep_for: usize) {
         || runs(cluster) >= before + asleep_for || !shared.has_no_violation(),
     );
     cluster.signal(asleep, Signal::CONT);
+    shared.set_paused(None);
     let leads = coordinator(cluster);
     let removals = |cluster: &Cluster| cluster.node(leads).log().matches(REMOVING).count();
     let before = removals(cluster);

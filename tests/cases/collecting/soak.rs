@@ -143,6 +143,7 @@ fn kill(cluster: &mut Cluster, n: usize, gc: &str, shared: &Shared, toll: &mut F
 
 /// Paused beyond its lease, and across a run of the other nodes.
 fn pause(cluster: &mut Cluster, n: usize, shared: &Shared, toll: &mut FailureCounts) {
+    shared.set_paused(Some(n));
     cluster.signal(n, Signal::STOP);
     let before = runs(cluster);
     wait_until(
@@ -151,6 +152,7 @@ fn pause(cluster: &mut Cluster, n: usize, shared: &Shared, toll: &mut FailureCou
         || runs(cluster) > before || !shared.has_no_violation(),
     );
     cluster.signal(n, Signal::CONT);
+    shared.set_paused(None);
     toll.paused += 1;
 }
 

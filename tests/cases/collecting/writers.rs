@@ -2,7 +2,7 @@
 //! stopped, and record every violation.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ const TRIED_FOR: Duration = Duration::from_mins(10);
 pub(super) struct Shared {
     clients: Mutex<Vec<Client>>,
     turn: AtomicUsize,
+    /// The node that gets no pull by digest. Each such pull holds the lock.
+    paused: RwLock<Option<usize>>,
     stop: AtomicBool,
     /// How long a confirmed existence is valid.
     window: Duration,
@@ -75,6 +77,7 @@ impl Writers {
         let shared = Arc::new(Shared {
             clients: Mutex::default(),
             turn: AtomicUsize::new(0),
+            paused: RwLock::default(),
             stop: AtomicBool::new(false),
             window,
             wrongs: Mutex::default(),
@@ -119,6 +122,12 @@ impl Shared {
         *lock(&self.clients) = clients.collect();
     }
 
+    /// Call it before a node is paused. The node would carry out a pull by digest when it continues, perhaps after the deletion of
+    /// the tag, and the image would rightly stay as in use.
+    pub(super) fn set_paused(&self, node: Option<usize>) {
+        *self.paused.write().unwrap_or_else(PoisonError::into_inner) = node;
+    }
+
     pub(super) fn counts(&self) -> &Counts {
         &self.counts
     }
@@ -136,9 +145,12 @@ impl Shared {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    fn client(&self) -> Client {
+    fn client(&self, avoided: Option<usize>) -> Client {
         let clients = lock(&self.clients);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let mut turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        if avoided == Some(turn % clients.len()) {
+            turn += 1;
+        }
         clients[turn % clients.len()].clone()
     }
 
@@ -146,9 +158,14 @@ impl Shared {
     /// request was sent.
     fn ask(&self, method: &str, path: &str, content: Option<&Document>) -> (Answer, Instant) {
         let deadline = Instant::now() + TRIED_FOR;
+        let is_pull_by_digest = method == "GET" && path.contains("/manifests/sha256:");
         loop {
+            let paused = is_pull_by_digest
+                .then(|| self.paused.read().unwrap_or_else(PoisonError::into_inner));
+            let avoided = paused.as_deref().copied().flatten();
+
             let asked = Instant::now();
-            let mut call = self.client().call(method, path);
+            let mut call = self.client(avoided).call(method, path);
             if let Some(content) = content {
                 call = call.header("content-type", &content.media_type);
                 call = call.body(content.bytes.as_slice());
