@@ -258,11 +258,12 @@ impl JoiningNode {
         }
 
         let has_others = self.proof.after_joining().await?;
+        let may_ask = has_others && self.claiming.platform.may_cache_names();
         let proof = self.proof;
         let worker_backend = backend.clone();
         spawn_worker("storage proofs", async move {
             // First, or this node would answer its own question.
-            name_cache::report(&worker_backend, has_others).await;
+            name_cache::report(&worker_backend, may_ask).await;
             proof.answer(worker_backend.wakeup().clone()).await;
         });
 

@@ -12,9 +12,12 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_http_server::Readiness;
 use roadstead_listen::Listener;
 use roadstead_metadata_client::transport::Connect;
-use roadstead_metadata_client::{BootClock, NodeId, boot_clock};
+use roadstead_metadata_client::{
+    BootClock, LocalMetadata, LogLocation, LogOpenError, NodeId, boot_clock,
+};
 use roadstead_objects::ObjectDriver;
-use roadstead_util::Supervisor;
+use roadstead_storage_driver::{Driver, FilesystemDriver};
+use roadstead_util::{Supervisor, system_clock};
 use tokio_util::sync::CancellationToken;
 
 use crate::ServerRole;
@@ -55,6 +58,21 @@ pub trait Platform: fmt::Debug + Send + Sync {
         writers: Writers,
         key_prefix: &str,
     ) -> Result<ObjectDriver>;
+
+    /// The driver through which a server uses its directory.
+    fn directory(&self, driver: FilesystemDriver) -> Arc<dyn Driver> {
+        Arc::new(driver)
+    }
+
+    /// Whether a shared directory needs the test for a cache of names, which blocks a thread until another node answers.
+    fn may_cache_names(&self) -> bool {
+        true
+    }
+
+    /// Opens the log of a single registry. Blocks.
+    fn local_log(&self, location: LogLocation) -> Result<LocalMetadata, LogOpenError> {
+        LocalMetadata::open(location, system_clock())
+    }
 
     /// Opens connections to the members of the metadata service.
     fn member_connector(&self, config: &Config) -> Result<Arc<dyn Connect>>;

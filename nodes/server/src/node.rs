@@ -21,11 +21,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use roadstead_admin::AdminSocket;
+use roadstead_admin::{AdminSocket, Handler};
 use roadstead_api::{ApiService, Health, HttpOptions, Registry};
 use roadstead_config::Config;
 use roadstead_content::{Backend, BackendParts, BackendRole, Content};
-use roadstead_jobs::Jobs;
+use roadstead_jobs::{Dispatcher, Jobs};
 use roadstead_listen::Listener;
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
@@ -98,6 +98,7 @@ pub struct ServingNode {
 
 struct RunningParts {
     service: ApiService,
+    commands: Dispatcher,
     registry: Arc<Registry>,
     membership: ClusterMembership,
     jobs: Supervisor,
@@ -320,6 +321,7 @@ impl NodeParts {
         webhooks.spawn_graceful("notifications", self.deliveries.run(webhooks.stop.clone()));
 
         let web = Web::new(&registry, runner);
+        let commands = self.api.commands.clone();
         let service = ApiService::new(Arc::clone(&registry), self.api, Some(web));
         outages::announce(
             &membership,
@@ -333,6 +335,7 @@ impl NodeParts {
 
         Ok(RunningParts {
             service,
+            commands,
             registry,
             membership,
             jobs,
@@ -348,6 +351,11 @@ impl ServingNode {
         self.running.service.clone()
     }
 
+    /// Carries out the commands of local operators, like a socket.
+    pub fn commands(&self) -> impl Handler + use<> {
+        self.running.commands.clone()
+    }
+
     pub(crate) fn backend(&self) -> &Backend {
         &self.running.registry.content.backend
     }
@@ -355,7 +363,7 @@ impl ServingNode {
     /// Call it after the drain has begun, and the last request has ended. Fails if the cluster has refused the node.
     pub async fn stop(self) -> Result<ExitCode> {
         let running = self.running;
-        drop(running.service);
+        drop((running.service, running.commands));
 
         running.jobs.end().await;
         let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, running.workers.end()).await;

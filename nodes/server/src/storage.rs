@@ -114,7 +114,7 @@ pub async fn open_for_dry_run(config: &Config, instance: &str) -> Result<OpenSto
     let mut directory = None;
     match &config.storage.driver {
         DriverKind::Filesystem { root, .. } => lock = Some(RootLock::alone(root)?),
-        _ => directory = session_directory(config, true)?,
+        _ => directory = session_directory(config, &ThisMachine, true)?,
     }
 
     let claimant = claimant(directory.as_ref(), instance, Liveness::Answers, true);
@@ -153,7 +153,9 @@ async fn open_for(
             let driver = FilesystemDriver::open_read_only(root)?;
             with_sessions_in_memory(Arc::new(driver))
         }
-        DriverKind::Filesystem { root, .. } => in_directory(writers, config, root, instance).await,
+        DriverKind::Filesystem { root, .. } => {
+            in_directory(writers, config, &**platform, root, instance).await
+        }
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             in_bucket(writers, config, platform, instance).await
         }
@@ -266,7 +268,7 @@ pub(crate) async fn shared(
             }
 
             let lock = RootLock::shared(root, config.machine().is_some()).await?;
-            Ok((Arc::new(driver), Some(lock), None))
+            Ok((platform.directory(driver), Some(lock), None))
         }
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             let (driver, start) = BucketStart::connect(config, platform, Writers::Several).await?;
@@ -284,6 +286,7 @@ fn with_sessions_in_memory(driver: Arc<dyn Driver>) -> Result<OpenStorage> {
 async fn in_directory(
     writers: Writers,
     config: &Config,
+    platform: &dyn Platform,
     root: &Path,
     instance: &str,
 ) -> Result<OpenStorage> {
@@ -296,10 +299,10 @@ async fn in_directory(
         return unwritable::for_pulls(config, root, driver, &refusal);
     }
 
-    let driver: Arc<dyn Driver> = Arc::new(driver);
+    let driver = platform.directory(driver);
     let lock = RootLock::alone(root)?;
     let home = roadstead_storage_driver::home(root);
-    let metadata = open_session_log(root, home.join(SESSIONS))?;
+    let metadata = open_session_log(platform, root, home.join(SESSIONS))?;
 
     let claim = claim_after_cluster(writers, &driver, instance).await;
     let claim =
@@ -323,15 +326,15 @@ async fn in_directory(
 }
 
 /// Opens the log of upload sessions in a storage root. On a full disk, a new log stays in memory until there is room.
-fn open_session_log(root: &Path, log: PathBuf) -> Result<LocalMetadata> {
+fn open_session_log(platform: &dyn Platform, root: &Path, log: PathBuf) -> Result<LocalMetadata> {
     let is_new = !log.metadata().is_ok_and(|file| file.len() > 0);
 
-    match LocalMetadata::open(LogLocation::File(log.clone()), system_clock()) {
+    match platform.local_log(LogLocation::File(log.clone())) {
         Ok(metadata) => Ok(metadata),
         Err(error) if error.is_full() && is_new => {
             // The next start has to find it new, too.
             let _never_created = std::fs::remove_file(&log);
-            let in_memory = LocalMetadata::open(LogLocation::NewFile(log), system_clock())?;
+            let in_memory = platform.local_log(LogLocation::NewFile(log))?;
             Ok(in_memory)
         }
         Err(error) if error.is_in_use() => bail!(InUse::root(root)),
@@ -377,7 +380,11 @@ fn claimant(
 }
 
 /// The local directory of a registry on a bucket. `None` keeps the log of upload sessions in memory.
-fn session_directory(config: &Config, is_command: bool) -> Result<Option<SessionDirectory>> {
+fn session_directory(
+    config: &Config,
+    platform: &dyn Platform,
+    is_command: bool,
+) -> Result<Option<SessionDirectory>> {
     if config.storage.read_only {
         return Ok(None);
     }
@@ -388,7 +395,7 @@ fn session_directory(config: &Config, is_command: bool) -> Result<Option<Session
         return Ok(None);
     }
 
-    SessionDirectory::open(config)
+    SessionDirectory::open(config, platform)
 }
 
 async fn in_bucket(
@@ -402,7 +409,7 @@ async fn in_bucket(
 
     let may_write = !config.storage.read_only;
     let is_command = writers == Writers::Command;
-    let directory = session_directory(config, is_command)?;
+    let directory = session_directory(config, &**platform, is_command)?;
     let claimant =
         may_write.then(|| claimant(directory.as_ref(), instance, Liveness::Answers, is_command));
 

@@ -3,8 +3,10 @@
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -72,12 +74,31 @@ pub struct LocalMetadata {
     proposals: Proposals,
     clock: Clock,
     published: watch::Receiver<StateVersions>,
-    writer: std::thread::JoinHandle<()>,
+    writer: Option<JoinHandle<()>>,
 }
 
 impl LocalMetadata {
     /// Opens the log and starts the thread that appends to it. Blocks.
     pub fn open(home: LogLocation, clock: Clock) -> Result<Self, LogOpenError> {
+        Self::open_with(home, clock, |writer| {
+            let thread = std::thread::Builder::new().name("metadata".to_owned());
+            thread.spawn(move || writer.run()).map(Some)
+        })
+    }
+
+    /// For a simulation, which no thread may disturb: a task appends to the log, and blocks its runtime meanwhile.
+    pub fn open_without_thread(home: LogLocation, clock: Clock) -> Result<Self, LogOpenError> {
+        Self::open_with(home, clock, |writer| {
+            tokio::spawn(writer.run_as_task());
+            Ok(None)
+        })
+    }
+
+    fn open_with(
+        home: LogLocation,
+        clock: Clock,
+        start: impl FnOnce(JournalWriter) -> io::Result<Option<JoinHandle<()>>>,
+    ) -> Result<Self, LogOpenError> {
         let named = match &home {
             LogLocation::File(path)
             | LogLocation::NewFile(path)
@@ -106,10 +127,7 @@ impl LocalMetadata {
             queue,
             pending: roadstead_util::Problems::current().pending_writes(),
         };
-        let thread = std::thread::Builder::new()
-            .name("metadata".to_owned())
-            .spawn(move || writer.run())
-            .map_err(|error| failed(error.into()))?;
+        let thread = start(writer).map_err(|error| failed(error.into()))?;
         Ok(Self {
             machine,
             queue: proposals,
@@ -161,7 +179,7 @@ impl LocalMetadata {
     /// Stops the writing thread and closes the log; blocks until all queued proposals are written.
     pub fn close(self) {
         drop(self.queue);
-        if self.writer.join().is_err() {
+        if self.writer.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread that writes the metadata log has failed");
         }
     }

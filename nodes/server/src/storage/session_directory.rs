@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::Config;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, LogOpenError};
-use roadstead_util::system_clock;
 
 use super::{InUse, SESSIONS, local_directory};
+use crate::Platform;
 
 /// The file with the id of the server that owns the directory. The lock on the log beside it proves ownership.
 const OWNER: &str = "owner";
@@ -22,9 +22,9 @@ pub(super) struct SessionDirectory {
 
 impl SessionDirectory {
     /// `None` if the default directory cannot be used.
-    pub(super) fn open(config: &Config) -> Result<Option<Self>> {
+    pub(super) fn open(config: &Config, platform: &dyn Platform) -> Result<Option<Self>> {
         let path = local_directory::of(config);
-        let opened = Self::open_at(path.clone());
+        let opened = Self::open_at(path.clone(), platform);
         match (opened, &config.metadata_dir) {
             (Ok(directory), _) => Ok(Some(directory)),
             (Err(error), _) if error.downcast_ref().is_some_and(LogOpenError::is_in_use) => {
@@ -51,9 +51,9 @@ impl SessionDirectory {
         }
     }
 
-    fn open_at(path: PathBuf) -> Result<Self> {
+    fn open_at(path: PathBuf, platform: &dyn Platform) -> Result<Self> {
         std::fs::create_dir_all(&path)?;
-        let metadata = LocalMetadata::open(LogLocation::File(path.join(SESSIONS)), system_clock())?;
+        let metadata = platform.local_log(LogLocation::File(path.join(SESSIONS)))?;
         let owner = owner(&path.join(OWNER))?;
         Ok(Self {
             path,

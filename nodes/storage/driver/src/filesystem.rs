@@ -25,6 +25,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use roadstead_oci::Digest;
+use roadstead_util::Clock;
 
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
 use crate::{DiskSpace, StoreError, StorePath};
@@ -69,6 +70,12 @@ impl FilesystemDriver {
     /// Leaves a part of the runtime's blocking threads to reads. Call it before the first write.
     pub fn fit_into_threads(&self, blocking_threads: usize) {
         self.tree.writes.fit_into(blocking_threads);
+    }
+
+    /// For a simulation: dates files by this clock in place of the file system's, and lets no read depend on the kernel's caches.
+    /// Call it before the first request.
+    pub fn simulate_time(&self, clock: Clock) {
+        self.tree.simulate_time(clock);
     }
 
     /// Runs work that changes or syncs the disk on one of the threads for writes.

@@ -111,7 +111,7 @@ impl<I: Interceptor, D: AsDriver> Intercepted<I, D> {
         let (names, bytes) = result.as_ref().map_or((0, 0), size);
         let stats = CallStats { took, names, bytes };
         self.interceptor.after(&call, &stats).await;
-        result
+        self.interceptor.confirm(&call).and(result)
     }
 
     /// The paths of a call in as many parts as the interceptor wants; one part if there are none.

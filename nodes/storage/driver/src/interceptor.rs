@@ -34,6 +34,11 @@ pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
         ready(())
     }
 
+    /// May fail a call that has taken effect, as a failed sync does.
+    fn confirm(&self, _call: &DriverCall<'_>) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// An interceptor that never delays or refuses reads may pass this one on, which the other hooks do not see.
     fn link_at_hand(&self, _driver: &dyn Driver, _link: &StorePath) -> Option<Digest> {
         None

@@ -48,16 +48,26 @@ pub(super) struct JournalWriter {
 
 impl JournalWriter {
     pub(super) fn run(mut self) {
-        while let Some(mut batch) = self.queue.blocking_recv() {
-            while batch.len() < BATCH
-                && let Ok(next) = self.queue.try_recv()
-            {
-                batch.extend(next);
-            }
-
-            let _pending = self.pending.begin(PendingWrites::PATIENCE);
-            self.commit(batch);
+        while let Some(first) = self.queue.blocking_recv() {
+            self.commit_with_waiting(first);
         }
+    }
+
+    pub(super) async fn run_as_task(mut self) {
+        while let Some(first) = self.queue.recv().await {
+            self.commit_with_waiting(first);
+        }
+    }
+
+    fn commit_with_waiting(&mut self, mut batch: Vec<QueuedProposal>) {
+        while batch.len() < BATCH
+            && let Ok(next) = self.queue.try_recv()
+        {
+            batch.extend(next);
+        }
+
+        let _pending = self.pending.begin(PendingWrites::PATIENCE);
+        self.commit(batch);
     }
 
     /// Writes the batch durably, then applies it, then answers.

@@ -32,6 +32,10 @@ impl Cached {
         self.0.load(Ordering::Relaxed)
     }
 
+    pub(super) fn give_up(&self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+
     /// The content of a small file.
     pub(super) fn get(&self, root: &impl AsFd, name: &str, limit: usize) -> Option<Bytes> {
         let buffer = &mut [0; SMALL][..SMALL.min(limit + 1)];
@@ -72,7 +76,7 @@ impl Cached {
         let flags = flags | OFlags::CLOEXEC;
         let opened = openat2(root, name, flags, Mode::empty(), ResolveFlags::CACHED);
         if matches!(opened, Err(Errno::NOSYS | Errno::INVAL | Errno::PERM)) {
-            self.0.store(false, Ordering::Relaxed);
+            self.give_up();
         }
         opened.ok().map(File::from)
     }
@@ -82,7 +86,7 @@ impl Cached {
         if matches!(read, Err(Errno::OPNOTSUPP | Errno::NOSYS))
             && file.metadata().is_ok_and(|metadata| metadata.is_file())
         {
-            self.0.store(false, Ordering::Relaxed);
+            self.give_up();
         }
         read.ok()
     }

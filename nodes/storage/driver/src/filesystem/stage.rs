@@ -115,6 +115,8 @@ pub(super) fn length_of(pieces: &[Bytes]) -> u64 {
 
 /// Syncs the content and the name.
 fn settle(tree: &Tree, directory: &str, file: &File) -> Result<(), StoreError> {
+    tree.stamp(file)
+        .map_err(|error| write_error("writing an upload", error))?;
     writeback::sync(file)?;
     // While its client was very slow, the sweep may have removed the file as a leftover.
     let is_named = rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink > 0);

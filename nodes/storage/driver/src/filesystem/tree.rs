@@ -23,11 +23,13 @@ use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_oci::Digest;
+use roadstead_util::Clock;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
@@ -76,6 +78,8 @@ pub(super) struct Tree {
     /// The log has the warning about unsynced directories.
     is_unsynced_told: AtomicBool,
     pub(super) writes: WriteThreads,
+    /// In a simulation, it replaces the clock of the file system.
+    simulated_clock: OnceLock<Clock>,
 }
 
 impl Tree {
@@ -84,6 +88,19 @@ impl Tree {
         let disks = paths.map(|it| DiskSpace::of(&self.path.join(relative(&it))));
         let known = disks.into_iter().flatten();
         known.min_by_key(|it| (!it.is_low(), it.free_bytes))
+    }
+
+    pub(super) fn simulate_time(&self, clock: Clock) {
+        self.simulated_clock.get_or_init(|| clock);
+        self.cached.give_up();
+    }
+
+    /// Gives a written file the time of a simulation.
+    pub(super) fn stamp(&self, file: &File) -> io::Result<()> {
+        match self.simulated_clock.get() {
+            Some(clock) => file.set_modified(clock()),
+            None => Ok(()),
+        }
     }
 
     /// Returns when the file system has answered. NFS and FUSE answer this call from no cache.
@@ -131,6 +148,7 @@ impl Tree {
             volumes: Volumes::default(),
             is_unsynced_told: AtomicBool::new(false),
             writes: WriteThreads::default(),
+            simulated_clock: OnceLock::new(),
         };
         if writable {
             tree.find_home();

@@ -55,6 +55,10 @@ impl Tree {
     /// The file system's clock, which may be a server's: the time of a directory that was just touched. This machine's clock
     /// where times cannot be set.
     fn time(&self, path: &StorePath) -> Result<SystemTime, StoreError> {
+        if let Some(clock) = self.simulated_clock.get() {
+            return Ok(clock());
+        }
+
         let volume = self.volume_of(parent(relative(path)));
         let touched = volume.at(Staging::Temporary);
         let now = Timespec {

@@ -180,8 +180,8 @@ impl Tree {
             }
         });
         let synced = copied.and_then(|()| {
-            joined
-                .sync_data()
+            self.stamp(&joined)
+                .and_then(|()| joined.sync_data())
                 .map_err(|error| write_error("syncing", error))
         });
         if let Err(error) = synced {

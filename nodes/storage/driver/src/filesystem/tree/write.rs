@@ -189,7 +189,10 @@ impl Tree {
     /// Creates a file with this content, and syncs it. Its directory is not synced.
     pub(super) fn write_in(&self, directory: &str, content: &[u8]) -> Result<String, StoreError> {
         let (name, mut file) = self.create_in(directory)?;
-        let written = file.write_all(content).and_then(|()| file.sync_data());
+        let written = file
+            .write_all(content)
+            .and_then(|()| self.stamp(&file))
+            .and_then(|()| file.sync_data());
         if let Err(error) = written {
             let _swept_later = self.unlink(&name);
             return Err(write_error("writing", error));
