@@ -3,6 +3,7 @@
 mod docker;
 mod pull;
 mod push;
+mod signatures;
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::site::Site;
 use crate::world::network::{self, Route};
 use crate::world::trace::{self, Detail};
 use crate::world::{Address, clock};
-pub(crate) use push::Push;
+pub(crate) use push::{LayerSource, Push};
 
 /// Longer than a lease, for which a deletion may wait.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -85,7 +86,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    pub(crate) async fn retag(self, image: &Image, tag: &Tag) {
+    /// Returns whether it was acknowledged.
+    pub(crate) async fn retag(self, image: &Image, tag: &Tag) -> bool {
         let path = format!("/v2/{}/manifests/{}", tag.repository, tag.name);
         let change = Change::Push {
             image: image.id,
@@ -97,12 +99,13 @@ impl<'a> Client<'a> {
             image.top.media_type,
             image.top.content.clone(),
         );
-        self.change(change, request)
-            .await
-            .note("tag", format_args!("{} as {tag}", image.id));
+        let answer = self.change(change, request).await;
+        answer.note("tag", format_args!("{} as {tag}", image.id));
+        answer.status == 201
     }
 
-    pub(crate) async fn delete_tag(self, tag: &Tag) {
+    /// Returns whether the tag is gone.
+    pub(crate) async fn delete_tag(self, tag: &Tag) -> bool {
         let path = format!("/v2/{}/manifests/{}", tag.repository, tag.name);
         let answer = self
             .change(
@@ -111,9 +114,11 @@ impl<'a> Client<'a> {
             )
             .await;
         answer.note("delete", tag);
+        matches!(answer.status, 202 | 404)
     }
 
-    pub(crate) async fn delete_image(self, image: &Image) {
+    /// Returns whether the manifest is gone.
+    pub(crate) async fn delete_image(self, image: &Image) -> bool {
         let path = format!("/v2/{}/manifests/{}", image.repository, image.top.digest);
         let answer = self
             .change(
@@ -122,6 +127,13 @@ impl<'a> Client<'a> {
             )
             .await;
         answer.note("delete", image.id);
+        matches!(answer.status, 202 | 404)
+    }
+
+    /// Only a node with a lease says whether a blob exists.
+    pub(crate) async fn has_lease(self) -> bool {
+        let path = format!("/v2/probe/blobs/sha256:{:064}", 0);
+        self.status_of(Method::HEAD, &path).await == 404
     }
 
     /// A request about an index that the model does not know. It has to succeed.

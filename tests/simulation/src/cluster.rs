@@ -1,25 +1,28 @@
-//! The machines of a cluster. Like systemd, each starts its process again after it has ended.
+//! The machines of a cluster, or that of a single registry. Like systemd, each starts its process again after it has ended.
 
 mod member;
 mod node;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use roadstead_admin::{AdminClient, Mailbox};
+use roadstead_config::Config;
 use roadstead_seeded::chance;
 use roadstead_seeded::disk::Disk;
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::bucket::SharedBucket;
 use crate::settings::{NodeSettings, Settings};
+use crate::storage::Storage;
 use crate::world::trace::{self, Detail};
-use crate::world::{Address, host, network};
+use crate::world::{Address, host, network, scratch};
 pub(crate) use member::Connector;
-use node::NodeMachine;
+use node::{NodeMachine, SocketCommand};
 
 const RESTART_EVERY: Duration = Duration::from_secs(1);
 
@@ -28,7 +31,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(30);
 
 pub(crate) struct Cluster {
     pub(crate) settings: Settings,
-    pub(crate) bucket: SharedBucket,
+    pub(crate) storage: Storage,
     machines: RefCell<BTreeMap<Address, Machine>>,
 }
 
@@ -42,7 +45,11 @@ pub(crate) struct Machine {
     pub(crate) disk: Disk,
     pub(crate) node_settings: NodeSettings,
     /// The storage that a node sees in place of the cluster's, as without its mount.
-    pub(crate) wrong_bucket: Option<SharedBucket>,
+    pub(crate) wrong_storage: Option<Storage>,
+    /// The `metadata.dir` of a single registry.
+    state: Option<PathBuf>,
+    /// Stands for the socket of the present process.
+    socket: Option<mpsc::UnboundedSender<SocketCommand>>,
     drain: CancellationToken,
 }
 
@@ -51,7 +58,7 @@ impl Cluster {
         let members = (1..=settings.members).map(|id| (Address::Member(id), Machine::default()));
         let cluster = Self {
             machines: RefCell::new(members.collect()),
-            bucket: SharedBucket::default(),
+            storage: Storage::empty(settings.set_up.is_directory()),
             settings,
         };
 
@@ -83,14 +90,22 @@ impl Cluster {
         let process = if let Address::Member(id) = address {
             member::run(id, self.settings.members, machine.disk.clone(), drain).boxed_local()
         } else {
+            let storage = machine.wrong_storage.as_ref().unwrap_or(&self.storage);
+            let state = machine.state.as_deref();
+            let config = self
+                .settings
+                .config(address, machine.node_settings, storage, state);
             let platform = NodeMachine {
                 address,
+                set_up: self.settings.set_up,
                 boot_id: machine.boot_id,
                 boot_clock: host::boot_clock(),
-                bucket: Arc::clone(machine.wrong_bucket.as_ref().unwrap_or(&self.bucket)),
+                storage: storage.clone(),
             };
-            let config = self.settings.config(address, machine.node_settings);
-            node::run(platform, config, drain).boxed_local()
+
+            let (socket, commands) = mpsc::unbounded_channel();
+            machine.socket = Some(socket);
+            node::run(platform, config, commands, drain).boxed_local()
         };
 
         host::start(address, async move {
@@ -110,6 +125,11 @@ impl Cluster {
         let machine = Machine {
             boot_id: chance::bytes(),
             node_settings,
+            state: self
+                .settings
+                .set_up
+                .is_single()
+                .then(scratch::new_directory),
             ..Machine::default()
         };
         self.machines.borrow_mut().insert(address, machine);
@@ -167,6 +187,33 @@ impl Cluster {
         machines
             .get(&node)
             .map_or_default(|machine| machine.node_settings)
+    }
+
+    /// The configuration with which the operator runs commands.
+    pub(crate) fn config(&self) -> Config {
+        self.settings.config(
+            Address::Client,
+            NodeSettings::default(),
+            &self.storage,
+            None,
+        )
+    }
+
+    /// Like the command line, reaches a single registry at its socket, and the leader of a cluster through the storage.
+    pub(crate) fn admin_client(&self) -> AdminClient {
+        if !self.settings.set_up.is_single() {
+            return AdminClient::Mailbox(Mailbox::in_store(self.storage.connect()));
+        }
+
+        let machines = self.machines.borrow();
+        let socket = machines.values().find_map(|machine| machine.socket.clone());
+        AdminClient::Node(Box::new(move |envelope| {
+            let (output, replies) = mpsc::unbounded_channel();
+            if let Some(socket) = &socket {
+                let _or_disconnected = socket.send(SocketCommand { envelope, output });
+            }
+            replies
+        }))
     }
 
     /// The choice of a balancer that only checks ports. It sends a push to no read-only node.

@@ -3,7 +3,6 @@
 mod large_store;
 pub(crate) mod round_trips;
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,18 +12,17 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_repository::{HoldPeriod, ManifestKey, ManifestUse, PullTimes};
 use serde_json::json;
-use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::bucket::ObservedRequest;
 use crate::client::Client;
 use crate::cluster::wait_until;
 use crate::counts::Counts;
 use crate::image::INDEX;
-use crate::settings::{Gc, Retention, Settings};
+use crate::settings::{Gc, Retention, SetUp, Settings};
 use crate::site::Site;
+use crate::status;
+use crate::storage::traffic::StorageRequest;
 use crate::world::{self, Address, clock, network};
-use crate::{bucket, status};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -40,9 +38,7 @@ const RECORDED_PULLS: usize = 20_000;
 
 /// Prints a line for each figure.
 pub(crate) async fn run(nodes: u16, is_small: bool) {
-    let site = Rc::new(Site::new(settings(nodes)));
-    let running = Rc::clone(&site);
-    spawn_local(async move { running.cluster.keep_running().await });
+    let site = Site::start(settings(nodes));
     until_started(&site).await;
 
     history(&site).await;
@@ -55,6 +51,8 @@ pub(crate) async fn run(nodes: u16, is_small: bool) {
 
 fn settings(nodes: u16) -> Settings {
     Settings {
+        set_up: SetUp::ClusterBucket,
+        are_defaults: false,
         members: 3,
         nodes,
         has_read_only_node: false,
@@ -78,8 +76,8 @@ fn settings(nodes: u16) -> Settings {
     }
 }
 
-async fn requests_during<T>(site: &Site, work: impl Future<Output = T>) -> Vec<ObservedRequest> {
-    let mut observed = site.cluster.bucket.lock().observe();
+async fn requests_during<T>(site: &Site, work: impl Future<Output = T>) -> Vec<StorageRequest> {
+    let mut observed = site.cluster.storage.traffic.lock().observe();
     work.await;
     std::iter::from_fn(|| observed.try_recv().ok()).collect()
 }
@@ -126,12 +124,7 @@ async fn history(site: &Site) {
     join_all((0..REPOSITORIES).map(push)).await;
     pass(COMPACTED_WITHIN).await;
 
-    let segments = site
-        .cluster
-        .bucket
-        .lock()
-        .keys_below("roadstead/journal/")
-        .count();
+    let segments = site.cluster.storage.keys_below("roadstead/journal/").len();
     assert_eq!(segments, REPOSITORIES, "each repository has one segment");
     print(
         Counts::take().sum("bucket: history").times,
@@ -140,7 +133,7 @@ async fn history(site: &Site) {
 }
 
 async fn pulls(site: &Site) {
-    let store = bucket::connect(Address::Client, &site.cluster.bucket);
+    let store = site.cluster.storage.connect_to_bucket(Address::Client);
     let load = async || {
         PullTimes::load(&store, HoldPeriod::Written(DAY))
             .await

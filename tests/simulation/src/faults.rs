@@ -1,16 +1,21 @@
 //! The faults that operators meet. Each ends by itself, except for a wrong clock.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use roadstead_seeded::chance;
 use roadstead_seeded::disk::Disk;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::bucket::{BucketFaults, SharedBucket};
+use crate::client::{Client, Push};
 use crate::cluster::Cluster;
 use crate::counts::count;
-use crate::settings::one_of;
+use crate::image::{Repository, Tag};
+use crate::operator;
+use crate::settings::{SetUp, Settings, one_of};
 use crate::site::Site;
+use crate::storage::Storage;
+use crate::storage::traffic::{Moment, StorageFaults};
 use crate::world::network::{self, Route};
 use crate::world::{Address, clock, host, trace};
 
@@ -23,16 +28,34 @@ pub(crate) enum Fault {
     /// Of a member. A history has one at most, so that a majority keeps the log
     LostDisk,
     Pause,
+    /// A node is paused while it tags an image, and a collection removes that image
+    LostLease,
     Partition,
     LossyNetwork,
     LateWrites,
-    SlowBucket,
-    FailingBucket,
-    FullBucket,
+    SlowStorage,
+    FailingStorage,
+    FullStorage,
     WrongClock,
 }
 
+/// A collection waits for a lease of 8 s, and then for 30 s until signed requests have expired.
+const OUTLASTS_FENCES: Duration = Duration::from_mins(1);
+
+/// A signed request is still valid.
+const JUST_IN_TIME: Duration = Duration::from_secs(19);
+
 impl Fault {
+    pub(crate) fn is_possible(self, settings: &Settings) -> bool {
+        match self {
+            // With the disk of its only member, the cluster is lost.
+            Self::LostDisk => settings.members > 1,
+            Self::LostLease => settings.nodes > 1,
+            Self::Partition => settings.set_up != SetUp::SingleDirectory,
+            _ => true,
+        }
+    }
+
     /// Lasts for some seconds more than `at_least`. Without a `target`, it hits any machine.
     pub(crate) async fn happen(self, site: &Site, target: Option<Address>, at_least: Duration) {
         count(&format!("fault: {self:?}"));
@@ -72,10 +95,11 @@ impl Fault {
                     "for {lasts:.1?}: {node} finds an empty storage if it starts"
                 ));
                 cluster.change(node, |machine| {
-                    machine.wrong_bucket = Some(SharedBucket::default());
+                    machine.wrong_storage =
+                        Some(Storage::empty(cluster.settings.set_up.is_directory()));
                 });
                 sleep(lasts).await;
-                cluster.change(node, |machine| machine.wrong_bucket = None);
+                cluster.change(node, |machine| machine.wrong_storage = None);
             }
             Self::LostDisk => {
                 let member = Address::Member(one_of(&[1, 2, 3]));
@@ -91,6 +115,7 @@ impl Fault {
                 sleep(lasts).await;
                 host::set_paused(victim, false);
             }
+            Self::LostLease => Box::pin(lose_lease(site, at_least)).await,
             Self::Partition => partition(cluster, victim, lasts).await,
             Self::LossyNetwork => {
                 let percent = one_of(&[1, 5, 20]);
@@ -104,19 +129,19 @@ impl Fault {
             Self::LateWrites => {
                 let percent = one_of(&[3, 10, 30]);
                 announce(&format!(
-                    "the bucket carries out {percent} % of the writes up to 40 s late"
+                    "the storage carries out {percent} % of the writes up to 40 s late"
                 ));
-                trouble_bucket(cluster, lasts, |faults| &mut faults.percent_late, percent).await;
+                trouble_storage(cluster, lasts, |faults| &mut faults.percent_late, percent).await;
             }
-            Self::SlowBucket => {
+            Self::SlowStorage => {
                 let millis = one_of(&[100, 500, 3_000]);
-                announce(&format!("the bucket takes up to {millis} ms longer"));
-                trouble_bucket(cluster, lasts, |faults| &mut faults.slower_by, millis).await;
+                announce(&format!("the storage takes up to {millis} ms longer"));
+                trouble_storage(cluster, lasts, |faults| &mut faults.slower_by, millis).await;
             }
-            Self::FailingBucket => {
+            Self::FailingStorage => {
                 let percent = one_of(&[10, 50, 50, 100]);
-                announce(&format!("the bucket fails {percent} % of the requests"));
-                trouble_bucket(
+                announce(&format!("the storage fails {percent} % of the requests"));
+                trouble_storage(
                     cluster,
                     lasts,
                     |faults| &mut faults.percent_failing,
@@ -124,9 +149,9 @@ impl Fault {
                 )
                 .await;
             }
-            Self::FullBucket => {
-                announce("the bucket is full");
-                trouble_bucket(cluster, lasts, |faults| &mut faults.is_full, true).await;
+            Self::FullStorage => {
+                announce("the storage is full");
+                trouble_storage(cluster, lasts, |faults| &mut faults.is_full, true).await;
             }
             Self::WrongClock => {
                 let seconds: i64 = one_of(&[5, 90, 1_200, 7_200]) * one_of(&[-1, 1]);
@@ -144,29 +169,60 @@ impl Fault {
 
 /// Waits for a node in the middle of a change. A fault at a random moment seldom falls between a check and its write.
 pub(crate) async fn busy_node(cluster: &Cluster) -> Option<Address> {
-    let (operation, part_of_key) = one_of(&[
-        ("head", "/_manifests/tags/"),
-        ("get", "/_manifests/revisions/"),
-        ("put", "/_manifests/"),
-        ("put", "docker/"),
-        ("put", "roadstead/retention/"),
-        ("put", "-notes-"),
-        ("list", "docker/"),
-        ("list", "/sha256/"),
-        ("delete", "docker/"),
+    let moment = one_of(&[
+        Moment("head", "/_manifests/tags/"),
+        Moment("get", "/_manifests/revisions/"),
+        Moment("put", "/_manifests/"),
+        Moment("put", "docker/"),
+        Moment("put", "roadstead/retention/"),
+        Moment("put", "-notes-"),
+        Moment("list", "docker/"),
+        Moment("list", "/sha256/"),
+        Moment("delete", "docker/"),
     ]);
 
-    let mut requests = cluster.bucket.lock().observe();
+    let mut requests = cluster.storage.traffic.lock().observe();
     loop {
         let request = requests.recv().await?;
-        if matches!(request.from, Address::Node(_))
-            && request.operation == operation
-            && request.key.contains(part_of_key)
-            && chance::one_in(2)
-        {
+        if moment.is(&request) && chance::one_in(2) {
             return Some(request.from);
         }
     }
+}
+
+/// Only the fences keep the node from writing a tag or link for content that has been removed meanwhile.
+async fn lose_lease(site: &Site, at_least: Duration) {
+    let client = Client::behind_balancer(site);
+    let image = site.model.borrow_mut().new_image(Repository::App);
+    let tag = Tag::new(Repository::App, &format!("late-{}", image.id.0));
+    Push::new(Rc::clone(&image), Some(tag.clone()), true, 1)
+        .finish(client)
+        .await;
+    client.delete_tag(&tag).await;
+
+    // Either the node or its request is late.
+    let lasts = at_least.max(OUTLASTS_FENCES);
+    let delay = one_of(&[Duration::ZERO, JUST_IN_TIME, OUTLASTS_FENCES]);
+    let moment = Moment(one_of(&["head", "put", "put"]), "/app/_manifests/");
+    let stalled = site.cluster.storage.traffic.lock().stall(moment, delay);
+
+    let pausing = async {
+        let Ok(Ok(request)) = timeout(Duration::from_secs(1), stalled).await else {
+            return;
+        };
+        let node = request.from;
+        trace::event(format_args!(
+            "for {lasts:.1?}: {node} is paused at {} {}",
+            request.operation, request.key
+        ));
+        count("fault: a node is paused in a write");
+
+        host::set_paused(node, true);
+        let collecting = timeout(lasts, operator::collect(site, true, true));
+        let _or_still_running = tokio::join!(collecting, sleep(lasts));
+        host::set_paused(node, false);
+    };
+    tokio::join!(client.retag(&image, &tag), pausing);
 }
 
 async fn power_cut(cluster: &Cluster, lasts: Duration) {
@@ -183,12 +239,12 @@ async fn partition(cluster: &Cluster, victim: Address, lasts: Duration) {
     let members: Vec<Address> = (1..=cluster.settings.members)
         .map(Address::Member)
         .collect();
-    let member = one_of(&members);
-    let (name, others) = match (chance::within(0..4), victim) {
-        (0, _) => (member.to_string(), vec![member]),
-        (1, _) => ("the members".to_owned(), members),
-        (2, Address::Node(_)) => ("the bucket".to_owned(), vec![Address::Bucket]),
-        (2, _) => ("the nodes".to_owned(), cluster.nodes()),
+    let member = chance::pick(&members);
+    let (name, others) = match (chance::within(0..4), victim, member) {
+        (_, _, None) | (2, Address::Node(_), _) => ("the bucket".to_owned(), vec![Address::Bucket]),
+        (0, _, Some(member)) => (member.to_string(), vec![member]),
+        (1, _, _) => ("the members".to_owned(), members),
+        (2, _, _) => ("the nodes".to_owned(), cluster.nodes()),
         _ => (
             "all servers".to_owned(),
             [cluster.addresses(), vec![Address::Bucket]].concat(),
@@ -204,7 +260,11 @@ async fn partition(cluster: &Cluster, victim: Address, lasts: Duration) {
     };
 
     trace::event(format_args!("for {lasts:.1?}: {victim} {verb} {name}"));
-    network::change_faults(|faults| faults.cut.extend(&routes));
+    cut(&routes, lasts).await;
+}
+
+pub(crate) async fn cut(routes: &[Route], lasts: Duration) {
+    network::change_faults(|faults| faults.cut.extend(routes));
     sleep(lasts).await;
     network::change_faults(|faults| faults.cut.retain(|route| !routes.contains(route)));
 }
@@ -216,13 +276,13 @@ fn set_lossy(percent: u64) {
     });
 }
 
-async fn trouble_bucket<T: Default>(
+async fn trouble_storage<T: Default>(
     cluster: &Cluster,
     lasts: Duration,
-    field: fn(&mut BucketFaults) -> &mut T,
+    field: fn(&mut StorageFaults) -> &mut T,
     value: T,
 ) {
-    *field(&mut cluster.bucket.lock().faults) = value;
+    *field(&mut cluster.storage.traffic.lock().faults) = value;
     sleep(lasts).await;
-    *field(&mut cluster.bucket.lock().faults) = T::default();
+    *field(&mut cluster.storage.traffic.lock().faults) = T::default();
 }

@@ -1,4 +1,4 @@
-//! One history of a cluster: rounds of requests and faults, with skipped time between them, and then the recovery.
+//! One history of a registry: rounds of requests and faults, with skipped time between them, and then the recovery.
 
 use std::fmt;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::client::{Client, Push};
 use crate::faults::{Fault, busy_node};
 use crate::image::{Repository, Tag};
 use crate::model::Span;
-use crate::settings::{Settings, one_of};
+use crate::settings::{SetUp, Settings, one_of};
 use crate::site::Site;
 use crate::workload::{Action, Workload};
 use crate::world::{self, Address, clock, host, trace};
@@ -59,8 +59,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn draw() -> Self {
-        let settings = Settings::draw();
+    pub(crate) fn draw(set_up: SetUp, has_default_settings: bool) -> Self {
+        let settings = Settings::draw(set_up, has_default_settings);
         Self {
             faults: some_of(one_of(&[20, 35, 60])),
             actions: [some_of(one_of(&[35, 60, 85])), vec![Action::Push]].concat(),
@@ -68,7 +68,7 @@ impl Plan {
             percent_with_faults: one_of(&[0, 20, 50, 90, 90]),
             percent_lasting: one_of(&[0, 10, 30]),
             replaces_nodes: settings.pace >= Duration::from_hours(6) && chance::one_in(4),
-            rolls_back: chance::one_in(4),
+            rolls_back: !has_default_settings && chance::one_in(4),
             ignores_delete_conditions: false,
             settings,
         }
@@ -88,8 +88,8 @@ impl fmt::Display for Plan {
         let settings = &self.settings;
         write!(
             f,
-            "members: {}, nodes: {}",
-            settings.members, settings.nodes
+            "{:?}; members: {}, nodes: {}",
+            settings.set_up, settings.members, settings.nodes
         )?;
         if settings.has_read_only_node && settings.nodes > 1 {
             write!(f, ", node-2 is read-only")?;
@@ -129,27 +129,32 @@ struct History {
 }
 
 pub(crate) async fn run(mut plan: Plan) {
-    // With the disk of its only member, the cluster is lost.
     plan.faults
-        .retain(|fault| *fault != Fault::LostDisk || plan.settings.members > 1);
+        .retain(|fault| fault.is_possible(&plan.settings));
 
-    let site = Rc::new(Site::new(plan.settings.clone()));
-    site.cluster.bucket.lock().ignores_delete_conditions = plan.ignores_delete_conditions;
+    let site = Site::start(plan.settings.clone());
+    if plan.ignores_delete_conditions {
+        site.cluster
+            .storage
+            .bucket()
+            .lock()
+            .ignores_delete_conditions = true;
+    }
 
     let mut history = History {
         plan,
         workload: Rc::new(Workload::new(Rc::clone(&site))),
-        site: Rc::clone(&site),
+        site,
         rollback: None,
         lasting_faults: Vec::new(),
     };
-    spawn_local(async move { site.cluster.keep_running().await });
 
-    history.check_service().await;
+    check_service(&history.site).await;
     for _round in 0..history.plan.rounds {
         history.round().await;
     }
     history.await_lasting_faults().await;
+    history.workload.end_reuse().await;
 
     trace::event("no more faults, and all clocks are right");
     host::set_wrong_clock(None);
@@ -158,7 +163,7 @@ pub(crate) async fn run(mut plan: Plan) {
         .model
         .borrow_mut()
         .set_wrong_clock(0, clock::now());
-    history.check_service().await;
+    check_service(&history.site).await;
     if chance::one_in(2) {
         // Takes all that nothing protects, while most periods still run.
         operator::collect(&history.site, true, true).await;
@@ -297,31 +302,6 @@ impl History {
         }
     }
 
-    /// Each node takes a push, unless it is read-only, and serves a pull.
-    async fn check_service(&self) {
-        let site = &*self.site;
-        let image = site.model.borrow_mut().new_image(Repository::App);
-        let tag = Tag {
-            repository: image.repository,
-            name: "check".to_owned(),
-        };
-
-        let check = async |node: Address| {
-            let client = Client::of_node(site, node);
-            let serves = async || {
-                let push = Push::new(Rc::clone(&image), Some(tag.clone()), false, 1);
-                let is_read_only = site.cluster.node_settings(node).is_read_only;
-                (is_read_only || push.finish(client).await) && client.resolve(&tag).await.is_some()
-            };
-            if !succeeds_in_time(serves).await {
-                let problem =
-                    format!("{node} fails pushes or pulls for {RECOVERS_WITHIN:?} without a fault");
-                trace::violated(&["exits".to_owned()], problem);
-            }
-        };
-        join_all(site.cluster.nodes().into_iter().map(check)).await;
-    }
-
     /// Lets time pass until all garbage is gone: by the schedule if there is one, else by a cron job.
     async fn check_garbage(&self) {
         let settings = &self.plan.settings;
@@ -336,7 +316,14 @@ impl History {
         // A collection has several waits, and each ends only with a skip.
         let deadline =
             clock::now() + settings.all_periods() * 2 + step * 16 + MISSING_TAGS_KEPT_FOR;
-        let mut lingers = [LINGER, LINGER, LINGER, LONG_LINGER].into_iter().cycle();
+        // A skip lets the claim on a bucket lapse, so the job that it has made due fails, and begins again after 30 s.
+        let is_claimed = settings.set_up == SetUp::SingleBucket;
+        let longest = if is_claimed {
+            LONG_LINGER * 2
+        } else {
+            LONG_LINGER
+        };
+        let mut lingers = [LINGER, LINGER, LINGER, longest].into_iter().cycle();
         while let Some(example) = inspection::garbage(&self.site, keeps_untagged).pop() {
             if clock::now() > deadline {
                 let subjects: Vec<String> = example.split(" of ").map(str::to_owned).collect();
@@ -348,7 +335,9 @@ impl History {
 
             world::skip(step.min(LONGEST_SKIP)).await;
             if !is_scheduled {
-                operator::collect(&self.site, false, true).await;
+                // The command waits for the whole window if it cannot save its request.
+                let requesting = operator::collect(&self.site, false, true);
+                let _or_still_running = timeout(ROUND_WITHIN, Box::pin(requesting)).await;
             }
             sleep(lingers.next().unwrap_or(LINGER)).await;
             Box::pin(self.confirm_retention()).await;
@@ -378,11 +367,12 @@ impl History {
         if let Some(fault) = fault
             && chance::one_in(3)
         {
-            status::drill(&self.site, fault).await;
+            let happen = async |lasts| Box::pin(fault.happen(&self.site, None, lasts)).await;
+            status::drill(&self.site, happen).await;
         }
     }
 
-    /// Pulls each image that must have stayed.
+    /// Pulls each image and signature that must have stayed.
     async fn check_images(&self) {
         let site = &*self.site;
         let images = site.model.borrow().images.clone();
@@ -402,9 +392,51 @@ impl History {
                     format_args!("{} cannot be pulled for {RECOVERS_WITHIN:?}", image.id),
                 );
             }
+
+            let is_signed = || {
+                site.model
+                    .borrow()
+                    .why_signed(image.id, Span::at(clock::now()))
+                    .is_some()
+            };
+            let is_found =
+                async || !is_signed() || Client::behind_balancer(site).finds_signature(image).await;
+            if !succeeds_in_time(is_found).await {
+                site.violated(
+                    image.id,
+                    format_args!(
+                        "the signature of {} is not found for {RECOVERS_WITHIN:?}",
+                        image.id
+                    ),
+                );
+            }
         });
         join_all(checks).await;
     }
+}
+
+/// Each node takes a push, unless it is read-only, and serves a pull.
+pub(crate) async fn check_service(site: &Site) {
+    let image = site.model.borrow_mut().new_image(Repository::App);
+    let tag = Tag {
+        repository: image.repository,
+        name: "check".to_owned(),
+    };
+
+    let check = async |node: Address| {
+        let client = Client::of_node(site, node);
+        let serves = async || {
+            let push = Push::new(Rc::clone(&image), Some(tag.clone()), false, 1);
+            let is_read_only = site.cluster.node_settings(node).is_read_only;
+            (is_read_only || push.finish(client).await) && client.resolve(&tag).await.is_some()
+        };
+        if !succeeds_in_time(serves).await {
+            let problem =
+                format!("{node} fails pushes or pulls for {RECOVERS_WITHIN:?} without a fault");
+            trace::violated(&["exits".to_owned()], problem);
+        }
+    };
+    join_all(site.cluster.nodes().into_iter().map(check)).await;
 }
 
 async fn soon(work: impl Future<Output = ()>) {
@@ -412,7 +444,7 @@ async fn soon(work: impl Future<Output = ()>) {
     work.await;
 }
 
-async fn succeeds_in_time(attempt: impl AsyncFn() -> bool) -> bool {
+pub(crate) async fn succeeds_in_time(attempt: impl AsyncFn() -> bool) -> bool {
     let deadline = clock::now() + RECOVERS_WITHIN;
     while !Box::pin(attempt()).await {
         if clock::now() > deadline {

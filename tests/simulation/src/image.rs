@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+const SIGNATURE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
 /// Few enough that pushes meet them again, and enough that some become garbage in between.
@@ -37,6 +38,13 @@ impl Repository {
 pub(crate) struct Tag {
     pub(crate) repository: Repository,
     pub(crate) name: String,
+}
+
+impl Tag {
+    pub(crate) fn new(repository: Repository, name: &str) -> Self {
+        let name = name.to_owned();
+        Self { repository, name }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
@@ -80,12 +88,60 @@ pub(crate) struct Image {
     pub(crate) top: Blob,
     /// Layers, configurations and the manifests of platforms, in the order of a push.
     pub(crate) parts: Vec<Blob>,
+    /// A client may push it after the image.
+    pub(crate) signature: Option<Signature>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Signature {
+    pub(crate) manifest: Blob,
+    /// Its configuration and its layer.
+    pub(crate) parts: [Blob; 2],
+    /// The tag by which cosign finds it. Without one it is an OCI referrer.
+    pub(crate) tag: Option<Tag>,
+}
+
+impl Signature {
+    fn of(image: &Image, is_referrer: bool) -> Self {
+        let digest = &image.top.digest;
+        let config = Blob::new(CONFIG, json!({"signs": digest.to_string()}).to_string());
+        let layer = Blob::new(SIGNATURE, format!("signature of {digest}"));
+
+        let mut manifest = manifest(&config, &[layer.descriptor()]);
+        if is_referrer {
+            manifest["subject"] = image.top.descriptor();
+        }
+        let tag = Tag::new(image.repository, &format!("sha256-{}.sig", digest.hex()));
+
+        Self {
+            manifest: Blob::new(MANIFEST, manifest.to_string()),
+            parts: [config, layer],
+            tag: (!is_referrer).then_some(tag),
+        }
+    }
+
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = &Blob> {
+        once(&self.manifest).chain(&self.parts)
+    }
 }
 
 impl Image {
     pub(crate) fn draw(id: ImageId, repository: Repository) -> Self {
+        let mut image = Self::unsigned(id, repository, chance::one_in(4));
+        image.signature = chance::one_in(3).then(|| Signature::of(&image, chance::one_in(2)));
+        image
+    }
+
+    /// Two platforms, and an OCI referrer.
+    pub(crate) fn signed_index(id: ImageId, repository: Repository) -> Self {
+        let mut image = Self::unsigned(id, repository, true);
+        image.signature = Some(Signature::of(&image, true));
+        image
+    }
+
+    fn unsigned(id: ImageId, repository: Repository, is_index: bool) -> Self {
         let mut parts = Vec::new();
-        let top = if chance::one_in(5) {
+        let top = if is_index {
             let manifests = ["amd64", "arm64"].map(|architecture| {
                 let manifest = platform(id, architecture, &mut parts);
                 parts.push(manifest.clone());
@@ -102,7 +158,14 @@ impl Image {
             repository,
             top,
             parts,
+            signature: None,
         }
+    }
+
+    /// An image of one platform, with all layers of another one.
+    pub(crate) fn built_on(id: ImageId, repository: Repository, base: &Self) -> Self {
+        let layers = base.parts.iter().filter(|part| part.media_type == LAYER);
+        Self::of_layers(id, repository, layers.cloned().collect())
     }
 
     /// An image of one platform that shares no blob with others.
@@ -111,29 +174,31 @@ impl Image {
             let label = format!("{id} {number}");
             Blob::new(LAYER, format!("{label:size$}"))
         };
-        let mut parts: Vec<Blob> = (0..layers).map(layer).collect();
-        let descriptors: Vec<Value> = parts.iter().map(Blob::descriptor).collect();
+        Self::of_layers(id, Repository::App, (0..layers).map(layer).collect())
+    }
 
-        let config = json!({"architecture": "amd64", "os": "linux", "author": id.to_string()});
-        let config = Blob::new(CONFIG, config.to_string());
-        let manifest = json!({
-            "schemaVersion": 2,
-            "mediaType": MANIFEST,
-            "config": config.descriptor(),
-            "layers": descriptors,
-        });
+    fn of_layers(id: ImageId, repository: Repository, mut parts: Vec<Blob>) -> Self {
+        let layers: Vec<Value> = parts.iter().map(Blob::descriptor).collect();
+        let config = config(id, "amd64");
+        let top = Blob::new(MANIFEST, manifest(&config, &layers).to_string());
         parts.push(config);
 
         Self {
             id,
-            repository: Repository::App,
-            top: Blob::new(MANIFEST, manifest.to_string()),
+            repository,
+            top,
             parts,
+            signature: None,
         }
     }
 
+    /// Without the signature.
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Blob> {
         once(&self.top).chain(&self.parts)
+    }
+
+    pub(crate) fn signature_blobs(&self) -> impl Iterator<Item = &Blob> {
+        self.signature.iter().flat_map(Signature::blobs)
     }
 }
 
@@ -144,15 +209,23 @@ fn platform(id: ImageId, architecture: &str, parts: &mut Vec<Blob>) -> Blob {
         format!("base {}", chance::within(0..BASE_LAYERS)).repeat(100),
     );
     let own = Blob::new(LAYER, format!("{id} {architecture}").repeat(50));
-    let config = json!({"architecture": architecture, "os": "linux", "author": id.to_string()});
-    let config = Blob::new(CONFIG, config.to_string());
+    let config = config(id, architecture);
 
-    let manifest = json!({
+    let manifest = manifest(&config, &[base.descriptor(), own.descriptor()]);
+    parts.extend([base, own, config]);
+    Blob::new(MANIFEST, manifest.to_string())
+}
+
+fn config(id: ImageId, architecture: &str) -> Blob {
+    let config = json!({"architecture": architecture, "os": "linux", "author": id.to_string()});
+    Blob::new(CONFIG, config.to_string())
+}
+
+fn manifest(config: &Blob, layers: &[Value]) -> Value {
+    json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST,
         "config": config.descriptor(),
-        "layers": [base.descriptor(), own.descriptor()],
-    });
-    parts.extend([base, own, config]);
-    Blob::new(MANIFEST, manifest.to_string())
+        "layers": layers,
+    })
 }

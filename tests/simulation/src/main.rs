@@ -1,6 +1,5 @@
-//! Runs real members and nodes in one process, from a seed, under faults, and checks their promises. See `README.md`.
+//! Runs a real registry or cluster in one process, from a seed, under faults, and checks their promises. See `README.md`.
 
-mod bucket;
 mod client;
 mod cluster;
 mod costs;
@@ -11,14 +10,20 @@ mod image;
 mod inspection;
 mod model;
 mod operator;
+mod scripts;
 mod search;
 mod settings;
 mod site;
 mod status;
+mod storage;
+mod sweep;
 mod workload;
 mod world;
 
+use std::cell::Cell;
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::rc::Rc;
 
 use anyhow::Result;
 use clap::Parser;
@@ -28,13 +33,17 @@ use serde::{Deserialize, Serialize};
 use counts::Counts;
 use faults::Fault;
 use history::Plan;
+use scripts::Script;
+use settings::SetUp;
+use storage::traffic::StepFailure;
+use sweep::{Step, SweepCase, SweptChange};
 use workload::Action;
 use world::trace::{self, Detail};
 
 /// Unoptimized futures have large frames.
 const STACK: usize = 64 << 20;
 
-/// Simulates histories of a cluster under faults, and checks its promises.
+/// Simulates histories of a registry under faults, and checks its promises.
 #[derive(Debug, Parser)]
 #[command(bin_name = "tests/simulation/run")]
 #[expect(clippy::struct_excessive_bools, reason = "flags of the command line")]
@@ -69,6 +78,26 @@ struct Options {
     #[arg(long, requires = "costs", conflicts_with = "small")]
     round_trips: bool,
 
+    /// Fail each request to the storage in turn during these changes [default: all], instead of trying random faults
+    #[arg(long, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["costs", "first", "seeds", "minutes"])]
+    sweep: Option<Vec<SweptChange>>,
+
+    /// With --sweep and --seed: fail only this request of the first change; 0 fails none
+    #[arg(long, requires_all = ["sweep", "seed", "set_up"], default_value_t = 0)]
+    step: usize,
+
+    /// How that request fails
+    #[arg(long, requires = "step", default_value = "killed")]
+    failure: StepFailure,
+
+    /// Follow this script, instead of drawing faults and actions
+    #[arg(long, requires = "seed", conflicts_with_all = ["costs", "sweep"])]
+    script: Option<Script>,
+
+    /// Where the directories of a history lie. On a disk, their syncs take most of the time
+    #[arg(long, default_value = "/dev/shm")]
+    scratch: PathBuf,
+
     /// Print the result as JSON
     #[arg(long, requires = "seed")]
     json: bool,
@@ -77,7 +106,15 @@ struct Options {
 /// Replaces what the seed has drawn.
 #[derive(Debug, clap::Args)]
 struct Overrides {
-    /// Use this number of nodes
+    /// Simulate this set-up
+    #[arg(long)]
+    set_up: Option<SetUp>,
+
+    /// Whether to use default settings
+    #[arg(long)]
+    defaults: Option<bool>,
+
+    /// Use this number of nodes; by default on a bucket
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
     nodes: Option<u16>,
 
@@ -94,11 +131,32 @@ struct Overrides {
     ignore_delete_conditions: bool,
 }
 
+impl Overrides {
+    fn plan(&self) -> Plan {
+        let drawn = SetUp::draw();
+        let needs_cluster = self.nodes.is_some() || self.ignore_delete_conditions;
+        let implied = needs_cluster.then_some(SetUp::ClusterBucket);
+        let set_up = self.set_up.or(implied).unwrap_or(drawn);
+
+        let draws_defaults = chance::one_in(2);
+        let mut plan = Plan::draw(set_up, self.defaults.unwrap_or(draws_defaults));
+        if let Some(nodes) = self.nodes.filter(|_| !set_up.is_single()) {
+            plan.settings.nodes = nodes;
+        }
+        plan.faults = self.faults.clone().unwrap_or(plan.faults);
+        plan.actions = self.actions.clone().unwrap_or(plan.actions);
+        plan.ignores_delete_conditions = self.ignore_delete_conditions && !set_up.is_directory();
+        plan
+    }
+}
+
 /// The result of one history.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Report {
     /// With the settings and the events that led to it.
     violation: Option<String>,
+    /// In a sweep: the requests of the change, up to the failed one.
+    steps: Vec<Step>,
     /// Of all messages and their times.
     fingerprint: u64,
     simulated_hours: u64,
@@ -108,9 +166,10 @@ struct Report {
 fn main() -> Result<ExitCode> {
     let options = Options::parse();
     let Some(seed) = options.seed.or_else(|| options.costs.then_some(0)) else {
-        return options.search.run(&options.overrides, options.counts);
+        return search::run(&options);
     };
 
+    let _scratch = world::scratch::begin(&options.scratch)?;
     // A node would use the directory `data` in its working directory.
     std::env::set_current_dir("/proc")?;
     // Hash maps take their keys once for each thread.
@@ -133,20 +192,34 @@ fn simulate(seed: u64, options: &Options) -> ExitCode {
         return ExitCode::from(u8::from(violation.is_some()));
     }
 
-    let mut plan = Plan::draw();
-    let overrides = &options.overrides;
-    plan.settings.nodes = overrides.nodes.unwrap_or(plan.settings.nodes);
-    plan.faults = overrides.faults.clone().unwrap_or(plan.faults);
-    plan.actions = overrides.actions.clone().unwrap_or(plan.actions);
-    plan.ignores_delete_conditions = overrides.ignore_delete_conditions;
-    let description = plan.to_string();
-    if options.show.is_some() {
-        println!("{description}");
-    }
+    let steps = Rc::new(Cell::default());
+    let description = if let Some(changes) = &options.sweep {
+        let case = SweepCase {
+            set_up: options.overrides.set_up.unwrap_or(SetUp::SingleDirectory),
+            change: changes.first().copied().unwrap_or(SweptChange::Push),
+            failure: options.failure,
+            step: options.step,
+        };
+        let steps = Rc::clone(&steps);
+        world::run(Box::pin(sweep::run(case, move |taken| steps.set(taken))));
+        format!("{case:?}")
+    } else if let Some(script) = options.script {
+        let set_up = options.overrides.set_up.unwrap_or(SetUp::ClusterBucket);
+        world::run(Box::pin(script.run(set_up)));
+        format!("{script:?}")
+    } else {
+        let plan = options.overrides.plan();
+        let description = plan.to_string();
+        if options.show.is_some() {
+            println!("{description}");
+        }
+        world::run(Box::pin(history::run(plan)));
+        description
+    };
 
-    world::run(Box::pin(history::run(plan)));
     let report = Report {
         violation: trace::violation().map(|violation| format!("{description}\n{violation}")),
+        steps: steps.take(),
         fingerprint: trace::fingerprint(),
         simulated_hours: world::clock::now().as_secs() / 3_600,
         counts: Counts::take(),

@@ -140,6 +140,8 @@ pub(crate) struct Model {
     pub(crate) saved_pulls: Vec<Pull>,
     /// All requests for a manifest by its digest, also those for platforms and those without an answer.
     pub(crate) digest_requests: Vec<Pull>,
+    /// The acknowledged pushes of signatures.
+    pub(crate) signings: Vec<(ImageId, Span)>,
     pub(crate) faults: Periods,
     /// Orderly stops of nodes.
     pub(crate) restarts: Periods,
@@ -164,6 +166,7 @@ impl Model {
             new_pulls: Vec::new(),
             saved_pulls: Vec::new(),
             digest_requests: Vec::new(),
+            signings: Vec::new(),
             faults: Periods::default(),
             restarts: Periods::default(),
             rollbacks: Periods::default(),
@@ -185,7 +188,11 @@ impl Model {
     }
 
     pub(crate) fn new_image(&mut self, repository: Repository) -> Rc<Image> {
-        let image = Rc::new(Image::draw(ImageId(self.images.len()), repository));
+        self.add_image(|id| Image::draw(id, repository))
+    }
+
+    pub(crate) fn add_image(&mut self, with_id: impl FnOnce(ImageId) -> Image) -> Rc<Image> {
+        let image = Rc::new(with_id(ImageId(self.images.len())));
         self.images.push(Rc::clone(&image));
         image
     }

@@ -1,29 +1,27 @@
-//! The operator: commands, which reach the leader through the bucket as those of the command line do, and changes of nodes.
+//! The operator: commands, and changes of nodes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_admin::{
-    AdminClient, AdminCommand, AdminReply, CollectTiming, Mailbox, RestoreSelection,
-    RetentionCommand, RetentionReply,
+    AdminCommand, AdminReply, CollectTiming, RestoreSelection, RetentionCommand, RetentionReply,
 };
+use roadstead_oci::Digest;
 use roadstead_repository::CollectOptions;
 use roadstead_retention::retention_fingerprint;
 
-use crate::bucket;
 use crate::cluster::wait_until;
 use crate::counts::count;
 use crate::image::{Image, Tag};
 use crate::model::{Change, Span};
-use crate::settings::NodeSettings;
 use crate::site::Site;
 use crate::world::{Address, clock, network, trace};
 
 /// The operator waits this long for a node that starts.
 const START_WITHIN: Duration = Duration::from_secs(20);
 
-pub(crate) async fn collect(site: &Site, now: bool, delete_untagged: bool) {
+/// Returns whether the command has succeeded.
+pub(crate) async fn collect(site: &Site, now: bool, delete_untagged: bool) -> bool {
     site.model.borrow_mut().may_collect_untagged |= delete_untagged;
     let period = now.then(|| {
         site.model
@@ -55,19 +53,26 @@ pub(crate) async fn collect(site: &Site, now: bool, delete_untagged: bool) {
             .immediate_collections
             .end(period, clock::now());
     }
+    has_ended
 }
 
 pub(crate) async fn run_retention(site: &Site) {
-    let config = site
-        .cluster
-        .settings
-        .config(Address::Client, NodeSettings::default());
+    let config = site.cluster.config();
     let command = AdminCommand::Retention(RetentionCommand::Run(retention_fingerprint(&config)));
     run(site, "retention run", "", command, drop).await;
 }
 
 /// Gives a tag an image that it has had before.
 pub(crate) async fn restore(site: &Site, image: &Image, tag: &Tag) {
+    restore_selected(site, image, tag, Some(image.top.digest.clone())).await;
+}
+
+/// Lets the registry choose the image, which should be the `expected` one. Returns whether it has restored any.
+pub(crate) async fn restore_previous(site: &Site, expected: &Image, tag: &Tag) -> bool {
+    restore_selected(site, expected, tag, None).await
+}
+
+async fn restore_selected(site: &Site, image: &Image, tag: &Tag, digest: Option<Digest>) -> bool {
     let began = clock::now();
     let change = Change::Push {
         image: image.id,
@@ -76,34 +81,28 @@ pub(crate) async fn restore(site: &Site, image: &Image, tag: &Tag) {
     let attempt = site.model.borrow_mut().begin(change, began);
 
     let repository = tag.repository.to_string().parse().expect("a valid name");
-    let selection = RestoreSelection::Tag(
-        tag.name.parse().expect("a valid tag"),
-        Some(image.top.digest.clone()),
-    );
+    let arguments = match digest {
+        Some(_) => format!(" {tag} --digest {}", image.id),
+        None => format!(" {tag}"),
+    };
+    let selection = RestoreSelection::Tag(tag.name.parse().expect("a valid tag"), digest);
     let command = AdminCommand::Retention(RetentionCommand::Undo(repository, selection, false));
     let mut result = None;
     let on_reply = |reply| {
         if let AdminReply::Retention(RetentionReply::Image(restored)) = reply {
-            result = Some(restored.error.map_or(Ok(()), Err));
+            result = Some(restored.error.map_or(Ok(restored.digest), Err));
         }
     };
-    run(
-        site,
-        "restore",
-        &format!(" {tag} --digest {}", image.id),
-        command,
-        on_reply,
-    )
-    .await;
+    run(site, "restore", &arguments, command, on_reply).await;
 
     let ended = clock::now();
     site.model
         .borrow_mut()
-        .end(attempt, result == Some(Ok(())), ended);
+        .end(attempt, result == Some(Ok(image.top.digest.clone())), ended);
 
     let model = site.model.borrow();
     let span = Span { began, ended };
-    if let Some(Err(error)) = result
+    if let Some(Err(error)) = &result
         && model.is_restorable(image.id, span)
         && !model.is_contended(attempt, span)
         && !model.may_exceed_quota(image.repository)
@@ -115,6 +114,7 @@ pub(crate) async fn restore(site: &Site, image: &Image, tag: &Tag) {
             format_args!("{} cannot be restored within its undo: {error}", image.id),
         );
     }
+    matches!(result, Some(Ok(_)))
 }
 
 /// Returns whether the command has succeeded.
@@ -126,8 +126,7 @@ async fn run(
     mut on_reply: impl FnMut(AdminReply) + Send,
 ) -> bool {
     trace::event(format_args!("$ {name}{arguments}"));
-    let store = bucket::connect(Address::Client, &site.cluster.bucket);
-    let client = AdminClient::Mailbox(Mailbox::in_store(Arc::new(store)));
+    let client = site.cluster.admin_client();
     let mut on_reply = |reply| {
         on_reply(reply);
         Ok(())
@@ -145,10 +144,15 @@ async fn run(
     result.is_ok()
 }
 
-/// Starts a node on a new machine, and then removes the oldest.
+/// Starts a node on a new machine, and then removes the oldest. A single registry restarts instead.
 pub(crate) async fn replace_oldest_node(site: &Site) {
     let cluster = &site.cluster;
     let oldest = cluster.nodes()[0];
+    if cluster.settings.set_up.is_single() {
+        trace::event(format_args!("{oldest} restarts"));
+        return restart(site, oldest).await;
+    }
+
     let new = cluster.add_node(cluster.node_settings(oldest));
     trace::event(format_args!("{new} replaces {oldest}"));
     count("operator: replaces a node");
@@ -161,7 +165,7 @@ pub(crate) async fn replace_oldest_node(site: &Site) {
 /// Restarts these nodes with or without the sections `retention` and `history`.
 pub(crate) async fn set_rolled_back(site: &Site, nodes: &[Address], is_rolled_back: bool) {
     let cluster = &site.cluster;
-    let restart = async |&node: &Address| {
+    let change = async |&node: &Address| {
         if cluster.node_settings(node).is_rolled_back == is_rolled_back {
             return;
         }
@@ -171,13 +175,17 @@ pub(crate) async fn set_rolled_back(site: &Site, nodes: &[Address], is_rolled_ba
         ));
         count("operator: changes a node's settings");
 
-        site.during(|model| &mut model.restarts, cluster.stop(node))
-            .await;
         cluster.change(node, |machine| {
             machine.node_settings.is_rolled_back = is_rolled_back;
         });
-        cluster.boot(node);
-        wait_until(START_WITHIN, || network::is_listening(node)).await;
+        restart(site, node).await;
     };
-    join_all(nodes.iter().map(restart)).await;
+    join_all(nodes.iter().map(change)).await;
+}
+
+async fn restart(site: &Site, node: Address) {
+    site.during(|model| &mut model.restarts, site.cluster.stop(node))
+        .await;
+    site.cluster.boot(node);
+    wait_until(START_WITHIN, || network::is_listening(node)).await;
 }

@@ -1,18 +1,20 @@
 //! Runs many histories. Each has a process of its own, so that no static variable carries anything over from another.
 
+mod steps;
+
 use std::ops::Range;
-use std::path::Path;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::ValueEnum;
 use futures::{StreamExt as _, stream};
+use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
 use crate::counts::Counts;
-use crate::{Overrides, Report};
+use crate::{Options, Overrides, Report};
 
 /// Ends a history in which a task never waits, so that no simulated time passes.
 const LONGEST_HISTORY: Duration = Duration::from_mins(20);
@@ -48,8 +50,47 @@ struct Totals {
     counts: Counts,
 }
 
+/// Starts the processes of histories.
+struct Runner {
+    jobs: usize,
+    /// A history that is cut off cannot remove its directories.
+    scratch: TempDir,
+}
+
+pub(crate) fn run(options: &Options) -> Result<ExitCode> {
+    let jobs = options
+        .search
+        .jobs
+        .map_or_else(std::thread::available_parallelism, Ok)?;
+    let runner = Runner {
+        jobs: jobs.get(),
+        scratch: TempDir::with_prefix_in("roadstead-simulation-", &options.scratch)?,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+
+    let has_passed = runtime.block_on(async {
+        match &options.sweep {
+            Some(changes) => steps::sweep(&runner, options.overrides.set_up, changes).await,
+            None => {
+                options
+                    .search
+                    .run(&runner, &options.overrides, options.counts)
+                    .await
+            }
+        }
+    })?;
+    Ok(ExitCode::from(u8::from(!has_passed)))
+}
+
 impl Search {
-    pub(crate) fn run(&self, overrides: &Overrides, prints_counts: bool) -> Result<ExitCode> {
+    async fn run(
+        &self,
+        runner: &Runner,
+        overrides: &Overrides,
+        prints_counts: bool,
+    ) -> Result<bool> {
         let random = u32::from_le_bytes(roadstead_seeded::chance::bytes());
         let first = self.first.unwrap_or_else(|| random.into());
         let seeds = match self.minutes {
@@ -58,10 +99,9 @@ impl Search {
         };
 
         let began = Instant::now();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let totals = runtime.block_on(self.run_seeds(seeds, &overrides.arguments()))?;
+        let totals = self
+            .run_seeds(runner, seeds, &overrides.arguments())
+            .await?;
         let seconds = began.elapsed().as_secs().max(1);
 
         if prints_counts {
@@ -74,27 +114,22 @@ impl Search {
             totals.simulated_hours / 24,
             totals.histories * 3_600 / seconds,
         );
-        Ok(if totals.failures == 0 {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(totals.failures == 0)
     }
 
-    async fn run_seeds(&self, seeds: Range<u64>, arguments: &[String]) -> Result<Totals> {
-        // Unlike the program's path, this outlasts a new build.
-        let program = format!("/proc/{}/exe", std::process::id());
-        let jobs = self
-            .jobs
-            .map_or_else(std::thread::available_parallelism, Ok)?;
+    async fn run_seeds(
+        &self,
+        runner: &Runner,
+        seeds: Range<u64>,
+        arguments: &[String],
+    ) -> Result<Totals> {
         let deadline = self
             .minutes
             .map(|minutes| Instant::now() + Duration::from_mins(minutes.into()));
 
         let seeds = seeds.take_while(|_| deadline.is_none_or(|deadline| Instant::now() < deadline));
-        let histories =
-            seeds.map(async |seed| (seed, run_seed(Path::new(&program), seed, arguments).await));
-        let mut reports = stream::iter(histories).buffer_unordered(jobs.get());
+        let histories = seeds.map(async |seed| (seed, runner.run(seed, arguments).await));
+        let mut reports = stream::iter(histories).buffer_unordered(runner.jobs);
 
         let mut totals = Totals::default();
         while let Some((seed, report)) = reports.next().await {
@@ -119,35 +154,45 @@ impl Search {
     }
 }
 
-async fn run_seed(program: &Path, seed: u64, arguments: &[String]) -> Result<Report> {
-    let mut command = Command::new(program);
-    command
-        .args(["--json", "--seed", &seed.to_string()])
-        .args(arguments);
-    command.stdin(Stdio::null()).kill_on_drop(true);
+impl Runner {
+    async fn run(&self, seed: u64, arguments: &[String]) -> Result<Report> {
+        // Unlike the program's path, this outlasts a new build.
+        let mut command = Command::new(format!("/proc/{}/exe", std::process::id()));
+        command
+            .args(["--json", "--seed", &seed.to_string(), "--scratch"])
+            .arg(self.scratch.path())
+            .args(arguments);
+        command.stdin(Stdio::null()).kill_on_drop(true);
 
-    let problem = match timeout(LONGEST_HISTORY, command.output()).await {
-        Ok(output) => {
-            let output = output?;
-            if let Ok(report) = serde_json::from_slice(&output.stdout) {
-                return Ok(report);
+        let problem = match timeout(LONGEST_HISTORY, command.output()).await {
+            Ok(output) => {
+                let output = output?;
+                if let Ok(report) = serde_json::from_slice(&output.stdout) {
+                    return Ok(report);
+                }
+                format!(
+                    "the history ended with {}: {}",
+                    output.status,
+                    String::from_utf8_lossy(&output.stderr)
+                )
             }
-            format!(
-                "the history ended with {}: {}",
-                output.status,
-                String::from_utf8_lossy(&output.stderr)
-            )
-        }
-        Err(_elapsed) => format!("the history did not end within {LONGEST_HISTORY:?}"),
-    };
-    Ok(Report {
-        violation: Some(format!("VIOLATION: {problem}")),
-        ..Report::default()
-    })
+            Err(_elapsed) => format!("the history did not end within {LONGEST_HISTORY:?}"),
+        };
+        Ok(Report {
+            violation: Some(format!("VIOLATION: {problem}")),
+            ..Report::default()
+        })
+    }
 }
 
 impl Overrides {
     fn arguments(&self) -> Vec<String> {
+        let set_up = self
+            .set_up
+            .map(|set_up| list_argument("--set-up", &[set_up]));
+        let defaults = self
+            .defaults
+            .map(|defaults| format!("--defaults={defaults}"));
         let nodes = self.nodes.map(|nodes| format!("--nodes={nodes}"));
         let faults = self
             .faults
@@ -160,7 +205,7 @@ impl Overrides {
         let conditions = self
             .ignore_delete_conditions
             .then(|| "--ignore-delete-conditions".to_owned());
-        [nodes, faults, actions, conditions]
+        [set_up, defaults, nodes, faults, actions, conditions]
             .into_iter()
             .flatten()
             .collect()
@@ -168,11 +213,15 @@ impl Overrides {
 }
 
 fn list_argument(option: &str, values: &[impl ValueEnum]) -> String {
-    let values = values.iter().filter_map(ValueEnum::to_possible_value);
-    let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
+    let names: Vec<String> = values.iter().map(name_of).collect();
     if names.is_empty() {
         option.to_owned()
     } else {
         format!("{option}={}", names.join(","))
     }
+}
+
+fn name_of(value: &impl ValueEnum) -> String {
+    let value = value.to_possible_value().expect("no value is hidden");
+    value.get_name().to_owned()
 }

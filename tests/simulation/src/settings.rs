@@ -1,5 +1,6 @@
-//! The size and configuration of a cluster, as a seed draws them.
+//! The set-up, size and configuration of a registry, as a seed draws them.
 
+use std::path::Path;
 use std::time::Duration;
 
 use roadstead_config::Config;
@@ -7,14 +8,46 @@ use roadstead_seeded::chance;
 use serde_json::{Value, json};
 
 use crate::image::Repository;
+use crate::storage::Storage;
 use crate::world::Address;
 
 pub(crate) const CLUSTER_SECRET: &str = "b8Qm2vXk7TfR9wLc4HzN6pJd";
 
 const DAY: Duration = Duration::from_hours(24);
 
+/// The default time after which an upload counts as abandoned. Other histories set a day.
+const UPLOAD_AGE: Duration = Duration::from_hours(7 * 24);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum SetUp {
+    SingleDirectory,
+    SingleBucket,
+    ClusterDirectory,
+    ClusterBucket,
+}
+
+impl SetUp {
+    pub(crate) fn draw() -> Self {
+        let usual = one_of(&[Self::SingleDirectory, Self::ClusterBucket]);
+        let other = one_of(&[Self::SingleBucket, Self::ClusterDirectory]);
+        one_of(&[usual, usual, other])
+    }
+
+    pub(crate) fn is_single(self) -> bool {
+        matches!(self, Self::SingleDirectory | Self::SingleBucket)
+    }
+
+    pub(crate) fn is_directory(self) -> bool {
+        matches!(self, Self::SingleDirectory | Self::ClusterDirectory)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
+    pub(crate) set_up: SetUp,
+    /// The file leaves out all that follows `pace`, which then has the values that the manual names as defaults.
+    pub(crate) are_defaults: bool,
+    /// A single registry has none.
     pub(crate) members: u16,
     pub(crate) nodes: u16,
     pub(crate) has_read_only_node: bool,
@@ -55,7 +88,51 @@ pub(crate) struct NodeSettings {
 }
 
 impl Settings {
-    pub(crate) fn draw() -> Self {
+    /// Default settings, with the fewest processes that can replace each other in a cluster.
+    pub(crate) fn smallest(set_up: SetUp) -> Self {
+        let is_cluster = !set_up.is_single();
+        Self {
+            set_up,
+            are_defaults: true,
+            members: is_cluster.into(),
+            nodes: 1 + u16::from(is_cluster),
+            has_read_only_node: false,
+            pace: DAY,
+            gc: Gc {
+                interval: None,
+                grace: DAY,
+                window: DAY,
+                untagged: false,
+            },
+            undo: None,
+            retention: None,
+            quota: None,
+            purge_interval: DAY,
+            caches_descriptors: false,
+        }
+    }
+
+    pub(crate) fn draw(set_up: SetUp, are_defaults: bool) -> Self {
+        let mut settings = Self::smallest(set_up);
+        if !set_up.is_single() {
+            settings.members = one_of(&[1, 3, 3, 3, 3, 3, 3, 5]);
+            settings.nodes = match chance::within(0..500) {
+                0 => 100,
+                1..5 => 30,
+                5..20 => 10,
+                _ => one_of(&[1, 2, 2, 2, 3, 3, 3, 4]),
+            };
+        }
+
+        if are_defaults {
+            settings.pace = Duration::from_mins(one_of(&[4, 60, 720, 1_440, 4_320]));
+            settings
+        } else {
+            settings.with_drawn_sections()
+        }
+    }
+
+    fn with_drawn_sections(self) -> Self {
         let pace = Duration::from_mins(one_of(&[4, 4, 8, 60, 360, 360, 1_440, 4_320]));
         let paces = |factors: &[u32]| pace * one_of(factors);
 
@@ -68,13 +145,7 @@ impl Settings {
         });
 
         Self {
-            members: one_of(&[1, 3, 3, 3, 3, 3, 3, 5]),
-            nodes: match chance::within(0..500) {
-                0 => 100,
-                1..5 => 30,
-                5..20 => 10,
-                _ => one_of(&[1, 2, 2, 2, 3, 3, 3, 4]),
-            },
+            are_defaults: false,
             has_read_only_node: chance::one_in(4),
             pace,
             gc: Gc {
@@ -88,6 +159,7 @@ impl Settings {
             quota: chance::one_in(3).then(|| chance::within(2_000..15_000)),
             purge_interval: paces(&[1, 4]),
             caches_descriptors: chance::one_in(2),
+            ..self
         }
     }
 
@@ -97,11 +169,16 @@ impl Settings {
             retention.pulled_within.unwrap_or_default() + retention.undo + retention.in_use
         });
         let collection = self.gc.interval.unwrap_or_default() + self.gc.grace + self.gc.window;
-        retention.or(self.undo).unwrap_or_default() + collection + self.purge_interval + DAY
+        let upload_age = if self.are_defaults { UPLOAD_AGE } else { DAY };
+        retention.or(self.undo).unwrap_or_default() + collection + self.purge_interval + upload_age
     }
 
     /// The sections that differ between seeds. JSON is also YAML.
     pub(crate) fn drawn_sections(&self) -> Value {
+        if self.are_defaults {
+            return json!({});
+        }
+
         let mut file = json!({
             "storage": {"maintenance": {"uploadpurging": {"age": "24h", "interval": text(self.purge_interval)}}},
             "gc": {"grace": text(self.gc.grace), "window": text(self.gc.window), "untagged": self.gc.untagged},
@@ -134,7 +211,14 @@ impl Settings {
         file
     }
 
-    pub(crate) fn config(&self, node: Address, own: NodeSettings) -> Config {
+    /// `state` is the directory of a single registry that outlasts its storage, as a package and the image have it.
+    pub(crate) fn config(
+        &self,
+        node: Address,
+        own: NodeSettings,
+        storage: &Storage,
+        state: Option<&Path>,
+    ) -> Config {
         let mut settings = self.clone();
         if own.is_rolled_back {
             settings.undo = None;
@@ -142,12 +226,19 @@ impl Settings {
         }
 
         let mut file = settings.drawn_sections();
-        let members: Vec<String> = (1..=self.members).map(member_address).collect();
         file["version"] = json!("0.1");
         file["log"] = json!({"accesslog": {"disabled": true}});
         file["http"] = json!({"addr": ":5000", "relativeurls": true});
-        file["cluster"] = json!({"metadata": members, "secret": CLUSTER_SECRET, "advertise": format!("{node}:5000")});
-        file["storage"]["s3"] = json!({"bucket": "images", "region": "us-east-1"});
+        if let Some(state) = state {
+            file["metadata"] = json!({"dir": state});
+        }
+        if !self.set_up.is_single() {
+            let members: Vec<String> = (1..=self.members).map(member_address).collect();
+            file["cluster"] = json!({"metadata": members, "secret": CLUSTER_SECRET, "advertise": format!("{node}:5000")});
+        }
+
+        let (driver, section) = storage.section();
+        file["storage"][driver] = section;
         file["storage"]["delete"] = json!({"enabled": true});
         file["storage"]["redirect"] = json!({"disable": true});
         file["storage"]["maintenance"]["readonly"] = json!({"enabled": own.is_read_only});

@@ -1,12 +1,22 @@
-//! A cluster with the model of what it has promised. Clients, operator and faults share it.
+//! A registry or cluster, with the model of what it has promised. Clients, operator and faults share it.
 
 use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
 
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::client::Client;
 use crate::cluster::Cluster;
+use crate::history::succeeds_in_time;
 use crate::image::{ImageId, Tag};
 use crate::model::{Model, Periods, Span};
 use crate::settings::Settings;
-use crate::world::{clock, trace};
+use crate::world::{self, clock, trace};
+
+/// The records of a request are saved within this time after its answer, and jobs end that a skip has made due.
+pub(crate) const SETTLING: Duration = Duration::from_secs(3);
 
 pub(crate) struct Site {
     pub(crate) cluster: Cluster,
@@ -14,22 +24,42 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    pub(crate) fn new(settings: Settings) -> Self {
-        Self {
+    /// Its machines run from now on.
+    pub(crate) fn start(settings: Settings) -> Rc<Self> {
+        let site = Rc::new(Self {
             model: RefCell::new(Model::new(settings.clone())),
             cluster: Cluster::new(settings),
+        });
+
+        let running = Rc::clone(&site);
+        spawn_local(async move { running.cluster.keep_running().await });
+        site
+    }
+
+    /// Skips time, and waits until the nodes have their leases again.
+    pub(crate) async fn skip(&self, time: Duration) {
+        sleep(SETTLING).await;
+        world::skip(time).await;
+        sleep(SETTLING).await;
+
+        for node in self.cluster.nodes() {
+            let has_lease = async || Client::of_node(self, node).has_lease().await;
+            if !succeeds_in_time(has_lease).await {
+                trace::violated(&[], format_args!("{node} does not recover"));
+            }
         }
     }
 
     /// Enters the time of `work` in these periods of the model.
-    pub(crate) async fn during(
+    pub(crate) async fn during<T>(
         &self,
         periods: fn(&mut Model) -> &mut Periods,
-        work: impl Future<Output = ()>,
-    ) {
+        work: impl Future<Output = T>,
+    ) -> T {
         let period = periods(&mut self.model.borrow_mut()).begin(clock::now());
-        work.await;
+        let result = work.await;
         periods(&mut self.model.borrow_mut()).end(period, clock::now());
+        result
     }
 
     /// Compares what `reader` has found under a tag with the model.

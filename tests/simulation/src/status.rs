@@ -4,20 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use roadstead_admin::{AdminCommand, AdminReply};
 use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_server::status::Status;
-use roadstead_storage_driver::Driver;
-use tokio::time::{Instant, sleep};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::bucket;
 use crate::client::{Client, Push};
 use crate::cluster::Connector;
 use crate::counts::count;
-use crate::faults::Fault;
 use crate::image::Repository;
-use crate::settings::{NodeSettings, member_address};
+use crate::settings::member_address;
 use crate::site::Site;
-use crate::world::{Address, host, trace};
+use crate::world::{Address, host, network, trace};
 
 /// The status has this time to notice a fault, and to notice its end.
 const NOTICED_WITHIN: Duration = Duration::from_mins(1);
@@ -53,7 +52,7 @@ pub(crate) async fn asks_for_retention_run(site: &Site) -> bool {
 }
 
 /// Lets one fault last for more than a minute, while a client pushes.
-pub(crate) async fn drill(site: &Site, fault: Fault) {
+pub(crate) async fn drill(site: &Site, fault: impl AsyncFnOnce(Duration)) {
     let pushes = (0..PUSHES).map(async |number| {
         sleep(NOTICED_WITHIN * number / PUSHES).await;
         let image = site.model.borrow_mut().new_image(Repository::App);
@@ -67,7 +66,7 @@ pub(crate) async fn drill(site: &Site, fault: Fault) {
         let down = site.cluster.addresses().into_iter().find(is_down);
         (down, ask(site).await)
     };
-    let happening = fault.happen(site, None, NOTICED_WITHIN + ANSWERS_WITHIN);
+    let happening = fault(NOTICED_WITHIN + ANSWERS_WITHIN);
     let ((), failed, (down, problems)) =
         tokio::join!(Box::pin(happening), join_all(pushes), asking);
 
@@ -100,27 +99,56 @@ pub(crate) async fn drill(site: &Site, fault: Fault) {
 /// The problems, except for two that the workload causes on purpose: a full quota, and tags whose deletion a fault has interrupted
 /// before the history had it. The model notices any other tag that is missing.
 pub(crate) async fn ask(site: &Site) -> Vec<String> {
-    let settings = &site.cluster.settings;
-    let config = settings.config(Address::Client, NodeSettings::default());
-    let metadata = connect_to_members(site);
-    let store: Arc<dyn Driver> = Arc::new(bucket::connect(Address::Client, &site.cluster.bucket));
-
     let began = Instant::now();
-    let status = Status::of_cluster(&config, &metadata, async { Ok(Some(store)) }).await;
+    let mut problems = if site.cluster.settings.set_up.is_single() {
+        ask_single_registry(site).await
+    } else {
+        ask_cluster(site).await
+    };
     if began.elapsed() > ANSWERS_WITHIN {
         trace::violated(&[], format_args!("the status takes {:?}", began.elapsed()));
     }
 
-    let sentences = status.problems.into_iter().map(|problem| problem.sentence);
-    let problems: Vec<_> = sentences
-        .filter(|sentence| !is_about_quota(sentence))
-        .filter(|sentence| !sentence.contains("missing from the storage without a deletion"))
-        .collect();
+    problems.retain(|sentence| {
+        !is_about_quota(sentence)
+            && !sentence.contains("missing from the storage without a deletion")
+    });
     trace::record(
         trace::Detail::Clients,
-        format_args!("$ status: {} {problems:?}", status.summary.text),
+        format_args!("$ status: {problems:?}"),
     );
     problems
+}
+
+async fn ask_cluster(site: &Site) -> Vec<String> {
+    let config = site.cluster.config();
+    let metadata = connect_to_members(site);
+    let store = site.cluster.storage.connect();
+
+    let status = Status::of_cluster(&config, &metadata, async { Ok(Some(store)) }).await;
+    let problems = status.problems.into_iter();
+    problems.map(|problem| problem.sentence).collect()
+}
+
+async fn ask_single_registry(site: &Site) -> Vec<String> {
+    let no_answer = vec!["the registry does not answer".to_owned()];
+    let registry = site.cluster.nodes()[0];
+    if !network::is_listening(registry) || host::is_paused(registry) {
+        return no_answer;
+    }
+
+    let mut document = Value::Null;
+    let mut on_reply = |reply| {
+        if let AdminReply::Status(json) = reply {
+            document = serde_json::from_str(&json).expect("a JSON document");
+        }
+        Ok(())
+    };
+    let client = site.cluster.admin_client();
+    let asking = client.send(AdminCommand::Status.into(), &mut on_reply);
+    let _or_without_document = timeout(ANSWERS_WITHIN * 2, Box::pin(asking)).await;
+
+    serde_json::from_value(document["problems"].take()).unwrap_or(no_answer)
 }
 
 pub(crate) fn connect_to_members(site: &Site) -> RemoteMetadata {

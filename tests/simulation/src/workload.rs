@@ -1,11 +1,14 @@
 //! What clients and the operator do in a round.
 
+mod reuse;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_seeded::chance;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Push};
@@ -31,6 +34,8 @@ pub(crate) enum Action {
     PushAgain,
     /// Sends only the manifest of an earlier image
     Retag,
+    /// Of content that a collection has condemned, just before or during its removal
+    Reuse,
     /// Three clients move, delete and read one tag at the same time
     Race,
     /// With one chunk in each round
@@ -53,6 +58,8 @@ pub(crate) struct Workload {
     repositories: [Repository; 2],
     slow_pushes: RefCell<Vec<Push>>,
     deployments: RefCell<Vec<(Rc<Image>, Option<Tag>)>>,
+    /// The clients that wait for a collection.
+    reusers: RefCell<Vec<JoinHandle<()>>>,
 }
 
 impl Workload {
@@ -66,10 +73,11 @@ impl Workload {
             repositories: [one_of(&Repository::ALL), second],
             slow_pushes: RefCell::default(),
             deployments: RefCell::default(),
+            reusers: RefCell::default(),
         }
     }
 
-    pub(crate) async fn act(&self, action: Action) {
+    pub(crate) async fn act(self: &Rc<Self>, action: Action) {
         let site = &*self.site;
         let client = Client::behind_balancer(site);
         let earlier = self.earlier_push();
@@ -83,6 +91,7 @@ impl Workload {
                 );
                 self.continue_slowly(Push::new(image, tag, true, 4)).await;
             }
+            (Action::Reuse, _) => Box::pin(self.begin_reuse()).await,
             (Action::Race, _) => self.race().await,
             (Action::AbandonedPush, _) => self.abandon_push().await,
             (Action::Pull, Some((image, tag))) => pull(client, &image, tag.as_ref()).await,
@@ -107,8 +116,12 @@ impl Workload {
             (Action::Restore, Some((image, Some(tag)))) if has_moving_tags(&image) => {
                 operator::restore(site, &image, &tag).await;
             }
-            (Action::Collect, _) => operator::collect(site, false, chance::one_in(3)).await,
-            (Action::CollectNow, _) => operator::collect(site, true, chance::one_in(2)).await,
+            (Action::Collect, _) => {
+                operator::collect(site, false, chance::one_in(3)).await;
+            }
+            (Action::CollectNow, _) => {
+                operator::collect(site, true, chance::one_in(2)).await;
+            }
             (Action::RunRetention, _) if site.cluster.settings.retention.is_some() => {
                 operator::run_retention(site).await;
             }
@@ -192,7 +205,7 @@ impl Workload {
                     (0, Some(_)) => client.delete_tag(&tag).await,
                     (1 | 2, Some(present)) => self.delete_image(&present).await,
                     _ => client.retag(own, &tag).await,
-                }
+                };
             }
             client.resolve(&tag).await;
         });
@@ -209,7 +222,7 @@ impl Workload {
         }
     }
 
-    /// Like docker, tries again after a failure.
+    /// Like docker, tries again after a failure. Some images are then signed.
     async fn push(&self, image: &Rc<Image>, tag: Option<Tag>, is_first: bool) {
         let client = Client::behind_balancer(&self.site);
         let attempt =
@@ -222,12 +235,14 @@ impl Workload {
         };
         self.watched(tag.as_ref().filter(|_| has_moving_tags(image)), pushing)
             .await;
+        client.sign(image).await;
     }
 
     /// Reads a tag before and after its change, at one node, which could answer from its cache.
-    async fn watched(&self, tag: Option<&Tag>, change: impl Future<Output = ()>) {
+    async fn watched<T>(&self, tag: Option<&Tag>, change: impl Future<Output = T>) {
         let (Some(tag), Some(node)) = (tag, self.site.cluster.pick_node(false)) else {
-            return change.await;
+            change.await;
+            return;
         };
         let reader = Client::of_node(&self.site, node);
         tokio::join!(reader.resolve(tag), change);
@@ -235,7 +250,7 @@ impl Workload {
     }
 
     /// Reads the manifest before and after, at several nodes: one of them may have missed the deletion.
-    async fn delete_image(&self, image: &Image) {
+    async fn delete_image(&self, image: &Image) -> bool {
         let read_at_nodes = async || {
             let nodes = self.site.cluster.nodes().into_iter().take(READERS);
             let reads = nodes.map(|node| Client::of_node(&self.site, node).pull_manifest(image));
@@ -245,10 +260,11 @@ impl Workload {
         if chance::one_in(2) {
             read_at_nodes().await;
         }
-        Client::behind_balancer(&self.site)
+        let is_gone = Client::behind_balancer(&self.site)
             .delete_image(image)
             .await;
         read_at_nodes().await;
+        is_gone
     }
 
     fn new_image(&self) -> (Rc<Image>, Option<Tag>) {

@@ -6,6 +6,7 @@
 pub(crate) mod clock;
 pub(crate) mod host;
 pub(crate) mod network;
+pub(crate) mod scratch;
 pub(crate) mod trace;
 
 use std::cell::Cell;

@@ -28,6 +28,11 @@ fn the_promises_hold_for_fixed_seeds() {
         "client: push: 503",
         "client: pull: 200",
         "client: delete: 202",
+        "client: sign: 201",
+        "client: reuses garbage",
+        "directory: put",
+        "bucket: blobs: put",
+        "members: Metadata/Propose",
         "operator: garbage-collect --now: ended",
         "operator: retention run: ended",
         "operator: restore: ended",
@@ -40,6 +45,42 @@ fn the_promises_hold_for_fixed_seeds() {
             "{printed}no history had {outcome}"
         );
     }
+}
+
+#[test]
+fn content_that_a_collection_is_removing_can_be_used_again() {
+    let printed = simulate(&[
+        "--first=0",
+        "--seeds=5",
+        "--jobs=1",
+        "--set-up=single-bucket",
+        "--faults",
+        "--actions=reuse",
+        "--counts",
+    ]);
+    for moment in ["list", "delete"] {
+        let reuse = format!("client: reuses garbage at a collection's {moment}");
+        assert!(printed.contains(&reuse), "{printed}");
+    }
+}
+
+#[test]
+fn a_node_that_loses_its_lease_in_a_write_breaks_no_tag() {
+    for set_up in ["--set-up=cluster-bucket", "--set-up=cluster-directory"] {
+        let printed = simulate(&["--seed=0", set_up, "--script=lost-lease", "--counts"]);
+        assert!(printed.contains("a node is paused in a write"), "{printed}");
+    }
+}
+
+/// The part `simulation` of the full tier sweeps all changes in all set-ups.
+#[test]
+fn a_failure_at_any_step_of_a_tag_change_has_only_the_known_effects() {
+    let printed = simulate(&[
+        "--sweep=move,delete-tag,delete-image",
+        "--set-up=single-directory",
+        "--jobs=1",
+    ]);
+    assert!(!printed.contains(": 0 steps"), "{printed}");
 }
 
 /// Among all faults and actions, a deletion seldom meets a node that is cut off and still trusts its cache.
@@ -65,7 +106,7 @@ fn a_moved_tag_stays_in_a_bucket_that_ignores_the_condition_of_a_removal() {
         let printed = simulate(&[
             seed,
             "--nodes=3",
-            "--faults=slow-bucket",
+            "--faults=slow-storage",
             "--actions=race",
             "--ignore-delete-conditions",
             "--counts",
@@ -97,55 +138,60 @@ fn pushes_and_deletions_of_one_tag_all_end_without_a_fault() {
     }
 }
 
-/// A repeated write undid a deletion in the first history, and the status overlooked hanging pushes in the second.
 #[test]
 fn the_promises_hold_when_the_bucket_carries_out_writes_late() {
-    for seed in ["--seed=1443382617", "--seed=858438057"] {
-        let printed = simulate(&[seed, "--counts"]);
-        assert!(printed.contains("fault: LateWrites"), "{printed}");
-    }
+    let printed = simulate(&[
+        "--first=0",
+        "--seeds=2",
+        "--jobs=1",
+        "--nodes=2",
+        "--faults=late-writes",
+        "--counts",
+    ]);
+    assert!(printed.contains("fault: LateWrites"), "{printed}");
 }
 
-/// The log of a history in which the bucket and the network fail.
-fn log_with_outages(seed: &str) -> String {
-    let faults = "--faults=failing-bucket,partition,pause,slow-bucket";
-    simulate(&[seed, "--nodes=2", faults, "--show=logs"])
+/// A script checks that the status names its problem, and that it then forgets it.
+fn follow(script: &str) {
+    let printed = simulate(&["--seed=0", "--script", script, "--counts"]);
+    assert!(printed.contains("status: all is well"), "{printed}");
 }
 
-/// The leader cannot read the schedule, begins a purge that is not due, and fails. It does not purge again for hours.
 #[test]
 fn the_status_forgets_a_purge_that_an_outage_has_started_early() {
-    let printed = log_with_outages("--seed=5");
-    assert!(printed.contains("could not purge"), "{printed}");
+    follow("early-purge");
 }
 
-/// Collections run only on request there, so the former leader never runs another one.
 #[test]
 fn the_status_forgets_the_failed_collection_of_a_former_leader() {
-    let printed = log_with_outages("--seed=60");
-    assert!(printed.contains("garbage collection failed"), "{printed}");
+    follow("former-collector");
 }
 
-/// The node fails as the leader, and is then one of the nodes that count only each quarter of an hour.
 #[test]
 fn the_status_forgets_a_failed_count_of_the_quotas() {
-    let printed = log_with_outages("--seed=4");
-    assert!(printed.contains("could not be counted"), "{printed}");
+    follow("former-counter");
+}
+
+#[test]
+fn pushes_work_or_the_status_objects_while_a_node_hears_nothing_from_a_member() {
+    follow("deaf-node");
 }
 
 #[test]
 fn a_seed_repeats_each_request_and_log_line() {
-    let first = simulate(&["--seed=1", "--show=requests"]);
-    let second = simulate(&["--seed=1", "--show=requests"]);
-    assert!(first.lines().count() > 1_000, "{first}");
-    for (first, second) in first.lines().zip(second.lines()) {
-        assert_eq!(first, second);
-    }
+    for set_up in ["--set-up=cluster-bucket", "--set-up=single-directory"] {
+        let first = simulate(&["--seed=1", set_up, "--show=requests"]);
+        let second = simulate(&["--seed=1", set_up, "--show=requests"]);
+        assert!(first.lines().count() > 1_000, "{first}");
+        for (first, second) in first.lines().zip(second.lines()) {
+            assert_eq!(first, second);
+        }
 
-    // The command that a failure prints adds --show.
-    let silent = simulate(&["--seed=1"]);
-    assert!(silent.contains("fingerprint"), "{silent}");
-    assert_eq!(silent.lines().last(), first.lines().last());
+        // The command that a failure prints adds --show.
+        let silent = simulate(&["--seed=1", set_up]);
+        assert!(silent.contains("fingerprint"), "{silent}");
+        assert_eq!(silent.lines().last(), first.lines().last());
+    }
 }
 
 #[test]

@@ -15,7 +15,17 @@ use crate::world::clock::{self, Time};
 
 pub(super) const BYTES: &str = "application/octet-stream";
 
+/// How a push comes by its layers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LayerSource {
+    /// Like docker: asks for each, and tries to mount base layers.
+    Any,
+    Upload,
+    Mount(Repository),
+}
+
 pub(crate) struct Push {
+    source: LayerSource,
     image: Rc<Image>,
     tag: Option<Tag>,
     /// No other push of this image has begun before.
@@ -40,6 +50,7 @@ struct Upload {
 impl Push {
     pub(crate) fn new(image: Rc<Image>, tag: Option<Tag>, is_first: bool, chunks: u64) -> Self {
         Self {
+            source: LayerSource::Any,
             image,
             tag,
             is_first,
@@ -51,6 +62,10 @@ impl Push {
             last_step: clock::now(),
             longest_pause: Duration::ZERO,
         }
+    }
+
+    pub(crate) fn with_layers_from(self, source: LayerSource) -> Self {
+        Self { source, ..self }
     }
 
     /// Returns whether the push was acknowledged.
@@ -71,9 +86,14 @@ impl Push {
         }
     }
 
-    /// Stops before the last manifest.
-    pub(crate) async fn send_parts(mut self, client: Client<'_>) {
-        while self.next_part < self.image.parts.len() && self.step(client).await.is_none() {}
+    /// Stops before the last manifest, unless the last part exists already. Returns the push if it has not ended.
+    pub(crate) async fn send_parts(mut self, client: Client<'_>) -> Option<Self> {
+        while self.next_part < self.image.parts.len() {
+            if self.step(client).await.is_some() {
+                return None;
+            }
+        }
+        Some(self)
     }
 
     /// Sends one chunk or manifest. At the end of the push, returns whether it was acknowledged.
@@ -137,21 +157,23 @@ impl Push {
     /// Finds or mounts the blob, or opens an upload.
     async fn begin_blob(&mut self, client: Client<'_>, blob: &Blob) -> Answer {
         let blobs = format!("/v2/{}/blobs", self.image.repository);
-        let found = client
-            .ask(Method::HEAD, &format!("{blobs}/{}", blob.digest))
-            .await;
-        if found.status != 404 {
-            return found;
+        if self.source == LayerSource::Any {
+            let found = client
+                .ask(Method::HEAD, &format!("{blobs}/{}", blob.digest))
+                .await;
+            if found.status != 404 {
+                return found;
+            }
         }
 
-        let path = if blob.is_base_layer() {
-            format!(
-                "{blobs}/uploads/?mount={}&from={}",
-                blob.digest,
-                one_of(&Repository::ALL)
-            )
-        } else {
-            format!("{blobs}/uploads/")
+        let mounted_from = match self.source {
+            LayerSource::Any => blob.is_base_layer().then(|| one_of(&Repository::ALL)),
+            LayerSource::Upload => None,
+            LayerSource::Mount(repository) => Some(repository),
+        };
+        let path = match mounted_from {
+            Some(repository) => format!("{blobs}/uploads/?mount={}&from={repository}", blob.digest),
+            None => format!("{blobs}/uploads/"),
         };
         let opened = client.ask(Method::POST, &path).await;
         if opened.status == 202 {
@@ -203,7 +225,9 @@ impl Push {
             began: self.began,
             ended: clock::now(),
         };
-        let may_lose = |part: &Blob| model.may_lose(part, self.is_first, span, self.longest_pause);
+        let may_lose = |part: &Blob| {
+            model.may_lose(self.image.id, part, self.is_first, span, self.longest_pause)
+        };
 
         let is_justified = match answer.status {
             400 => {

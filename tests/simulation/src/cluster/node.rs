@@ -1,4 +1,4 @@
-//! The process of a real node, on a simulated machine.
+//! The process of a real node or single registry, on a simulated machine.
 
 use std::io;
 use std::sync::Arc;
@@ -7,43 +7,59 @@ use anyhow::Result;
 use async_trait::async_trait;
 use http::Response;
 use http_body_util::BodyExt as _;
+use roadstead_admin::{AdminReply, Envelope, Handler};
 use roadstead_config::{Config, DriverKind};
 use roadstead_http_server::{Readiness, RequestHandle};
 use roadstead_metadata_client::transport::Connect;
-use roadstead_metadata_client::{BootClock, NodeId};
+use roadstead_metadata_client::{BootClock, LocalMetadata, LogLocation, LogOpenError, NodeId};
 use roadstead_objects::{Failure, ObjectDriver, fence, list};
 use roadstead_seeded::chance;
 use roadstead_server::wiring::bucket::Writers;
 use roadstead_server::{Environment, Node, NodeStart, Platform, ServerRole};
-use roadstead_util::Supervisor;
+use roadstead_storage_driver::{Driver, FilesystemDriver};
+use roadstead_util::{Clock, Supervisor, system_clock};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::member::Connector;
-use crate::bucket::{self, SharedBucket};
-use crate::world::Address;
+use crate::settings::SetUp;
+use crate::storage::{Storage, directory};
 use crate::world::network::{self, Incoming};
+use crate::world::{Address, clock};
 
 #[derive(derive_more::Debug)]
 #[debug("NodeMachine({address})")]
 pub(super) struct NodeMachine {
     pub(super) address: Address,
+    pub(super) set_up: SetUp,
     /// Changes with a power cut, after which a process cannot tell that its predecessor has ended.
     pub(super) boot_id: [u8; 6],
     pub(super) boot_clock: BootClock,
-    pub(super) bucket: SharedBucket,
+    pub(super) storage: Storage,
+}
+
+pub(super) struct SocketCommand {
+    pub(super) envelope: Envelope,
+    pub(super) output: mpsc::UnboundedSender<AdminReply>,
 }
 
 pub(super) async fn run(
     machine: NodeMachine,
     config: Config,
+    commands: mpsc::UnboundedReceiver<SocketCommand>,
     drain: CancellationToken,
 ) -> Result<()> {
     let address = machine.address;
+    let role = if machine.set_up.is_single() {
+        ServerRole::Alone
+    } else {
+        ServerRole::Node
+    };
     let environment = Environment {
         platform: Arc::new(machine),
-        role: ServerRole::Node,
+        role,
         offline: None,
         instance: format!("{:016x}", chance::next()),
         listening: Box::pin(async { Ok(Vec::new()) }),
@@ -55,6 +71,9 @@ pub(super) async fn run(
         return Ok(());
     };
     let node = node.begin_serving(Vec::new(), None).await?;
+
+    let answering = answer_commands(node.commands(), commands);
+    tokio::spawn(drain.clone().run_until_cancelled_owned(answering));
 
     let requests = TaskTracker::new();
     let mut port = network::listen(address);
@@ -76,6 +95,20 @@ pub(super) async fn run(
     Box::pin(node.stop()).await.map(drop)
 }
 
+async fn answer_commands(
+    handler: impl Handler,
+    mut commands: mpsc::UnboundedReceiver<SocketCommand>,
+) {
+    while let Some(SocketCommand { envelope, output }) = commands.recv().await {
+        let mut replies = handler.start(envelope, None);
+        tokio::spawn(async move {
+            while let Some(reply) = replies.recv().await {
+                let _operator_gone = output.send(reply);
+            }
+        });
+    }
+}
+
 #[async_trait]
 impl Platform for NodeMachine {
     async fn bucket(&self, kind: &DriverKind, writers: Writers) -> Result<Option<ObjectDriver>> {
@@ -92,9 +125,27 @@ impl Platform for NodeMachine {
         _writers: Writers,
         _key_prefix: &str,
     ) -> Result<ObjectDriver> {
-        let driver = bucket::connect(self.address, &self.bucket);
+        let driver = self.storage.connect_to_bucket(self.address);
         fence::require(driver.service());
         Ok(driver)
+    }
+
+    /// A single registry has its own disk, with its own clock. A cluster has a file server.
+    fn directory(&self, driver: FilesystemDriver) -> Arc<dyn Driver> {
+        let clock: Clock = if self.set_up.is_single() {
+            system_clock()
+        } else {
+            Arc::new(clock::date)
+        };
+        directory::connect(self.address, driver, clock, &self.storage.traffic)
+    }
+
+    fn may_cache_names(&self) -> bool {
+        false
+    }
+
+    fn local_log(&self, location: LogLocation) -> Result<LocalMetadata, LogOpenError> {
+        LocalMetadata::open_without_thread(location, system_clock())
     }
 
     fn member_connector(&self, _config: &Config) -> Result<Arc<dyn Connect>> {

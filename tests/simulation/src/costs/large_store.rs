@@ -1,6 +1,5 @@
 //! The costs that grow with the storage: many repositories, a quota over them, much garbage, and a long history.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +12,6 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{DAY, SETTLING, pass, print, requests_during, until_started};
-use crate::bucket::{self, ObservedRequest};
 use crate::client::Client;
 use crate::cluster::wait_until;
 use crate::counts::Counts;
@@ -21,6 +19,7 @@ use crate::image::Repository;
 use crate::operator;
 use crate::settings::NodeSettings;
 use crate::site::Site;
+use crate::storage::traffic::StorageRequest;
 use crate::world::{Address, clock};
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -51,7 +50,8 @@ fn name(text: &str) -> Name {
 /// As another registry would, and without a request.
 fn write(site: &Site, path: &StorePath, content: impl Into<Bytes>) {
     site.cluster
-        .bucket
+        .storage
+        .bucket()
         .lock()
         .write(path.relative(), content.into());
 }
@@ -89,10 +89,9 @@ fn write_image(site: &Site, name: &Name, tag: Option<&str>) {
 
 fn blobs(site: &Site) -> usize {
     site.cluster
-        .bucket
-        .lock()
+        .storage
         .keys_below(layout::blobs().relative())
-        .count()
+        .len()
 }
 
 async fn collection(site: &Site, repositories: usize) {
@@ -113,11 +112,8 @@ async fn collection(site: &Site, repositories: usize) {
 }
 
 async fn usage(site: &Site) {
-    let config = site
-        .cluster
-        .settings
-        .config(Address::Client, NodeSettings::default());
-    let store = Arc::new(bucket::connect(Address::Client, &site.cluster.bucket));
+    let config = site.cluster.config();
+    let store = site.cluster.storage.connect();
     let counting = async {
         let counter = UsageCounter::of_one_listing(store)
             .await
@@ -139,9 +135,8 @@ async fn usage(site: &Site) {
 
 async fn quota(site: &Site, repositories: usize) {
     let node = site.cluster.add_node(NodeSettings::default());
-    let own = |requests: Vec<ObservedRequest>| {
-        requests.into_iter().filter(|request| request.from == node)
-    };
+    let own =
+        |requests: Vec<StorageRequest>| requests.into_iter().filter(|request| request.from == node);
 
     let requests = own(requests_during(site, until_started(site)).await);
     let counting = requests
@@ -170,13 +165,7 @@ async fn quota(site: &Site, repositories: usize) {
 }
 
 async fn much_garbage(site: &Site, garbage: usize) {
-    let has_list = || {
-        site.cluster
-            .bucket
-            .lock()
-            .content(layout::own::CONDEMNED.relative())
-            .is_some()
-    };
+    let has_list = || site.cluster.storage.has(layout::own::CONDEMNED.relative());
     let print_bytes = |meaning: &str| {
         let counts = Counts::take();
         let bytes = ["Propose", "Collection"]
@@ -234,10 +223,7 @@ async fn long_history(site: &Site, entries: usize) {
     );
     pass(DAY).await;
 
-    let journal = Journal::new(Arc::new(bucket::connect(
-        Address::Client,
-        &site.cluster.bucket,
-    )));
+    let journal = Journal::new(site.cluster.storage.connect());
     Counts::take();
     assert!(journal.present_tags(&name).await.entries.len() >= entries / 100);
     print(

@@ -1,20 +1,18 @@
 //! The costs for which a client waits: sequential round trips to the bucket, and Raft entries.
 
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, join_all};
-use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::{DAY, SETTLING, print, requests_during, until_started};
-use crate::bucket::ObservedRequest;
 use crate::client::Client;
 use crate::image::{Image, ImageId};
 use crate::settings::Settings;
 use crate::site::Site;
 use crate::status;
+use crate::storage::traffic::StorageRequest;
 use crate::world::{Address, clock};
 
 /// Far above the delays of the network and of Raft, so that requests which are sent side by side overlap.
@@ -56,12 +54,10 @@ const HISTORY: &[&str] = &["journal", "replication/notes"];
 
 /// Prints a line for each figure.
 pub(crate) async fn run(nodes: u16) {
-    let site = Rc::new(Site::new(settings(nodes)));
+    let site = Site::start(settings(nodes));
     set_undo(&site, false);
-    let running = Rc::clone(&site);
-    spawn_local(async move { running.cluster.keep_running().await });
     until_started(&site).await;
-    site.cluster.bucket.lock().latency = LATENCY;
+    site.cluster.storage.traffic.lock().latency = LATENCY;
 
     Box::pin(pushes(&site)).await;
     Box::pin(tag_moves(&site, 100..105, "a tag move")).await;
@@ -93,7 +89,7 @@ fn set_undo(site: &Site, has_undo: bool) {
 /// The bucket has no latency meanwhile, so that the work of the start ends before the next count.
 async fn restart(site: &Site, nodes: &[Address]) {
     let cluster = &site.cluster;
-    cluster.bucket.lock().latency = Duration::ZERO;
+    cluster.storage.traffic.lock().latency = Duration::ZERO;
 
     join_all(nodes.iter().map(|node| cluster.stop(*node))).await;
     for node in nodes {
@@ -101,7 +97,7 @@ async fn restart(site: &Site, nodes: &[Address]) {
     }
     until_started(site).await;
 
-    cluster.bucket.lock().latency = LATENCY;
+    cluster.storage.traffic.lock().latency = LATENCY;
 }
 
 fn numbered_image(number: usize) -> Image {
@@ -213,7 +209,7 @@ fn median(mut counts: Vec<usize>) -> usize {
     counts[counts.len() / 2]
 }
 
-fn is_periodic(request: &ObservedRequest) -> bool {
+fn is_periodic(request: &StorageRequest) -> bool {
     let Some(record) = request.key.strip_prefix("roadstead/") else {
         return false;
     };
@@ -226,7 +222,7 @@ fn is_periodic(request: &ObservedRequest) -> bool {
 }
 
 /// The most requests of which no two overlap. They are in the order of their ends, and each has taken [`LATENCY`].
-fn longest_chain(requests: &[ObservedRequest]) -> usize {
+fn longest_chain(requests: &[StorageRequest]) -> usize {
     let mut length = 0;
     let mut end_of_chain = Duration::ZERO;
     for request in requests {

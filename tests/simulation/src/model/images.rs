@@ -15,24 +15,9 @@ const DEFAULT_IN_USE: Duration = Duration::from_hours(720);
 impl Model {
     /// The reason why a pull by digest must get the whole image, if there is one.
     pub(crate) fn why_pullable(&self, image: ImageId, read: Span) -> Option<&'static str> {
-        for push in self.pushes_of(image) {
-            if !push.is_acknowledged_before(read)
-                || self.deleted_from(image, push.span) <= read.ended
-            {
-                continue;
-            }
-            if push
-                .tag()
-                .is_some_and(|tag| read.ended < self.untagged_from(push, image, tag))
-            {
-                return Some("it has a tag");
-            }
-            if read.ended < self.undo_until(push, image, read) {
-                return Some("the loss of its tag can still be undone");
-            }
-            if !self.may_collect_untagged && self.rule_for(image).is_none() {
-                return Some("untagged images are not collected");
-            }
+        let mut pushes = self.pushes_of(image);
+        if let Some(reason) = pushes.find_map(|push| self.why_push_lasts(push, image, read)) {
+            return Some(reason);
         }
 
         match self.settings.retention {
@@ -42,6 +27,35 @@ impl Model {
             None => self
                 .is_kept_by_untagged_pull(image, read)
                 .then_some("it was pulled while it had no tag"),
+        }
+    }
+
+    /// The reason why the image's signature must be there: the image has had to stay ever since it was signed.
+    pub(crate) fn why_signed(&self, image: ImageId, read: Span) -> Option<&'static str> {
+        let is_signed_after = |push: &&Attempt| {
+            self.signings.iter().any(|(signed, signing)| {
+                *signed == image && push.is_acknowledged_before(*signing) && signing.precedes(read)
+            })
+        };
+        let mut pushes = self.pushes_of(image).filter(is_signed_after);
+        pushes.find_map(|push| self.why_push_lasts(push, image, read))
+    }
+
+    /// The reason why the image must have stayed from this push until the read.
+    fn why_push_lasts(&self, push: &Attempt, image: ImageId, read: Span) -> Option<&'static str> {
+        if !push.is_acknowledged_before(read) || self.deleted_from(image, push.span) <= read.ended {
+            return None;
+        }
+
+        let keeps = |tag| read.ended < self.untagged_from(push, image, tag);
+        if push.tag().is_some_and(keeps) {
+            Some("it has a tag")
+        } else if read.ended < self.undo_until(push, image, read) {
+            Some("the loss of its tag can still be undone")
+        } else if !self.may_collect_untagged && self.rule_for(image).is_none() {
+            Some("untagged images are not collected")
+        } else {
+            None
         }
     }
 
@@ -114,6 +128,7 @@ impl Model {
     /// Whether a collection may have taken this blob from a push that has paused for at most `pause`.
     pub(crate) fn may_lose(
         &self,
+        image: ImageId,
         blob: &Blob,
         is_first_push: bool,
         push: Span,
@@ -126,10 +141,23 @@ impl Model {
         // `--now` takes a push for ended once a manifest names its layer, and what a node knows of pushes ends with its process.
         let is_spared = is_first_push
             && !blob.is_base_layer()
+            && !self.is_named_by_other(image, blob, self.widened(push))
             && pause + self.tolerance() < LONGEST_PAUSE
             && !self.faults.overlap(push)
             && !self.restarts.overlap(push);
         self.immediate_collections.overlap(push) && !is_spared
+    }
+
+    /// Whether another image with this blob may have been pushed during that time.
+    fn is_named_by_other(&self, image: ImageId, blob: &Blob, during: Span) -> bool {
+        let attempts = self.attempts.iter();
+        let pushed = attempts
+            .filter(|attempt| attempt.span.overlaps(during))
+            .filter_map(Attempt::pushed);
+        let mut blobs = pushed
+            .filter(|other| *other != image)
+            .flat_map(|other| self.images[other.0].blobs());
+        blobs.any(|other| other.digest == blob.digest)
     }
 
     /// False while all images that clients have begun to push fit into the quota together.
@@ -139,7 +167,7 @@ impl Model {
             .iter()
             .filter(|image| image.repository == repository);
         let bytes: usize = images
-            .flat_map(|image| image.blobs())
+            .flat_map(|image| image.blobs().chain(image.signature_blobs()))
             .map(|blob| blob.content.len())
             .sum();
         repository == Repository::Library

@@ -3,7 +3,7 @@
 use roadstead_seeded::chance;
 
 use super::*;
-use crate::settings::Retention;
+use crate::settings::{Retention, SetUp};
 
 const FIRST: ImageId = ImageId(0);
 const SECOND: ImageId = ImageId(1);
@@ -14,11 +14,6 @@ fn hour(hour: u64) -> Time {
 
 fn at(time: u64) -> Span {
     Span::at(hour(time))
-}
-
-fn tag(repository: Repository, name: &str) -> Tag {
-    let name = name.to_owned();
-    Tag { repository, name }
 }
 
 /// Two images; an undo of 10 hours; pulls count for 40.
@@ -32,7 +27,7 @@ fn model_of(repository: Repository) -> Model {
             undo: hour(10),
             in_use: hour(40),
         }),
-        ..Settings::draw()
+        ..Settings::smallest(SetUp::ClusterBucket)
     });
     model.may_collect_untagged = true;
     model.new_image(repository);
@@ -49,7 +44,7 @@ fn push(model: &mut Model, image: ImageId, tag: &Tag, time: u64, is_acknowledged
 #[test]
 fn only_an_acknowledged_move_outdates_the_former_image() {
     let mut model = model_of(Repository::App);
-    let latest = tag(Repository::App, "latest");
+    let latest = Tag::new(Repository::App, "latest");
 
     push(&mut model, FIRST, &latest, 1, true);
     push(&mut model, SECOND, &latest, 2, false);
@@ -66,7 +61,7 @@ fn only_an_acknowledged_move_outdates_the_former_image() {
 #[test]
 fn a_deleted_image_is_gone_with_its_tag_but_restorable_for_its_undo() {
     let mut model = model_of(Repository::App);
-    let latest = tag(Repository::App, "latest");
+    let latest = Tag::new(Repository::App, "latest");
     push(&mut model, FIRST, &latest, 1, true);
     let deletion = model.begin(Change::DeleteImage(FIRST), hour(2));
     model.end(deletion, true, hour(2));
@@ -80,8 +75,8 @@ fn a_deleted_image_is_gone_with_its_tag_but_restorable_for_its_undo() {
 #[test]
 fn an_image_that_a_rule_removes_stays_for_its_undo_and_after_a_pull() {
     let mut model = model_of(Repository::Builds);
-    let old = tag(Repository::Builds, "old");
-    let new = tag(Repository::Builds, "new");
+    let old = Tag::new(Repository::Builds, "old");
+    let new = Tag::new(Repository::Builds, "new");
     push(&mut model, FIRST, &old, 1, true);
     push(&mut model, SECOND, &new, 2, true);
 
@@ -96,4 +91,20 @@ fn an_image_that_a_rule_removes_stays_for_its_undo_and_after_a_pull() {
         span: at(10),
     });
     assert!(model.why_pullable(FIRST, at(29)).is_some());
+}
+
+#[test]
+fn a_signature_stays_for_as_long_as_the_push_that_preceded_it() {
+    let mut model = model_of(Repository::App);
+    let latest = Tag::new(Repository::App, "latest");
+    push(&mut model, FIRST, &latest, 1, true);
+    assert!(model.why_signed(FIRST, at(3)).is_none());
+
+    model.signings.push((FIRST, at(2)));
+    push(&mut model, SECOND, &latest, 3, true);
+    assert!(model.why_signed(FIRST, at(12)).is_some());
+
+    // The image may have been collected in between.
+    push(&mut model, FIRST, &latest, 20, true);
+    assert!(model.why_signed(FIRST, at(21)).is_none());
 }

@@ -13,8 +13,8 @@ use super::Address;
 /// The true time since the beginning of the history.
 pub(crate) type Time = Duration;
 
-/// The date of that beginning: 15 January 2027, at 8:00 UTC.
-const BEGINNING: Duration = Duration::from_hours(500_000);
+/// The date of that beginning, in November 2049. The kernel dates the directories of a history, which so always seem old.
+const BEGINNING: Duration = Duration::from_hours(700_000);
 
 /// Relates the clock of a host's runtime to the true time.
 #[derive(Debug, Clone, Copy)]

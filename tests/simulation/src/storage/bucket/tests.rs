@@ -1,7 +1,8 @@
+use roadstead_seeded::chance;
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::contract::{Fenced, Promises, Removed, check_with};
 
-use super::*;
+use crate::storage::Storage;
 use crate::world::{self, Address};
 
 #[test]
@@ -14,8 +15,9 @@ fn the_bucket_passes_the_contract_of_drivers() {
         fenced: Fenced::ByExpiry,
         fences_removals: Fenced::ByExpiry,
     };
-    let empty =
-        || -> Box<dyn Driver> { Box::new(connect(Address::Client, &SharedBucket::default())) };
+    let empty = || -> Box<dyn Driver> {
+        Box::new(Storage::empty(false).connect_to_bucket(Address::Client))
+    };
 
     chance::begin(0);
     world::run(async move { check_with(&empty, promises).await });

@@ -25,6 +25,7 @@ use tokio::time::timeout;
 
 use super::{BucketAnswer, BucketRequest, Operation, Refusal, SharedBucket};
 use crate::counts::{count_answer, count_request};
+use crate::storage::traffic::{SharedTraffic, StorageRequest};
 use crate::world::network::{self, Reply, Route};
 use crate::world::trace::{self, Detail};
 use crate::world::{Address, clock};
@@ -47,10 +48,15 @@ const RETRIES: RetryPolicy = RetryPolicy {
 
 type BucketResponse = Response<Result<BucketAnswer, Refusal>>;
 
-pub(crate) fn connect(from: Address, remote: &SharedBucket) -> ObjectDriver {
+pub(crate) fn connect(
+    from: Address,
+    remote: &SharedBucket,
+    traffic: &SharedTraffic,
+) -> ObjectDriver {
     ObjectDriver::new(Arc::new(BucketClient {
         from,
         remote: Arc::clone(remote),
+        traffic: Arc::clone(traffic),
         bucket: Bucket::new(PROFILE, ObjectKeys::new("")),
         connection: StoreConnection::new(TlsTrust::unverified(), None, fence::TIMEOUT),
     }))
@@ -61,6 +67,7 @@ pub(crate) fn connect(from: Address, remote: &SharedBucket) -> ObjectDriver {
 struct BucketClient {
     from: Address,
     remote: SharedBucket,
+    traffic: SharedTraffic,
     bucket: Bucket,
     connection: StoreConnection,
 }
@@ -92,10 +99,15 @@ impl BucketClient {
             to: Address::Bucket,
         };
         let remote = Arc::clone(&self.remote);
+        let traffic = Arc::clone(&self.traffic);
         let arrive = move |reply: Reply<BucketResponse>| {
-            let delay = remote.lock().delay(&request);
+            let arrived = StorageRequest::new(route.from, request.operation.name(), &request.key);
+            let delay = traffic.lock().delay(&arrived);
             network::after(delay, move || {
-                reply.send(Ok(respond(&remote, route.from, &request)));
+                let fate = traffic.lock().fate(&arrived);
+                let is_full = traffic.lock().faults.is_full;
+                let answer = remote.lock().answer(&request, fate, is_full);
+                reply.send(Ok(respond(route.from, &request, answer)));
             });
         };
         let sending = self
@@ -117,9 +129,11 @@ impl BucketClient {
 }
 
 /// The bucket's side of a request.
-fn respond(bucket: &SharedBucket, from: Address, request: &BucketRequest) -> BucketResponse {
-    let answer = bucket.lock().answer(request);
-    bucket.lock().tell_observers(from, request);
+fn respond(
+    from: Address,
+    request: &BucketRequest,
+    answer: Result<BucketAnswer, Refusal>,
+) -> BucketResponse {
     let status = answer
         .as_ref()
         .err()

@@ -13,12 +13,11 @@ use bytes::Bytes;
 use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
 use roadstead_objects::{ListPage, ObjectInfo, ObjectListing, PutCondition};
-use roadstead_seeded::chance;
 use roadstead_util::unix_seconds;
-use tokio::sync::mpsc;
 
-use crate::world::{Address, clock};
-pub(crate) use service::connect;
+use super::traffic::Fate;
+use crate::world::clock;
+pub(super) use service::connect;
 
 /// The most entries of a listing's page.
 const PAGE: usize = 1_000;
@@ -30,32 +29,8 @@ pub(crate) struct MemoryBucket {
     objects: BTreeMap<String, Object>,
     /// The parts of unfinished large objects, by key and index.
     parts: BTreeMap<String, BTreeMap<u32, Bytes>>,
-    pub(crate) faults: BucketFaults,
-    /// Each request takes this long, without a fault.
-    pub(crate) latency: Duration,
     /// As in `MinIO`, a removal takes any version of its object.
     pub(crate) ignores_delete_conditions: bool,
-    observers: Vec<mpsc::UnboundedSender<ObservedRequest>>,
-}
-
-/// A request that the bucket has carried out or refused, and whose answer is still under way.
-#[derive(Debug)]
-pub(crate) struct ObservedRequest {
-    pub(crate) at: clock::Time,
-    pub(crate) from: Address,
-    pub(crate) operation: &'static str,
-    pub(crate) key: String,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct BucketFaults {
-    /// Each request takes up to this many milliseconds longer.
-    pub(crate) slower_by: u64,
-    /// These writes and removals take effect after up to 40 seconds, when their sender may have given up.
-    pub(crate) percent_late: u64,
-    /// These requests get a server error. A third of them take effect all the same.
-    pub(crate) percent_failing: u64,
-    pub(crate) is_full: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -145,12 +120,11 @@ enum Refusal {
 }
 
 impl MemoryBucket {
-    /// Reads an object without a request, for the checks.
-    pub(crate) fn content(&self, key: &str) -> Option<&Bytes> {
+    pub(super) fn content(&self, key: &str) -> Option<&Bytes> {
         Some(&self.objects.get(key)?.content)
     }
 
-    pub(crate) fn keys_below(&self, prefix: &str) -> impl Iterator<Item = &String> {
+    pub(super) fn keys_below(&self, prefix: &str) -> impl Iterator<Item = &String> {
         let from_prefix = self
             .objects
             .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
@@ -159,51 +133,34 @@ impl MemoryBucket {
             .take_while(move |key| key.starts_with(prefix))
     }
 
-    /// Reports each request from now on.
-    pub(crate) fn observe(&mut self) -> mpsc::UnboundedReceiver<ObservedRequest> {
-        let (observer, requests) = mpsc::unbounded_channel();
-        self.observers.push(observer);
-        requests
-    }
-
-    fn tell_observers(&mut self, from: Address, request: &BucketRequest) {
-        self.observers.retain(|observer| {
-            let observed = ObservedRequest {
-                at: clock::now(),
-                from,
-                operation: request.operation.name(),
-                key: request.key.clone(),
-            };
-            observer.send(observed).is_ok()
-        });
-    }
-
-    /// The time between the arrival of a request and its effect.
-    fn delay(&self, request: &BucketRequest) -> Duration {
-        if !request.operation.is_read() && chance::percent(self.faults.percent_late) {
-            return chance::millis(0..40_000);
+    fn answer(
+        &mut self,
+        request: &BucketRequest,
+        fate: Fate,
+        is_full: bool,
+    ) -> Result<BucketAnswer, Refusal> {
+        match fate {
+            Fate::Answered => self.carry_out(request, is_full),
+            Fate::Refused => Err(Refusal::InternalError),
+            Fate::Unanswered => {
+                let _answer_is_lost = self.carry_out(request, is_full);
+                Err(Refusal::InternalError)
+            }
         }
-        self.latency + chance::millis(0..self.faults.slower_by + 1)
     }
 
-    fn answer(&mut self, request: &BucketRequest) -> Result<BucketAnswer, Refusal> {
-        if !chance::percent(self.faults.percent_failing) {
-            return self.carry_out(request);
-        }
-        if chance::one_in(3) {
-            let _answer_is_lost = self.carry_out(request);
-        }
-        Err(Refusal::InternalError)
-    }
-
-    fn carry_out(&mut self, request: &BucketRequest) -> Result<BucketAnswer, Refusal> {
+    fn carry_out(
+        &mut self,
+        request: &BucketRequest,
+        is_full: bool,
+    ) -> Result<BucketAnswer, Refusal> {
         if request
             .expires
             .is_some_and(|expires| expires < clock::date())
         {
             return Err(Refusal::Expired);
         }
-        if self.faults.is_full && request.operation.needs_room() {
+        if is_full && request.operation.needs_room() {
             return Err(Refusal::Full);
         }
 
