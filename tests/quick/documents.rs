@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+use roadstead_tests::Run;
 
 /// Directories with the results of builds and runs.
 const SKIPPED: [&str; 3] = [".git", "target", "data"];
@@ -143,4 +144,25 @@ fn links_anchors_and_empty_headers_are_found_outside_of_code() {
         ["httptls-and-lets-encrypt", "limits", "limits-1"]
     );
     assert_eq!(Vec::from_iter(document.unnamed_columns), [6]);
+}
+
+#[test]
+fn each_guarantee_names_tests_that_exist() {
+    let page = fs::read_to_string(root().join("docs/guarantees.md")).expect("the page");
+    let sources = Run::new("grep")
+        .dir(&root())
+        .args(["-rhoE", "--include=*.rs", r"fn \w+\(", "tests", "nodes"])
+        .ok();
+    let functions = sources.text();
+
+    let guarantees: Vec<_> = page.split("\n## ").skip(1).collect();
+    assert!(!guarantees.is_empty());
+    for guarantee in guarantees {
+        let (_, tests) = guarantee.rsplit_once("\nTest").expect(guarantee);
+        let names: Vec<_> = tests.split('`').skip(1).step_by(2).collect();
+        assert!(!names.is_empty(), "{guarantee}");
+        for name in names {
+            assert!(functions.contains(&format!("fn {name}(")), "no test {name}");
+        }
+    }
 }
