@@ -67,7 +67,7 @@ fn content_that_a_collection_is_removing_can_be_used_again() {
 #[test]
 fn a_node_that_loses_its_lease_in_a_write_breaks_no_tag() {
     for set_up in ["--set-up=cluster-bucket", "--set-up=cluster-directory"] {
-        let printed = simulate(&["--seed=0", set_up, "--script=lost-lease", "--counts"]);
+        let printed = simulate(&["--seed=5", set_up, "--script=lost-lease", "--counts"]);
         assert!(printed.contains("a node is paused in a write"), "{printed}");
     }
 }
@@ -87,7 +87,7 @@ fn a_failure_at_any_step_of_a_tag_change_has_only_the_known_effects() {
 #[test]
 fn the_promises_hold_for_deletions_during_partitions() {
     let printed = simulate(&[
-        "--first=1",
+        "--first=0",
         "--seeds=2",
         "--jobs=1",
         "--nodes=3",
