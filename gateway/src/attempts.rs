@@ -155,6 +155,7 @@ impl<'c> Attempts<'c> {
         };
 
         if is_retry {
+            tracing::debug!(target: "recovery", "the gateway retries a request");
             self.gateway.telemetry.metrics.retried();
         }
         self.count += 1;

@@ -202,6 +202,7 @@ impl Relay {
             if self.finds(UpstreamNode::takes_pushes).await
                 && !self.is_outdated(request.method(), request.uri().path(), &handle, began)
             {
+                tracing::debug!(target: "recovery", "relaying a request that would fail here");
                 return forward::answer(&self.gateway(), request, handle).await;
             }
             self.try_here(&*local, request, handle).await
@@ -285,6 +286,7 @@ impl Relay {
         }
 
         drop(response);
+        tracing::debug!(target: "recovery", "relaying a request that has failed here");
         sleep(deadline.take_pause()).await;
         head.extensions.insert(deadline);
         let request = Request::from_parts(head, body);

@@ -49,6 +49,7 @@ pub(crate) async fn replay(
             Ok(response)
                 if may_have_succeeded && found_nothing_to_delete(call, response.status()) =>
             {
+                tracing::debug!(target: "recovery", "confirmed a deletion whose answer was lost");
                 return Err(successful_deletion(call));
             }
             Ok(response) => return Ok(response),

@@ -195,6 +195,7 @@ impl UploadForwarder {
                 ChunkResult::PartlyStored(stored, location, response) => {
                     let stored = usize::try_from(stored).unwrap_or(usize::MAX);
                     tracing::info!(stored, held = self.buffer.length(), "resumed an upload");
+                    tracing::debug!(target: "recovery", "continuing after a lost acknowledgement");
                     self.buffer.drop_first(stored);
                     self.location = location;
                     attempts.made_progress();

@@ -40,6 +40,9 @@ pub(crate) const PANIC: &str = "roadstead::panic";
 /// The target of spans, which only traces need.
 pub(crate) const TRACES: &str = "roadstead::traces";
 
+/// The target of the debug lines that mark a recovery from a fault or a race. The simulation counts them.
+const RECOVERY: &str = "recovery";
+
 /// The field that makes an event a line of the audit log.
 const AUDIT: &str = "audit";
 
@@ -187,6 +190,7 @@ fn targets(level: LogLevel) -> Targets {
     Targets::new()
         .with_default(ours.min(LevelFilter::WARN))
         .with_target("roadstead", ours)
+        .with_target(RECOVERY, ours)
         .with_target("openraft", raft)
 }
 

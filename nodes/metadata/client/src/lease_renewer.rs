@@ -221,6 +221,7 @@ impl LeaseRenewer {
                 self.lease.end();
                 tracing::warn!(epoch = self.epoch, "the lease was lost: joining again");
                 self.join_cluster().await?;
+                tracing::debug!(target: "recovery", "joined again after the lease expired");
             }
         }
         Ok(())

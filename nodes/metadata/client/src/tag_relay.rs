@@ -102,6 +102,7 @@ pub async fn relay_tags(metadata: &dyn Metadata, name: &Name, tags: &[Tag], is_r
             let changed = changed.collect();
             if let Err(error) = metadata.drop_tags(wire::DropTagsRequest { changed }).await {
                 tracing::debug!(%error, "could not tell other nodes of a changed tag: waiting until they read it again");
+                tracing::debug!(target: "recovery", "waiting until the tag leases expire");
                 std::future::pending::<()>().await;
             }
         }

@@ -263,6 +263,7 @@ impl Scheduler {
 
                     let pause = sleep(schedule.failure_pause);
                     self.drain.run_until_cancelled(pause).await;
+                    tracing::debug!(target: "recovery", "scheduled a failed job again");
                     due = schedule.due_after(schedule.retry_delay);
                 }
             }

@@ -94,6 +94,7 @@ pub(crate) fn never_missing(api: &Api, error: ErrorResponse) -> ErrorResponse {
 fn marked(api: &Api, stale: Stale<HandlerResult>) -> HandlerResult {
     let mut response = stale.found?;
     response.headers_mut().insert(STALE, stale.age.into());
+    tracing::debug!(target: "recovery", "served last-known content in an outage");
     api.registry.last_known.count_stale();
     Ok(response)
 }

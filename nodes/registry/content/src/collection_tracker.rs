@@ -212,6 +212,7 @@ impl CollectionTracker {
         {
             Ok(list) => Some(Arc::new(list)),
             Err(error) => {
+                tracing::debug!(target: "recovery", "serving without the condemned list");
                 tracing::warn!(%error, "garbage collection: could not read the list of unneeded objects; they stay until the next run");
                 None
             }
@@ -334,6 +335,9 @@ impl CollectionTracker {
         // Waits for a running update, which clears the cache only after it has published the view.
         drop(self.0.updating.lock().await);
         let mut vetoes = self.0.in_flight.objects(|object| view.is_condemned(object));
+        if !vetoes.is_empty() {
+            tracing::debug!(target: "recovery", "vetoed a removal for a running request");
+        }
         vetoes.extend(pushes(Arc::clone(&view)).await);
         let vetoed = vetoes.len();
         let last = vetoes.split_off(vetoes.len().saturating_sub(MAX_GC_OBJECTS));

@@ -245,6 +245,7 @@ impl Uploads {
             }
             UploadPhase::Completed { .. } => None,
             UploadPhase::Sealed { .. } => {
+                tracing::debug!(target: "recovery", "finishing an upload that is already sealed");
                 let sealed = self.sealed_segments(&origin, digest).await?;
 
                 // An earlier request sealed the session while it had the small blob only in memory, and may have failed to

@@ -243,6 +243,7 @@ impl Inbox {
             status.answered(now());
         });
         if has_failed {
+            tracing::debug!(target: "recovery", "catching up with a peer after an outage");
             tracing::info!(peer = %self.peer.name, "replication: the peer works again");
             self.queue.lock().retry(None);
             self.has_work.notify_one();

@@ -338,6 +338,9 @@ impl Records {
                 head.brakes.entry(peer.name.clone()).or_default().rules = fingerprint(peer);
             }
         }
+        if !head.writer.is_empty() {
+            tracing::debug!(target: "recovery", "took over the replication log");
+        }
         (head.writer, head.is_compared) = (random(), false);
         self.append(backend, head, Vec::new()).await?;
         self.0.is_leading.store(true, Ordering::SeqCst);

@@ -226,6 +226,11 @@ impl Step<'_> {
 
     /// Reconciles a record with its link, and returns it.
     fn reconcile(&mut self, image: &ImageKey, link: Option<&Digest>, time: Timestamp) -> Record {
+        let intention = self.get(image).intention;
+        if intention.is_some_and(|intended| intended.digest() == link) {
+            tracing::debug!(target: "recovery", "completed the record of an interrupted copy");
+        }
+
         self.record_if_seeded(image, link, time, 0);
         let record = self
             .get(image)

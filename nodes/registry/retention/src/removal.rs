@@ -303,6 +303,7 @@ impl Retention {
             _ => true,
         };
         if is_newer || digest.as_ref() != Some(&image.digest) {
+            tracing::debug!(target: "recovery", "retention spared a tag that has changed");
             return Ok(None);
         }
 

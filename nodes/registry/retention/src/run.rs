@@ -209,6 +209,7 @@ impl Retention {
             {
                 tracing::warn!(repository = %name, %error, "retention: skipped a repository");
                 print(RetentionReply::Warning(format!("{name} skipped: {error}")));
+                tracing::debug!(target: "recovery", "retention goes on after a failure");
                 result.failure.get_or_insert(error);
             }
         }

@@ -172,6 +172,7 @@ impl Deliverer {
 
     fn succeeded(&mut self) {
         if let failures @ 1.. = self.retries.succeeded() {
+            tracing::debug!(target: "recovery", "delivered an event after failed attempts");
             tracing::info!(
                 endpoint = self.tally.name,
                 failures,

@@ -67,6 +67,7 @@ impl StorageClaiming {
                     if full::is_refusal(&error)
                         || (self.postponed().is_some() && store_error(&error).is_some()) =>
                 {
+                    tracing::debug!(target: "recovery", "postponing the claim on the storage");
                     if full::is_refusal(&error) {
                         full::log_refusal(&error);
                         if let Some(refusal) = store_error(&error) {

@@ -100,6 +100,7 @@ impl ColdStart {
     /// Gives the node the cluster's signing secrets. `None` before the cold start is due.
     pub fn begin(&self, keys: &SigningKeys) -> Option<ColdNode> {
         let node = self.due.borrow().clone()?;
+        tracing::debug!(target: "recovery", "serving pulls before joining the cluster");
         tracing::warn!(
             cluster = node.cluster,
             "the metadata service has no quorum, or cannot be reached: serving pulls and refusing pushes until this node can join"

@@ -117,6 +117,7 @@ async fn remove_keys(
         tokio::time::sleep(pause).await;
     }
     if let Some(lost) = lost {
+        tracing::debug!(target: "recovery", "waiting until an unanswered removal expires");
         tokio::time::sleep_until(lost + scaled(EXPIRY)).await;
     }
     Ok(())

@@ -129,6 +129,7 @@ pub(crate) async fn put_one(
         if !may_retry(&failure) {
             return Err(failure.into());
         }
+        tracing::debug!(target: "recovery", "signing a failed write again");
         let written = Box::pin(repeated.pause(&mut attempts, failure)).await?;
         if written.is_some() {
             return Ok(());

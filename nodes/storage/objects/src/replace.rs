@@ -154,6 +154,7 @@ async fn put_until_decided(
         if now != write.condition {
             // A removal is no newer version.
             if now != PutCondition::IsAbsent {
+                tracing::debug!(target: "recovery", "a write gave way to a newer version");
                 tracing::debug!(key = write.key, "another writer replaced the object first");
                 return Ok(());
             }

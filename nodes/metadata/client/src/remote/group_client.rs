@@ -269,6 +269,7 @@ impl GroupClient {
                 true
             }
             RetryAction::Suspect(period) => {
+                tracing::debug!(target: "recovery", "avoiding a member that has failed");
                 state.suspects.insert(called.to_owned(), now + period);
                 state.leader = None;
                 let mut all = state.members.iter().chain(&self.configured);

@@ -144,8 +144,12 @@ impl Backend {
                 return Ok(Vec::new());
             }
             match self.collection.rescue(version, &request.objects).await {
-                Ok(CollectOutcome::Rescued) => return Ok(Vec::new()),
+                Ok(CollectOutcome::Rescued) => {
+                    tracing::debug!(target: "recovery", "rescued a condemned object");
+                    return Ok(Vec::new());
+                }
                 Ok(CollectOutcome::Gone { objects }) => {
+                    tracing::debug!(target: "recovery", "met an object during its removal");
                     self.collection.refresh().await?;
                     return Ok(objects);
                 }
@@ -168,6 +172,7 @@ impl Backend {
                     "the garbage collection is removing an earlier copy of this content",
                 ));
             }
+            tracing::debug!(target: "recovery", "an upload waits for a removal to end");
             let version = self.collection.view().stamp.version;
             let wait = left.min(POLL_INTERVAL);
             let _polled_again = self.collection.moved_past(version, wait).await;
@@ -184,13 +189,18 @@ impl Backend {
             RequestKind::Lookup if request.epoch != epoch => return Ok(false),
             // Another node may have acknowledged a newer push in between.
             RequestKind::Write if epoch.is_none() || request.epoch != epoch => {
+                tracing::debug!(target: "recovery", "a write has outlasted its lease");
                 let lost = Unavailable::because("this node lost its lease during the request");
                 return Err(lost.into());
             }
             RequestKind::Lookup | RequestKind::Write => {}
         }
         let (version, has_condemned) = self.collection.version();
-        Ok(version == request.version || !has_condemned || !self.has_condemned(request))
+        let is_valid = version == request.version || !has_condemned || !self.has_condemned(request);
+        if !is_valid {
+            tracing::debug!(target: "recovery", "content was condemned during a request");
+        }
+        Ok(is_valid)
     }
 
     fn has_condemned(&self, request: &GcGuard) -> bool {

@@ -172,6 +172,10 @@ impl Backend {
                     }
                     Err(error)
                 }
+                Err(StoreError::Fenced) => {
+                    tracing::debug!(target: "recovery", "fenced a write of an ended lease");
+                    Err(StoreError::Fenced)
+                }
                 written => written,
             };
             drop(entered);

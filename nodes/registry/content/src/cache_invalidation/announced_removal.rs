@@ -139,6 +139,7 @@ impl AnnouncedRemoval {
 
     /// Settles the announcement once the store cannot remove the link any more.
     async fn end_late(mut self) {
+        tracing::debug!(target: "recovery", "settling a deletion with an unknown outcome");
         // Without a version, the metadata service may still accept the announcement.
         if self.progress == RemovalProgress::Started || self.version == 0 {
             sleep(LATE_REMOVAL).await;

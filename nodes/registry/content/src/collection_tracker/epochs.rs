@@ -59,6 +59,7 @@ impl CollectionTracker {
         let expired = self.expired_epochs().await?;
         if !expired.is_empty() {
             self.0.store.end_epochs(&expired).await?;
+            tracing::debug!(target: "recovery", "ended the epochs of expired leases");
         }
         Ok(())
     }

@@ -232,6 +232,7 @@ impl Journal {
 
             let saved = worker.attempt(Self::save(&*self.store, &batch)).await;
             if saved.is_err() {
+                tracing::debug!(target: "recovery", "keeping history entries for a retry");
                 // Releases all waiting requests. Their edits stay in the queue for the next attempt.
                 queue.tried.send_replace(added);
                 let _or_elapsed = timeout(RETRY_PAUSE, queue.added.notified()).await;

@@ -321,6 +321,7 @@ impl Manifests {
             }
 
             if self.tags.is_fenced(name, pushed.tags) {
+                tracing::debug!(target: "recovery", "a push waits for the removal of its tag");
                 drop(guard);
                 guard = Box::pin(self.wait_for_removals(pushed, register)).await?;
                 // The tags may be gone now, so the push has to read them again.

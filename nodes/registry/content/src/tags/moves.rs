@@ -210,6 +210,7 @@ impl Tags {
             .create(editor, guard, (name, digest, &planned.to_create))
             .await;
         if let Err(RegistryError::TagImmutable { tag, .. }) = &creation {
+            tracing::debug!(target: "recovery", "another image has taken the tag to create");
             // The refused tag is unchanged, so it is not reported.
             editor
                 .changes

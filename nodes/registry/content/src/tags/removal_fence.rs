@@ -109,6 +109,7 @@ impl Drop for RemovalFence {
 impl FenceRecord {
     async fn end(self, is_answered: bool) {
         if !is_answered {
+            tracing::debug!(target: "recovery", "keeping the fence of an unanswered removal");
             sleep(scaled(LATE_REMOVAL)).await;
         }
 

@@ -345,6 +345,7 @@ impl TagEditor<'_> {
         // The store may have removed a tag although it reported a failure. If the client retries, that tag is already gone, and
         // would never be reported. So read the links again.
         let links_after_failure = if removal.is_err() {
+            tracing::debug!(target: "recovery", "reading tags again after a failed removal");
             let links = currents(name, tags);
             store
                 .get_each(&links, layout::LINK_LIMIT)

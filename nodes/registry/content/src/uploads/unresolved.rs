@@ -56,6 +56,7 @@ impl Uploads {
     ) -> Result<Outcome, RegistryError> {
         let proposed = self.backend.metadata.propose(command).await;
         if let (Err(_), Some(segment)) = (&proposed, segment) {
+            tracing::debug!(target: "recovery", "keeping a chunk with an unknown commit");
             self.unresolved.add(segment.staging_key.clone());
         }
         let proposed = proposed.map_err(RegistryError::from);

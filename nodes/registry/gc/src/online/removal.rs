@@ -37,6 +37,7 @@ impl Coordinator {
             return Ok(());
         }
 
+        tracing::debug!(target: "recovery", "finishing an interrupted removal of garbage");
         // Waits for late removals of the former coordinator.
         self.collector.state.end_epochs().await?;
 

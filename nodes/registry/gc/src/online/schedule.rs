@@ -54,7 +54,10 @@ impl Job for Coordinator {
 
         match &collected {
             Ok(()) | Err(StopReason::Cancelled) => {}
-            Err(StopReason::NotLeading) => self.report.stopped_leading(),
+            Err(StopReason::NotLeading) => {
+                tracing::debug!(target: "recovery", "a collection has lost its lead");
+                self.report.stopped_leading();
+            }
             Err(reason) => self.collector.fail(reason).await,
         }
         collected.map(|()| turn.is_due.then_some(Schedule::INTERVAL))

@@ -147,6 +147,7 @@ impl FetchClaims {
                 if self.is_live(&known).await? {
                     return Ok(known);
                 }
+                tracing::debug!(target: "recovery", "taking over an abandoned fetch claim");
                 upload = known.upload.or(upload);
             }
             let _or_replaced = store

@@ -81,6 +81,9 @@ impl MirroredRepository {
             None => health.is_failing() && !health.is_slow(),
         };
 
+        if has_failed {
+            tracing::debug!(target: "recovery", "serving a cached tag without the upstream");
+        }
         if has_failed && let Some(former) = self.former_image(tag, &cached.digest).await {
             return Ok((former, true));
         }

@@ -285,6 +285,7 @@ impl Queue {
     pub(crate) fn retry(&mut self, until: Option<Instant>) {
         for (image, item) in &mut self.items {
             if matches!(item.stage, Stage::Failed(due) if until.is_none_or(|it| due <= it)) {
+                tracing::debug!(target: "recovery", "retrying a failed copy from a peer");
                 item.stage = Stage::Queued;
                 self.order.push_back(image.clone());
             }

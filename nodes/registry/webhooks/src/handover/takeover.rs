@@ -210,6 +210,7 @@ impl<'a> Takeover<'a> {
         let claim = batch::claim_path(&backlog.queue, backlog.node).map_err(StoreError::from)?;
         self.store.remove_if_exists(&claim).await?;
         if events > 0 {
+            tracing::debug!(target: "recovery", "took over the events of a stopped node");
             tracing::info!(
                 %endpoint, events, node = %backlog.node.simple(),
                 "notifications: took over the undelivered events of a stopped or draining node"

@@ -114,6 +114,7 @@ impl Quotas {
                 return Ok(());
             };
             self.ledger.withdraw(&change).await?;
+            tracing::debug!(target: "recovery", "withdrew an upload from its quota");
             if attempt == ATTEMPTS || !matches!(error, RegistryError::QuotaExceeded(_)) {
                 return Err(error);
             }

@@ -332,6 +332,7 @@ impl Download {
     }
 
     pub(super) fn interrupted(&self, error: &RegistryError) -> TransferState {
+        tracing::debug!(target: "recovery", "passing on a download without storing it");
         self.shared().record_failure(error);
         self.passed_on()
     }
