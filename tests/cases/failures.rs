@@ -8,7 +8,6 @@ mod cost;
 mod drill;
 mod fleet;
 mod gateways;
-mod history;
 mod machine;
 mod machines;
 mod members;

@@ -58,9 +58,10 @@ const ALLOWED: &str = "
     features: storage-driver
     fuzz: archive config content metadata-client oci replication storage-driver
     mock-http:
+    model:
     models: machine oci replication
     seeded:
-    simulation: admin config content http-client http-server metadata-client metadata-server objects oci repository retention seeded server storage-driver
+    simulation: admin config content http-client http-server metadata-client metadata-server model objects oci repository retention seeded server storage-driver
     tests: config metadata-client mock-http oci powercut
 ";
 
@@ -110,7 +111,7 @@ const ONLY_IN: &str = "
 ";
 
 /// Pure crates: no runtime, no clock, no network.
-const PURE: &[&str] = &["oci", "machine", "config"];
+const PURE: &[&str] = &["oci", "machine", "config", "model"];
 const IMPURE: &[&str] = &[
     "roadstead-util",
     "tokio",

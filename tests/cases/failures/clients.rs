@@ -12,8 +12,7 @@ use roadstead_tests::image::noise;
 use roadstead_tests::{Answer, Client, Content, Image, Repository};
 use tokio::time::Instant;
 
-use super::history::Outcome;
-use super::record::{Kind, Record};
+use super::record::{Kind, Outcome, Record};
 use super::rng::Rng;
 use super::upload::{Upload, push};
 
@@ -51,7 +50,7 @@ struct Worker {
 
 impl Load {
     pub(super) fn start(client: &Client, seed: u64) -> Self {
-        let record = Arc::new(Record::default());
+        let record = Arc::new(Record::new());
         let kept = Arc::default();
         let worker = |number| Worker {
             record: Arc::clone(&record),

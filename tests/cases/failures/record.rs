@@ -1,13 +1,13 @@
 //! One request through nginx, and the classification of its response: success, broken, unavailable, or wrong.
 
+use std::collections::BTreeSet;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use roadstead_model::{Attempts, Change, Span};
 use roadstead_tests::Answer;
 use roadstead_tests::client::Call;
 use tokio::time::Instant;
-
-use super::history::{History, Outcome, Read, Write};
 
 /// The client's pause before a retry.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -40,9 +40,28 @@ pub(super) enum Kind {
     Push,
 }
 
-/// All failures that the clients of one cluster saw.
-#[derive(Debug, Default)]
+/// The result of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Acknowledged,
+    /// No response, or one that does not tell whether the write took effect.
+    Unknown,
+}
+
+/// A read with a response; other reads prove nothing.
+#[derive(Debug)]
+struct Read {
+    register: String,
+    /// `None`: it did not exist.
+    value: Option<String>,
+    span: Span,
+}
+
+/// All failures that the clients of one cluster saw, and their writes and reads of registers. A register is the path of a tag,
+/// or of a blob that is pushed and deleted. Its value is a digest.
+#[derive(Debug)]
 pub(super) struct Record {
+    started: Instant,
     inner: Mutex<Inner>,
     stop: Mutex<bool>,
     stopped: Condvar,
@@ -50,7 +69,8 @@ pub(super) struct Record {
 
 #[derive(Debug, Default)]
 struct Inner {
-    history: History,
+    writes: Attempts<String, String>,
+    reads: Vec<Read>,
     seen: Vec<Seen>,
     /// The end times of complete pulls and pushes.
     done: Vec<(Kind, Instant)>,
@@ -58,6 +78,22 @@ struct Inner {
 }
 
 impl Record {
+    pub(super) fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            inner: Mutex::default(),
+            stop: Mutex::default(),
+            stopped: Condvar::new(),
+        }
+    }
+
+    fn span_since(&self, began: Instant) -> Span {
+        Span {
+            began: began - self.started,
+            ended: self.started.elapsed(),
+        }
+    }
+
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -106,23 +142,27 @@ impl Record {
         began: Instant,
         outcome: Outcome,
     ) {
-        let ended = Instant::now();
-        self.inner().history.wrote(Write {
-            register: register.to_owned(),
-            value: value.map(str::to_owned),
-            began,
-            ended,
-            outcome,
-        });
+        let span = self.span_since(began);
+        let register = register.to_owned();
+        let change = match value {
+            Some(digest) => Change::Push {
+                image: digest.to_owned(),
+                tag: Some(register),
+            },
+            None => Change::DeleteTag(register),
+        };
+
+        let writes = &mut self.inner().writes;
+        let attempt = writes.begin(change, span.began);
+        writes.end(attempt, outcome == Outcome::Acknowledged, span.ended);
     }
 
     pub(super) fn read(&self, register: &str, value: Option<String>, began: Instant) {
-        let ended = Instant::now();
-        self.inner().history.read(Read {
+        let span = self.span_since(began);
+        self.inner().reads.push(Read {
             register: register.to_owned(),
             value,
-            began,
-            ended,
+            span,
         });
     }
 
@@ -151,16 +191,28 @@ impl Record {
         std::mem::take(&mut self.inner().slowest)
     }
 
-    pub(super) fn registers(&self) -> Vec<String> {
-        self.inner().history.registers()
+    pub(super) fn registers(&self) -> BTreeSet<String> {
+        self.inner().writes.tags()
     }
 
     pub(super) fn reads(&self) -> usize {
-        self.inner().history.reads()
+        self.inner().reads.len()
     }
 
+    /// Describes each read that the model forbids.
     pub(super) fn refuted(&self) -> Vec<String> {
-        self.inner().history.check()
+        let inner = self.inner();
+        let refute = |read: &Read| {
+            let answers = inner.writes.answers_for(&read.register, read.span);
+            if answers.contains(&read.value) {
+                return None;
+            }
+
+            let writes = inner.writes.visible_changes(&read.register, read.span);
+            let writes: Vec<_> = writes.collect();
+            Some(format!("{read:?} instead of {answers:?}, after {writes:?}"))
+        };
+        inner.reads.iter().filter_map(refute).collect()
     }
 
     pub(super) fn stop(&self) {

@@ -149,12 +149,18 @@ impl<'a> Client<'a> {
     }
 
     async fn change(self, change: Change, request: impl Future<Output = Answer>) -> Answer {
-        let attempt = self.site.model.borrow_mut().begin(change, clock::now());
+        let attempt = self
+            .site
+            .model
+            .borrow_mut()
+            .attempts
+            .begin(change, clock::now());
         let answer = request.await;
         let is_acknowledged = matches!(answer.status, 201 | 202);
         self.site
             .model
             .borrow_mut()
+            .attempts
             .end(attempt, is_acknowledged, clock::now());
         answer
     }

@@ -215,7 +215,7 @@ impl History {
             ended: clock::now(),
         };
         if !site.model.borrow().faults.overlap(round) {
-            site.model.borrow_mut().settle(round);
+            site.model.borrow_mut().attempts.settle(round);
         }
         inspection::check(&site);
         inspection::confirm_pulls(&site, round);

@@ -20,7 +20,7 @@ pub(crate) fn check(site: &Site) {
     let now = Span::at(clock::now());
 
     let mut tagged = BTreeSet::new();
-    for tag in model.tags() {
+    for tag in model.attempts.tags() {
         let found = image_of(storage, &model, &tag);
         // Clients get 404 for a tag whose manifest is deleted.
         let served = found
@@ -100,7 +100,7 @@ pub(crate) fn untagged_images(site: &Site) -> Vec<Rc<Image>> {
 }
 
 fn tagged_images(storage: &Storage, model: &Model) -> BTreeSet<ImageId> {
-    let tags = model.tags();
+    let tags = model.attempts.tags();
     let images = tags.iter().filter_map(|tag| image_of(storage, model, tag));
     images.map(|image| image.id).collect()
 }
@@ -166,7 +166,7 @@ pub(crate) fn garbage(site: &Site, keeps_untagged: bool) -> Vec<String> {
 
 fn displaced_tags(storage: &Storage, model: &Model) -> Vec<String> {
     let mut tagged = BTreeMap::new();
-    for tag in model.tags() {
+    for tag in model.attempts.tags() {
         if let Some(image) = image_of(storage, model, &tag)
             && has_link(storage, &image, &image.top)
         {

@@ -1,7 +1,7 @@
 //! What clients may expect, by the manual. The model knows only the settings, the requests with their answers, and the times of
 //! faults. It calls no code of the program.
 //!
-//! A change takes effect at an unknown moment between its request and its answer. After an error it may still do so, or never.
+//! [`roadstead_model`] judges the changes of clients. This module adds what the registry removes by itself.
 
 mod images;
 mod tags;
@@ -11,6 +11,9 @@ mod tests;
 use std::rc::Rc;
 use std::time::Duration;
 
+use roadstead_model::{Attempts, Outcome};
+pub(crate) use roadstead_model::{Periods, Span};
+
 use crate::image::{Image, ImageId, Repository, Tag};
 use crate::settings::Settings;
 use crate::world::clock::Time;
@@ -18,108 +21,8 @@ use crate::world::clock::Time;
 /// A bucket's times have whole seconds, and so have some records.
 const PRECISION: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Span {
-    pub(crate) began: Time,
-    pub(crate) ended: Time,
-}
-
-impl Span {
-    pub(crate) fn at(time: Time) -> Self {
-        Self {
-            began: time,
-            ended: time,
-        }
-    }
-
-    fn open(began: Time) -> Self {
-        Self {
-            began,
-            ended: Time::MAX,
-        }
-    }
-
-    fn precedes(self, other: Self) -> bool {
-        self.ended < other.began
-    }
-
-    fn overlaps(self, other: Self) -> bool {
-        !self.precedes(other) && !other.precedes(self)
-    }
-}
-
-/// The times at which something was the case.
-#[derive(Debug, Default)]
-pub(crate) struct Periods(Vec<Span>);
-
-impl Periods {
-    /// Returns the period's number, for [`end`](Self::end).
-    pub(crate) fn begin(&mut self, now: Time) -> usize {
-        self.0.push(Span::open(now));
-        self.0.len() - 1
-    }
-
-    pub(crate) fn end(&mut self, period: usize, now: Time) {
-        self.0[period].ended = now;
-    }
-
-    fn end_all(&mut self, now: Time) {
-        for period in &mut self.0 {
-            period.ended = period.ended.min(now);
-        }
-    }
-
-    pub(crate) fn overlap(&self, span: Span) -> bool {
-        self.0.iter().any(|period| period.overlaps(span))
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Change {
-    /// Also a restoration.
-    Push {
-        image: ImageId,
-        tag: Option<Tag>,
-    },
-    DeleteTag(Tag),
-    DeleteImage(ImageId),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
-    Waiting,
-    Acknowledged,
-    Failed { at: Time },
-}
-
-#[derive(Debug)]
-struct Attempt {
-    change: Change,
-    /// When it may have taken effect.
-    span: Span,
-    outcome: Outcome,
-}
-
-impl Attempt {
-    fn is_acknowledged_before(&self, read: Span) -> bool {
-        self.outcome == Outcome::Acknowledged && self.span.precedes(read)
-    }
-
-    fn pushed(&self) -> Option<ImageId> {
-        match self.change {
-            Change::Push { image, .. } => Some(image),
-            Change::DeleteTag(_) | Change::DeleteImage(_) => None,
-        }
-    }
-
-    fn tag(&self) -> Option<&Tag> {
-        match &self.change {
-            Change::Push { tag, .. } => tag.as_ref(),
-            Change::DeleteTag(tag) => Some(tag),
-            Change::DeleteImage(_) => None,
-        }
-    }
-}
+pub(crate) type Change = roadstead_model::Change<Tag, ImageId>;
+type Attempt = roadstead_model::Attempt<Tag, ImageId>;
 
 /// A successful request for a manifest.
 #[derive(Debug, Clone)]
@@ -134,7 +37,7 @@ pub(crate) struct Pull {
 pub(crate) struct Model {
     settings: Settings,
     pub(crate) images: Vec<Rc<Image>>,
-    attempts: Vec<Attempt>,
+    pub(crate) attempts: Attempts<Tag, ImageId>,
     /// A pull protects its image only once the node has had some quiet seconds to save it.
     pub(crate) new_pulls: Vec<Pull>,
     pub(crate) saved_pulls: Vec<Pull>,
@@ -162,7 +65,7 @@ impl Model {
             may_collect_untagged: settings.gc.untagged,
             settings,
             images: Vec::new(),
-            attempts: Vec::new(),
+            attempts: Attempts::default(),
             new_pulls: Vec::new(),
             saved_pulls: Vec::new(),
             digest_requests: Vec::new(),
@@ -205,39 +108,11 @@ impl Model {
             .cloned()
     }
 
-    /// Returns the attempt's number, for [`end`](Self::end).
-    pub(crate) fn begin(&mut self, change: Change, now: Time) -> usize {
-        self.attempts.push(Attempt {
-            change,
-            span: Span::open(now),
-            outcome: Outcome::Waiting,
-        });
-        self.attempts.len() - 1
-    }
-
-    pub(crate) fn end(&mut self, attempt: usize, is_acknowledged: bool, now: Time) {
-        let attempt = &mut self.attempts[attempt];
-        if is_acknowledged {
-            attempt.outcome = Outcome::Acknowledged;
-            attempt.span.ended = now;
-        } else {
-            attempt.outcome = Outcome::Failed { at: now };
-        }
-    }
-
-    /// Takes note of a time without faults: a change that had failed before it has no effect after it.
-    pub(crate) fn settle(&mut self, quiet: Span) {
-        for attempt in &mut self.attempts {
-            if matches!(attempt.outcome, Outcome::Failed { at } if at <= quiet.began) {
-                attempt.span.ended = attempt.span.ended.min(quiet.ended);
-            }
-        }
-    }
-
     /// The acknowledged pushes, each with its tag.
     pub(crate) fn pushes(&self) -> Vec<(Rc<Image>, Option<Tag>)> {
         let acknowledged = self
             .attempts
+            .all()
             .iter()
             .filter(|attempt| attempt.outcome == Outcome::Acknowledged);
         acknowledged
@@ -248,29 +123,6 @@ impl Model {
                 ))
             })
             .collect()
-    }
-
-    fn pushes_of(&self, image: ImageId) -> impl Iterator<Item = &Attempt> {
-        self.attempts
-            .iter()
-            .filter(move |attempt| attempt.pushed() == Some(image))
-    }
-
-    fn deletions_of(&self, image: ImageId) -> impl Iterator<Item = &Attempt> {
-        self.attempts
-            .iter()
-            .filter(move |attempt| attempt.change == Change::DeleteImage(image))
-    }
-
-    /// The earliest time at which a deletion may have undone a request that found or stored the image.
-    fn deleted_from(&self, image: ImageId, request: Span) -> Time {
-        let later = self
-            .deletions_of(image)
-            .filter(|deletion| !deletion.span.precedes(request));
-        later
-            .map(|deletion| deletion.span.began)
-            .min()
-            .unwrap_or(Time::MAX)
     }
 
     /// The earliest time at which a period from `start` on may count as over.
@@ -295,7 +147,7 @@ impl Model {
             pull.image == image
                 && pull.tag.as_ref() == tag
                 && read.ended < self.end_of(pull.span.began, period / 2)
-                && read.ended < self.deleted_from(image, pull.span)
+                && read.ended < self.attempts.deleted_from(&image, pull.span)
         })
     }
 }

@@ -78,7 +78,7 @@ async fn restore_selected(site: &Site, image: &Image, tag: &Tag, digest: Option<
         image: image.id,
         tag: Some(tag.clone()),
     };
-    let attempt = site.model.borrow_mut().begin(change, began);
+    let attempt = site.model.borrow_mut().attempts.begin(change, began);
 
     let repository = tag.repository.to_string().parse().expect("a valid name");
     let arguments = match digest {
@@ -96,15 +96,17 @@ async fn restore_selected(site: &Site, image: &Image, tag: &Tag, digest: Option<
     run(site, "restore", &arguments, command, on_reply).await;
 
     let ended = clock::now();
-    site.model
-        .borrow_mut()
-        .end(attempt, result == Some(Ok(image.top.digest.clone())), ended);
+    site.model.borrow_mut().attempts.end(
+        attempt,
+        result == Some(Ok(image.top.digest.clone())),
+        ended,
+    );
 
     let model = site.model.borrow();
     let span = Span { began, ended };
     if let Some(Err(error)) = &result
         && model.is_restorable(image.id, span)
-        && !model.is_contended(attempt, span)
+        && !model.attempts.is_contended(attempt, span)
         && !model.may_exceed_quota(image.repository)
         && !model.faults.overlap(span)
         && !model.restarts.overlap(span)

@@ -249,7 +249,7 @@ impl Sweep {
     /// Unlike in a random history, the fault is no reason to keep an image: each was pulled only under its tag.
     async fn check_garbage(&self) {
         let site = &*self.site;
-        let tags = site.model.borrow().tags();
+        let tags = site.model.borrow().attempts.tags();
         for tag in tags {
             let deletes = async || Client::behind_balancer(site).delete_tag(&tag).await;
             if !succeeds_in_time(deletes).await {

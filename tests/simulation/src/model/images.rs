@@ -15,7 +15,7 @@ const DEFAULT_IN_USE: Duration = Duration::from_hours(720);
 impl Model {
     /// The reason why a pull by digest must get the whole image, if there is one.
     pub(crate) fn why_pullable(&self, image: ImageId, read: Span) -> Option<&'static str> {
-        let mut pushes = self.pushes_of(image);
+        let mut pushes = self.attempts.pushes_of(&image);
         if let Some(reason) = pushes.find_map(|push| self.why_push_lasts(push, image, read)) {
             return Some(reason);
         }
@@ -37,13 +37,15 @@ impl Model {
                 *signed == image && push.is_acknowledged_before(*signing) && signing.precedes(read)
             })
         };
-        let mut pushes = self.pushes_of(image).filter(is_signed_after);
+        let mut pushes = self.attempts.pushes_of(&image).filter(is_signed_after);
         pushes.find_map(|push| self.why_push_lasts(push, image, read))
     }
 
     /// The reason why the image must have stayed from this push until the read.
     fn why_push_lasts(&self, push: &Attempt, image: ImageId, read: Span) -> Option<&'static str> {
-        if !push.is_acknowledged_before(read) || self.deleted_from(image, push.span) <= read.ended {
+        if !push.is_acknowledged_before(read)
+            || self.attempts.deleted_from(&image, push.span) <= read.ended
+        {
             return None;
         }
 
@@ -68,9 +70,9 @@ impl Model {
                 push.span.precedes(around) && !push.tag().is_some_and(may_have)
             };
 
-            self.pushes_of(image).all(has_lost_tag)
+            self.attempts.pushes_of(&image).all(has_lost_tag)
                 && read.ended < self.end_of(pull.span.began, DEFAULT_IN_USE / 2)
-                && read.ended < self.deleted_from(image, pull.span)
+                && read.ended < self.attempts.deleted_from(&image, pull.span)
         })
     }
 
@@ -93,10 +95,10 @@ impl Model {
 
                 push.is_acknowledged_before(around)
                     && push.tag().is_some_and(keeps)
-                    && around.ended < self.deleted_from(image, push.span)
+                    && around.ended < self.attempts.deleted_from(&image, push.span)
                     && !self.faults.overlap(since_push)
             };
-            !self.pushes_of(image).all(is_under_tag)
+            !self.attempts.pushes_of(&image).all(is_under_tag)
         })
     }
 
@@ -110,19 +112,20 @@ impl Model {
 
     /// Whether all bytes of the image must be there for a restoration, even if it was deleted.
     pub(crate) fn is_restorable(&self, image: ImageId, read: Span) -> bool {
-        self.pushes_of(image).any(|push| {
+        self.attempts.pushes_of(&image).any(|push| {
             push.is_acknowledged_before(read) && read.ended < self.undo_until(push, image, read)
         })
     }
 
     /// Whether a pull by digest must get 404.
     pub(crate) fn is_deleted(&self, image: ImageId, read: Span) -> bool {
-        self.pushes_of(image)
-            .all(|push| self.is_deleted_between(image, push.span, read))
+        self.attempts
+            .pushes_of(&image)
+            .all(|push| self.attempts.is_deleted_between(&image, push.span, read))
     }
 
     pub(crate) fn was_ever_deleted(&self, image: ImageId) -> bool {
-        self.deletions_of(image).next().is_some()
+        self.attempts.deletions_of(&image).next().is_some()
     }
 
     /// Whether a collection may have taken this blob from a push that has paused for at most `pause`.
@@ -150,7 +153,7 @@ impl Model {
 
     /// Whether another image with this blob may have been pushed during that time.
     fn is_named_by_other(&self, image: ImageId, blob: &Blob, during: Span) -> bool {
-        let attempts = self.attempts.iter();
+        let attempts = self.attempts.all().iter();
         let pushed = attempts
             .filter(|attempt| attempt.span.overlaps(during))
             .filter_map(Attempt::pushed);
@@ -177,18 +180,13 @@ impl Model {
                 .is_some_and(|limit| bytes as u64 >= limit)
     }
 
-    pub(super) fn is_deleted_between(&self, image: ImageId, push: Span, read: Span) -> bool {
-        self.deletions_of(image)
-            .any(|deletion| push.precedes(deletion.span) && deletion.is_acknowledged_before(read))
-    }
-
     /// The earliest end of the undo that follows when this push's image loses its tag.
     fn undo_until(&self, push: &Attempt, image: ImageId, read: Span) -> Time {
         let Some(tag) = push.tag() else {
             return Time::ZERO;
         };
         let untagged = self.untagged_from(push, image, tag);
-        let deleted = self.deleted_from(image, push.span);
+        let deleted = self.attempts.deleted_from(&image, push.span);
 
         // A node without `history` gives no undo for a change that it makes.
         let is_loss_without_undo = |change: &Attempt| {
@@ -198,10 +196,11 @@ impl Model {
         };
         let of_tag = self
             .attempts
+            .all()
             .iter()
             .filter(|change| change.tag() == Some(tag));
         let of_clients = if of_tag
-            .chain(self.deletions_of(image))
+            .chain(self.attempts.deletions_of(&image))
             .any(is_loss_without_undo)
         {
             Duration::ZERO

@@ -37,8 +37,10 @@ fn model_of(repository: Repository) -> Model {
 
 fn push(model: &mut Model, image: ImageId, tag: &Tag, time: u64, is_acknowledged: bool) {
     let tag = Some(tag.clone());
-    let attempt = model.begin(Change::Push { image, tag }, hour(time));
-    model.end(attempt, is_acknowledged, hour(time));
+    let attempt = model
+        .attempts
+        .begin(Change::Push { image, tag }, hour(time));
+    model.attempts.end(attempt, is_acknowledged, hour(time));
 }
 
 #[test]
@@ -53,7 +55,7 @@ fn only_an_acknowledged_move_outdates_the_former_image() {
         [Some(FIRST), Some(SECOND)].into()
     );
 
-    model.settle(at(3));
+    model.attempts.settle(at(3));
     push(&mut model, FIRST, &latest, 4, true);
     assert_eq!(model.answers_for(&latest, at(5)), [Some(FIRST)].into());
 }
@@ -63,8 +65,8 @@ fn a_deleted_image_is_gone_with_its_tag_but_restorable_for_its_undo() {
     let mut model = model_of(Repository::App);
     let latest = Tag::new(Repository::App, "latest");
     push(&mut model, FIRST, &latest, 1, true);
-    let deletion = model.begin(Change::DeleteImage(FIRST), hour(2));
-    model.end(deletion, true, hour(2));
+    let deletion = model.attempts.begin(Change::DeleteImage(FIRST), hour(2));
+    model.attempts.end(deletion, true, hour(2));
 
     assert_eq!(model.answers_for(&latest, at(3)), [None].into());
     assert!(model.is_deleted(FIRST, at(3)));

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Address;
 
 /// The true time since the beginning of the history.
-pub(crate) type Time = Duration;
+pub(crate) type Time = roadstead_model::Time;
 
 /// The date of that beginning, in November 2049. The kernel dates the directories of a history, which so always seem old.
 const BEGINNING: Duration = Duration::from_hours(700_000);
