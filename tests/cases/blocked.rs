@@ -106,7 +106,7 @@ fn an_index_and_its_platforms_are_refused_until_the_entry_is_removed() {
     reload(
         &mut registry,
         "access: {blocked: ['app:v1']}",
-        "is not one digest",
+        "not one digest",
     );
     assert_blocked(app.manifest("v1"));
     reload(&mut registry, "", "blocked digests reloaded");

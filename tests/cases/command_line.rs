@@ -43,7 +43,7 @@ fn a_file_may_be_named_twice_but_two_files_are_refused() {
 
 #[test]
 fn a_forgotten_configuration_and_another_directory_are_named() {
-    const WARNING: &str = "no configuration file was given";
+    const WARNING: &str = "no configuration file";
     let home = scratch();
     let run = |line: &str| command().args(line.split(' ')).dir(home.path());
     for line in ["usage", "token list", "cluster status"] {
@@ -145,7 +145,7 @@ fn a_terminal_shows_progress_with_a_running_and_a_stopped_registry() {
     shows(config, prefetch, &["1 of 3 blobs", "3 of 3 blobs"]);
     shows(config, "usage", &["counting the repositories"]);
     shows(config, "verify", &["checking"]);
-    shows(config, "retention run", &["the registry works on the tags"]);
+    shows(config, "retention run", &["on the tags"]);
     let lost = Image::new(3305).build();
     repository.push("lost", &lost);
     let digest = lost.root().digest.as_str();

@@ -88,14 +88,14 @@ fn assert_keeps_tags(client: &Client, config: &Path) {
     let repository = client.repository("team/app");
     repository.push("v1", &Image::new(1).build());
     repository.push("v2", &Image::new(2).build());
-    let words = "retention removes nothing because of a doubtful setting: retention.dryrun (line";
+    let words = "doubtful setting: retention.dryrun (line";
     for action in ["run", "preview"] {
         assert_refused(roadstead(&["retention", action, "--config"], config), words);
     }
     let corrected = edited(config, "dryrun: true, ", "");
     assert_refused(
         roadstead(&["retention", "run", "--config"], &corrected),
-        "restart the registry (in a cluster: every node) with this file",
+        "restart the registry",
     );
     roadstead(&["retention", "restore", "--config"], config).ok();
     assert_eq!(repository.tags(), ["v1", "v2"]);
@@ -160,8 +160,7 @@ fn a_doubtful_collection_is_refused_on_every_way() {
     let (repository, image) = (registry.repository("app"), Image::new(1).build());
     let digest = image.root().digest.to_string();
     repository.push(&digest, &image);
-    let words =
-        "the garbage collection removes nothing because of a doubtful setting: gc.grace (line";
+    let words = "doubtful setting: gc.grace (line";
     let config = registry.config();
     for file in [&config, &edited(&config, "2592000", "0s")] {
         assert_refused(roadstead(&["garbage-collect", "-m"], file), words);

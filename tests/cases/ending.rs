@@ -69,10 +69,7 @@ fn an_unread_output_blocks_neither_requests_nor_the_shutdown() {
     assert_eq!(ended.code(), Some(0));
     let mut rest = String::new();
     stderr.read_to_string(&mut rest).expect("text");
-    assert!(
-        !rest.contains("stopped: nothing was cut off"),
-        "the pipe was not full"
-    );
+    assert!(!rest.contains("stopped: nothing"), "the pipe was not full");
 }
 
 #[test]

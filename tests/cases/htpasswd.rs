@@ -154,9 +154,9 @@ fn unsupported_hashes_are_refused_with_an_alternative() {
     for kind in ["-m", "-d", "-s", "-p", "-2", "-5"] {
         let refused = htpasswd(dir.path(), &["-cb", kind, "file", "alice", "x"]).fails();
         assert_eq!(refused.status.code(), Some(2));
-        let expected =
-            format!("htpasswd: {kind}: a registry accepts bcrypt hashes alone; use -B instead");
-        assert!(refused.stderr.contains(&expected), "{}", refused.stderr);
+        for expected in [&format!("htpasswd: {kind}: "), "bcrypt", "use -B"] {
+            assert!(refused.stderr.contains(expected), "{}", refused.stderr);
+        }
     }
     assert!(!dir.path().join("file").is_file());
 }

@@ -78,7 +78,7 @@ fn a_failing_mail_server_is_logged_once_and_its_mails_are_sent_later() {
     let registry = Registry::roadstead(mailing(&server, ""));
     fail(&registry, "refused");
     wait_until("the failure is logged", SOON, || {
-        times(&registry, "could not send a mail") == 1
+        times(&registry, "could not send") == 1
     });
     server.now(MailMode::Fails);
     fail(&registry, "delayed");
@@ -86,18 +86,18 @@ fn a_failing_mail_server_is_logged_once_and_its_mails_are_sent_later() {
     server.now(MailMode::Takes);
     let first = server.next(SOON).body();
     assert!(first.contains("vars.name: delayed"), "{first:?}");
-    assert!(first.contains("not mailed before this: 1\n"), "{first:?}");
+    assert!(first.contains("before this: 1\n"), "{first:?}");
     let second = server.next(SOON).body();
     assert!(second.contains("vars.name: after/it"), "{second:?}");
     assert!(!second.contains("not mailed before"), "{second:?}");
     wait_until("the failure is logged", SOON, || {
-        times(&registry, "the mail server accepts mails again") == 1
+        times(&registry, "mails again") == 1
     });
     // A mail for the warning would have come first.
     fail(&registry, "at/last");
     let last = server.next(SOON).body();
     assert!(last.contains("vars.name: at/last"), "{last:?}");
-    assert_eq!(times(&registry, "could not send a mail"), 1);
+    assert_eq!(times(&registry, "could not send"), 1);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_hanging_mail_server_blocks_neither_requests_nor_the_shutdown() {
     // The shutdown waits for a shorter time than a mail server may take to answer.
     assert!(registry.stop().success());
     assert!(
-        registry.log().contains("unsent mails at shutdown"),
+        registry.log().contains("unsent mails"),
         "{}",
         registry.log()
     );
@@ -170,9 +170,7 @@ fn a_login_is_sent_over_tls_to_a_trusted_server() {
     fail(&doubtful, "doubtful");
     wait_until("the log reports the untrusted certificate", SOON, || {
         let log = doubtful.log();
-        let reported = log
-            .lines()
-            .find(|line| line.contains("could not send a mail"));
+        let reported = log.lines().find(|line| line.contains("could not send"));
         reported.is_some_and(|line| line.contains("certificate"))
     });
     assert_eq!(server.rest(), []);

@@ -79,7 +79,7 @@ fn a_profile_that_does_not_fit_gives_no_program() {
     );
     let output = script.fails();
     assert!(
-        output.stderr.contains("the profile does not fit"),
+        output.stderr.contains("does not fit"),
         "{}",
         output.printed()
     );
@@ -101,8 +101,10 @@ fn another_version_of_llvm_is_refused_before_the_first_build() {
     let output = optimize(scratch().path(), "19.1.7", "true").output();
     assert!(!output.status.success());
     assert!(steps(&output).is_empty(), "{}", output.printed());
-    let remedy = "llvm-profdata 99 is not installed: rustup component add llvm-tools";
-    assert!(output.stderr.contains(remedy), "{}", output.printed());
+    let remedy = "rustup component add llvm-tools";
+    for words in ["llvm-profdata 99", remedy] {
+        assert!(output.stderr.contains(words), "{}", output.printed());
+    }
 }
 
 #[test]

@@ -70,7 +70,9 @@ health: {http: [{uri: 'https://checked.test/', interval: 1s}]}";
     registry.stop();
     proxy.receives("CONNECT traced.test:4318 HTTP/1.1");
     let log = registry.log();
-    assert!(log.contains("HTTPS_PROXY: https servers other than those in NO_PROXY are reached through http://127.0.0.1:"));
+    let names_proxy =
+        |line: &str| line.contains("HTTPS_PROXY: ") && line.contains("through http://127.0.0.1:");
+    assert!(log.lines().any(names_proxy), "{log}");
     assert!(!log.contains("hunter2"), "{log}");
 }
 

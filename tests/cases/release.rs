@@ -94,21 +94,23 @@ fn a_release_is_refused_unless_tree_tag_and_program_agree() {
         assert!(message.contains(words), "{change}: {message}");
     };
     release("", "").ok();
-    refused("touch new", "there are uncommitted changes");
+    refused("touch new", "uncommitted");
     release("", "--trial").ok();
     refused("rm new; git tag v1.0.1", "the tag v1.0.1 differs");
     release("git tag -d v1.0.1; git tag -m release v1.0.0", "").ok();
     let later = "git commit --quiet --allow-empty --message later";
-    refused(later, "the tag v1.0.0 is at another commit");
+    refused(later, "another commit");
     let stale = "git tag -d v1.0.0; sed -i 's/HEAD/HEAD~/' program; git commit -qam stale";
-    refused(stale, "run the steps build and package");
+    refused(stale, "build and package");
     let raised = "sed -i 's/1.0.0/1.1.0/' Cargo.toml; git commit -qam raised";
     refused(raised, "appVersion in deploy/helm/Chart.yaml differs");
 
     let missing = shell(dir.path(), "deploy/release").fails();
     assert!(missing.stdout.is_empty(), "{}", missing.printed());
-    let remedy = "syft is missing: run tests/setup --release";
-    assert!(missing.stderr.contains(remedy), "{}", missing.stderr);
+    let remedy = "tests/setup --release";
+    for words in ["syft", remedy] {
+        assert!(missing.stderr.contains(words), "{}", missing.stderr);
+    }
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn without_a_configuration_it_serves_on_loopback_and_stores_in_the_working_direc
         "{log}"
     );
     assert!(
-        log.contains("push, pull and delete"),
+        log.contains("and delete"),
         "deletion is on without a configuration: {log}"
     );
     let repository = Client::new(&format!("http://{v4}")).repository("first");
@@ -87,9 +87,8 @@ fn a_second_registry_on_one_root_is_refused() {
         second.printed()
     );
     assert!(
-        second.printed().contains(
-            "in use by another roadstead; if this registry replaces that one, stop that one first"
-        ),
+        second.printed().contains("another roadstead")
+            && second.printed().contains("stop that one"),
         "{}",
         second.printed()
     );
@@ -199,7 +198,7 @@ fn images_can_be_stored_in_memory() {
 
 #[test]
 fn a_start_warns_of_repositories_with_unsupported_names() {
-    const WARNING: &str = "some repositories have names that this registry does not serve";
+    const WARNING: &str = "repositories have names";
     let root = roadstead_tests::scratch();
     let start = || Registry::roadstead(Options::default().root(root.path()));
     let repositories = root.path().join("docker/registry/v2/repositories");

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use roadstead_tests::registry::command;
 use roadstead_tests::{Client, poll, wait_until};
+use serde_json::Value;
 
 use crate::cluster::nodes::DEADLINE;
 
@@ -42,9 +43,20 @@ fn wait_for_problem(config: &Path, words: &[&str]) -> String {
     wait_for_status(config, 1, words)
 }
 
+/// Waits until pulls work and pushes do not, and then for a problem with these words.
+#[track_caller]
+fn wait_until_only_pulls_work(config: &Path, words: &[&str]) {
+    wait_until("the status says that only pulls work", DEADLINE, || {
+        let output = command().args(["status", "--json"]).arg(config).output();
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        status["serves_pulls"] == true && status["accepts_pushes"] == false
+    });
+    wait_for_problem(config, words);
+}
+
 #[track_caller]
 fn wait_until_well(config: &Path) {
-    wait_for_status(config, 0, &["All is well. Pulls and pushes work."]);
+    wait_for_status(config, 0, &["All is well.", "Pulls and pushes work."]);
 }
 
 #[track_caller]

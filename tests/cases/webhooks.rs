@@ -70,11 +70,7 @@ fn the_paths_of_unnamed_endpoints_are_not_shown_and_keep_their_queues_apart() {
     run(&format!("{told}, {spared}"), push, "delivery failed");
     run(&spared, |_| {}, "keeping its queue");
     is_up.store(true, Ordering::SeqCst);
-    run(
-        &format!("{spared}, {told}"),
-        |_| {},
-        "accepts the other Content-Type",
-    );
+    run(&format!("{spared}, {told}"), |_| {}, "other Content-Type");
     assert!(server.requests_to("/b/").is_empty());
     let pending = format!(
         "registry_notifications_pending_total{{endpoint=\"{}/",
@@ -106,9 +102,7 @@ fn a_redirect_carries_the_event_or_causes_a_warning() {
     });
     assert!(server.requests_to("/new")[0].text().contains("\"push\""));
     wait_until("the other redirect is logged", DEADLINE, || {
-        registry
-            .log()
-            .contains("a redirect that does not carry the event")
+        registry.log().contains("307 or 308")
     });
     let metrics = debug.get("/metrics").text();
     for (name, count) in [("moved", 0), ("guarded", 1)] {

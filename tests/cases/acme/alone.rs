@@ -42,7 +42,7 @@ fn the_reference_variables_are_enough_to_get_a_certificate() {
     let serial = serves(&pebble, addr, NAME);
     assert_eq!(serves(&pebble, addr, "www.hub.example"), serial);
     server.wait_for_log("the account is logged", DEADLINE, |log| {
-        log.contains("registered with the authority").then_some(())
+        log.contains(": registered").then_some(())
     });
     let mode = std::fs::metadata(&cache)
         .expect("a file")
@@ -208,7 +208,7 @@ fn a_foreign_cachefile_keeps_its_mode() {
         .arg(&file)
         .fails()
         .printed();
-    assert!(said.contains("was not written by roadstead"), "{said}");
+    assert!(said.contains("is not empty"), "{said}");
     let kept = std::fs::metadata(&cache).expect("a file").permissions();
     assert_eq!(kept.mode() & 0o777, 0o644);
 }

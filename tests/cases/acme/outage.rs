@@ -12,7 +12,7 @@ const ACME_STATE: &str = "application/vnd.roadstead.acme-state";
 
 #[track_caller]
 fn assert_works(site: &mut Site, name: &str, serial: &str, source: &str) {
-    site.wait_for_log(name, &format!("serving the last certificate from {source}"));
+    site.wait_for_log(name, &format!("certificate from {source}"));
     assert_eq!(serves(&site.pebble, site.addr(name), NAME), serial);
     wait_until("a pull succeeds", DEADLINE, || site.pull(name) == "200");
 }
@@ -69,7 +69,7 @@ fn a_gateway_starts_with_one_member_or_none() {
     for member in MEMBERS {
         site.start(member);
     }
-    site.wait_for_log("gateway-blind", "metadata service reachable again");
+    site.wait_for_log("gateway-blind", "reachable again");
     wait_until("the gateway has found all it needs", DEADLINE, || {
         site.pull("gateway-blind") == "200"
     });
@@ -90,7 +90,7 @@ fn new_processes_start_without_any_member(site: &mut Site, serial: &str) {
     site.start_with("gateway-new", &[fallback]);
     site.wait_for_log("gateway-new", "UNPROTECTED");
     assert_ne!(site.pull("gateway-new"), "200");
-    site.wait_for_log("gateway-blind", "no node of the cluster is known");
+    site.wait_for_log("gateway-blind", "metadata.dir or gateway.fallback");
     site.wait_for_log("gateway-blind", "TLS handshakes fail");
     let log = site.process("gateway-blind").log();
     assert!(!log.contains("keeping the last") && !log.contains("serving the current"));

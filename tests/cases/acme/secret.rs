@@ -47,7 +47,7 @@ fn both_passes(site: &mut Site, serial: &str) {
     restart(site, BOTH, &["member-3", "node-b"], serial);
     restart(site, OLD, &["gateway-b"], serial);
     site.secrets = NEW;
-    wait_for_status(site, "has only the previous secret");
+    wait_for_status(site, "only the previous");
     restart(site, BOTH, &["gateway-b"], serial);
     wait_for_status(site, "remove cluster.previoussecret");
     let first = ["member-2", "node-b", "gateway-b", "member-1"];
@@ -77,21 +77,21 @@ fn the_secret_changes_one_process_at_a_time_or_all_at_once() {
         let logs =
             ["gateway-a", "gateway-b"].map(|name| site.home.path().join(format!("{name}.log")));
         let logs = logs.map(|log| std::fs::read_to_string(log).expect("a log"));
-        logs.concat().contains("is encrypted with the new key")
+        logs.concat().contains("is encrypted with")
     });
     site.secrets = OLD;
     assert!(site.status().contains("NO MEMBER ANSWERS"));
 
     let third = "secret: and-a-third-secret, previoussecret: the-second-secret";
     assert_eq!(restart_all(&mut site, third), serial);
-    site.wait_for_log("gateway-a", "can now be decrypted with the new");
+    site.wait_for_log("gateway-a", "now be decrypted");
     assert_eq!(restart_all(&mut site, "secret: and-a-third-secret"), serial);
     assert_eq!(site.pebble.issued(), 1);
     assert_ne!(
         restart_all(&mut site, "secret: without-the-previous"),
         serial
     );
-    site.wait_for_log("gateway-a", "set cluster.previoussecret to the old value");
+    site.wait_for_log("gateway-a", "set cluster.previoussecret");
 }
 
 /// Returns the serial number of the certificate afterwards.

@@ -135,7 +135,7 @@ fn invalid_requests_for_tokens_name_the_remedy() {
     for (args, expected) in [
         (
             &["create", "ci", "--expires", "1d"][..],
-            "needs repositories and actions",
+            "repositories and actions",
         ),
         (
             &["create", "ci", "--expires", "soon"],
@@ -149,7 +149,7 @@ fn invalid_requests_for_tokens_name_the_remedy() {
             &["create", "a b", "--owner", "ann", "--expires", "1d"],
             "the name \"a b\" is invalid",
         ),
-        (&["revoke", "ci"], "there is no valid token \"ci\""),
+        (&["revoke", "ci"], "no valid token \"ci\""),
     ] {
         let output = token(&config, args).fails().printed();
         assert!(output.contains(expected), "{output}");

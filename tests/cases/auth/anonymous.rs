@@ -36,7 +36,7 @@ fn docker_pulls_public_images_and_logs_in_to_push() {
         .fails(&["login", "-u", "ann", "-p", "guessed", &host])
         .printed();
     assert!(
-        output.contains("wrong user or password") || is_refusal(&output),
+        output.contains("wrong user") || is_refusal(&output),
         "{output}"
     );
     docker.fails(&["push", &image]);

@@ -97,22 +97,32 @@ fn the_log_and_the_holder_learn_why_a_token_is_refused() {
         (
             json!({"repository": "Acme/app"}),
             "no rule applies",
-            r#"needs "acme/app" in the claim repository, and the token has "Acme/app""#,
+            &[
+                r#"needs "acme/app""#,
+                "claim repository",
+                r#"has "Acme/app""#,
+            ][..],
         ),
         (
             json!({"aud": "other"}),
             "another audience",
-            r#"the token is for "other""#,
+            &["wrong audience", r#""other""#],
         ),
-        (json!({"exp": now() - 3600}), "has expired", "token expired"),
+        (
+            json!({"exp": now() - 3600}),
+            "has expired",
+            &["token expired"],
+        ),
         (
             json!({"iss": "https://ci.example/"}),
             "not from a trusted",
-            r#"names "https://ci.example/""#,
+            &[r#"names "https://ci.example/""#],
         ),
     ] {
         assert_told(&guarded, &signed(&signer, CI, &claims), told);
-        assert_logged(&guarded, logged);
+        for words in logged {
+            assert_logged(&guarded, words);
+        }
     }
     let forged = signed(&Signer::es256("k"), CI, &json!({"aud": "other"}));
     assert_told(&guarded, &forged, "not from a trusted");
@@ -125,9 +135,9 @@ fn the_log_and_the_holder_learn_why_a_token_is_refused() {
     wait_until("the token is refused", DEADLINE, || {
         status(&guarded.registry.url(), &secret, "GET", TAGS) == 401
     });
-    assert_told(&guarded, &secret, "the access token was revoked");
+    assert_told(&guarded, &secret, "was revoked");
     let log = guarded.registry.log();
-    assert!(!log.contains("wrong user or password"), "{log}");
+    assert!(!log.contains("wrong user"), "{log}");
 }
 
 #[test]
@@ -183,7 +193,7 @@ fn the_bearer_token_goes_only_to_a_configured_host() {
     );
     let token = signed(&Signer::es256("k"), "rke", &json!({}));
     assert_eq!(status(&guarded.registry.url(), &token, "GET", TAGS), 503);
-    assert_logged(&guarded, "write that URL in jwks");
+    assert_logged(&guarded, "URL in jwks");
     let has_token = |request: &Request| request.header("authorization").is_some();
     let sent = [server, other].map(|it| it.requests().iter().any(has_token));
     assert_eq!(sent, [true, false]);

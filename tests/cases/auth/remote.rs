@@ -68,6 +68,15 @@ fn assert_fails(run: Run, reason: &str) {
     assert_eq!(ended.text(), "");
 }
 
+#[track_caller]
+fn assert_denied(run: Run, cause: &str) {
+    let ended = run.fails();
+    for words in ["denied: ", cause] {
+        assert!(ended.stderr.contains(words), "{words}: {ended:?}");
+    }
+    assert_eq!(ended.text(), "");
+}
+
 fn push(url: &str, image: &str, seed: u64) {
     let from = scratch();
     layout::write(from.path(), "v1", &Image::new(seed).build());

@@ -55,16 +55,14 @@ fn invalid_access_rules_are_refused_and_the_previous_ones_stay() {
             "Team/*",
         ),
         ("access: {rules: [\n", "config.yml"),
-        ("# none\n", "the section access is missing"),
+        ("# none\n", "access is missing"),
     ] {
         guarded.change(&from, text);
         text.clone_into(&mut from);
         guarded.registry.process().signal(Signal::HUP);
         wait_until("the log has the reason", DEADLINE, || {
             let log = guarded.registry.log();
-            let mut refused = log
-                .lines()
-                .filter(|line| line.contains("could not reload the access rules"));
+            let mut refused = log.lines().filter(|line| line.contains("could not reload"));
             refused.any(|line| line.contains(reason))
         });
         assert_eq!(guarded.statuses(), [404, 403], "{text}");

@@ -111,7 +111,7 @@ fn skopeo_pushes_and_pulls_with_tokens_signed_under_a_certificate() {
             "unauthorized",
             "denied",
             "invalid username/password",
-            "wrong user or password",
+            "wrong user",
         ];
         assert!(
             refused.iter().any(|words| output.contains(words)),

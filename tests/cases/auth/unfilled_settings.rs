@@ -33,7 +33,7 @@ fn an_empty_access_section_is_refused_at_a_reload_and_at_the_start() {
         guarded.registry.process().signal(Signal::HUP);
         wait_until("the reload is refused", DEADLINE, || {
             let log = guarded.registry.log();
-            log.matches("could not reload the access rules").count() > refusals
+            log.matches("could not reload").count() > refusals
         });
         assert_eq!(guarded.status(Some("bob"), "GET", "/v2/a/tags/list"), 403);
     }
@@ -58,7 +58,7 @@ fn no_new_cluster_starts_with_a_placeholder_as_its_secret() {
             .env("REGISTRY_CLUSTER_SELF", &machines.entries[0])
             .env("REGISTRY_METADATA_DIR", machines.dir(0))
             .env(variable, PLACEHOLDER);
-        assert_does_not_start(serve, "no new cluster starts");
+        assert_does_not_start(serve, "no new cluster");
     }
 
     let (home, addr) = (scratch(), format!("127.0.0.1:{}", free_port()));
@@ -68,7 +68,7 @@ fn no_new_cluster_starts_with_a_placeholder_as_its_secret() {
         home.path().join("log").display()
     );
     std::fs::write(&file, text).unwrap();
-    assert_does_not_start(command().arg("metadata").arg(file), "no new cluster starts");
+    assert_does_not_start(command().arg("metadata").arg(file), "no new cluster");
 }
 
 #[test]

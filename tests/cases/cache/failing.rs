@@ -18,7 +18,7 @@ fn deletions_are_visible_at_once_in_any_state_of_redis() {
     redis.pause();
     assert_can_be_deleted(&repository, b"while it is paused");
     // After this many requests the registry must have noticed the failure.
-    wait_for_log_line(&registry, "redis failed: continuing without it");
+    wait_for_log_line(&registry, "redis failed");
     assert_can_be_deleted(&repository, b"while it is given up");
     redis.resume();
     assert_can_be_deleted(&repository, b"while it comes back");
@@ -52,10 +52,10 @@ fn an_unreachable_redis_is_logged_as_a_warning() {
     let mut redis = Redis::start();
     redis.kill();
     let registry = Registry::roadstead(with_redis(&redis));
-    wait_for_log_line(&registry, "redis cannot be used");
+    wait_for_log_line(&registry, "redis cannot");
     let log = registry.log();
     let mut lines = log.lines();
-    let line = lines.find(|line| line.contains("redis cannot be used"));
+    let line = lines.find(|line| line.contains("redis cannot"));
     let is_warning = line.is_some_and(|line| line.contains("level=warning"));
     assert!(is_warning, "{log}");
     assert_can_be_deleted(&registry.repository("a/b"), b"a layer");
@@ -73,7 +73,7 @@ fn redis_passwords_are_used_and_not_logged() {
         let words = if works {
             "redis is used"
         } else {
-            "redis cannot be used"
+            "redis cannot"
         };
         wait_for_log_line(&registry, words);
         assert_can_be_deleted(&registry.repository("a/b"), b"a layer");

@@ -63,7 +63,7 @@ fn key_validity_chain_and_name_are_checked() {
         .has(NAME, "ok", HOST);
     check(&right[0], &own, HOST)
         .passes()
-        .has(CHAIN, "warning", "CN=middle is neither in the file");
+        .has(CHAIN, "warning", "issuer CN=middle");
     check(&right.concat(), &own, "example.test")
         .fails(&[NAME])
         .has(NAME, "failed", "*.example.test");

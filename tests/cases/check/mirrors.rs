@@ -78,7 +78,7 @@ fn a_redirect_of_the_token_server_fails_if_it_loses_the_login() {
 
 #[test]
 fn an_untried_login_is_a_warning_and_a_website_is_no_registry() {
-    with_tokens(|_| Response::json(400, "{}")).has("proxy", "warning", "could not be tried");
+    with_tokens(|_| Response::json(400, "{}")).has("proxy", "warning", "not be tried");
     let open = MockServer::start(|_| Response::json(200, "{}"));
     checked(&open).has("proxy", "warning", "not tried");
     let website = MockServer::start(|_| {

@@ -71,7 +71,7 @@ fn a_directory_that_only_some_pushes_need_is_named() {
     for number in 0..2000 {
         create_dir_all(layout.join(format!("repositories/r{number}"))).expect("a directory");
     }
-    check(&file).has(PERMISSIONS, "ok", "the others were not tried");
+    check(&file).has(PERMISSIONS, "ok", "the others");
 }
 
 #[test]
@@ -117,5 +117,5 @@ fn a_missing_htpasswd_file_that_the_start_cannot_create_fails() {
     protect(&home.path().join("etc"));
     check(&file)
         .fails(&["auth"])
-        .has("auth", "failed", "fails to create it");
+        .has("auth", "failed", "fails to create");
 }

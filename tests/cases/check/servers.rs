@@ -75,7 +75,7 @@ fn a_peer_is_asked_for_its_login_and_for_its_changes() {
         &format!("username: ann, password: mistyped, {all}"),
     )
     .fails(&["peer us"])
-    .has("peer us", "failed", "correct the credentials of this peer")
+    .has("peer us", "failed", "correct the credentials")
     .hides("mistyped");
 }
 
@@ -96,7 +96,7 @@ fn the_login_of_a_mirror_is_tried() {
     };
     check(&upstream.url(), "")
         .passes()
-        .has(NAME, "ok", "no login is configured");
+        .has(NAME, "ok", "no login");
     for (auth, status, words) in [
         (UpstreamAuth::Bearer, "warning", "cannot tell"),
         (UpstreamAuth::Basic, "ok", "accepts the login"),

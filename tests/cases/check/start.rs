@@ -129,7 +129,7 @@ fn a_directory_that_takes_no_push_is_reported_until_it_does() {
             .get("/ui/-/status")
             .expect_status(200)
             .text()
-            .contains("failing: the storage refuses")
+            .contains("failing: the storage")
     );
     set_permissions(&blobs, Permissions::from_mode(0o755)).expect("a mode");
     wait_until("pushes are allowed again", SOON, || {

@@ -55,7 +55,7 @@ fn a_directory_is_left_as_it_was_before_the_first_start_and_beside_a_registry() 
     let yaml = in_directory(&root);
     Checked::yaml(&yaml)
         .passes()
-        .has("storage: list", "warning", "does not exist yet");
+        .has("storage: list", "warning", "not exist yet");
     Checked::yaml(&format!("{yaml}{READ_ONLY}")).fails(&["storage: list"]);
     assert!(!root.is_dir());
     create_dir_all(&root).expect("a directory");

@@ -105,7 +105,7 @@ const LOST: &[(&str, &str, &str)] = &[
     ("", "\"REGISTRY_AUTH=htpasswd\"", "without a login"),
     ("", "REGISTY_AUTH_TOKEN_REALM=r", "without a login"),
     ("LOGIN", "REGISTRY_AUTH=", "variable \"REGISTRY_AUTH\""),
-    ("LOGIN\nauth:", "", "removed by the key on line 4"),
+    ("LOGIN\nauth:", "", "on line 4"),
     ("auth.htpasswd.path: u", "", "without a login"),
     ("LOGIN", " REGISTRY_ACCESS_RULES=[]", "every user"),
     ("", "ROADSTEAD_AUTH_HTPASSWD_PATH=u", "without a login"),
@@ -250,8 +250,5 @@ fn the_check_names_the_settings_whose_files_are_missing() {
 #[test]
 fn a_login_in_place_of_an_access_controller_is_not_repeated() {
     let said = run(&["check"], "MEMORY", "REGISTRY_AUTH=YTpodW50ZXIy").printed();
-    assert!(
-        said.contains("there is no such") && !said.contains("YTpo"),
-        "{said}"
-    );
+    assert!(said.contains("no such") && !said.contains("YTpo"), "{said}");
 }

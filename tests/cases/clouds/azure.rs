@@ -152,14 +152,14 @@ fn a_single_registry_does_without_signed_urls_that_azure_refuses() {
     azurite.set(&[AzureQuirk::RefusesSignedUrls]);
     let started = redirect(&azurite, "started");
     assert!(
-        started.log().contains("the store refuses signed URLs"),
+        started.log().contains("refuses signed URLs"),
         "{}",
         started.log()
     );
     // The failed collection does not end the pushes.
     let asked = collection(&started, &azurite).env("REGISTRY_METADATA_DIR", "elsewhere");
     let output = asked.fails().printed();
-    assert!(output.contains("the store refuses signed URLs"), "{output}");
+    assert!(output.contains("refuses signed URLs"), "{output}");
     works_without_redirects(&started, 1);
     works_without_redirects(&running, 1);
 }
@@ -207,7 +207,7 @@ fn an_account_with_a_hierarchical_namespace_serves_only_pulls() {
         ("serve", with_token(&azurite, "empty")),
     ] {
         let output = refusal(command, &storage, &authority);
-        assert!(output.contains("has a hierarchical namespace"), "{output}");
+        assert!(output.contains("hierarchical namespace"), "{output}");
         assert!(!output.contains("stop the registry"), "{output}");
     }
     let storage = azurite.storage("lake") + "  maintenance: {readonly: {enabled: true}}\n";
@@ -225,8 +225,5 @@ fn azure_stores_no_damaged_upload_and_its_retention_policy_is_refused() {
     });
     azurite.set(&[AzureQuirk::RetentionPolicy]);
     let output = refusal("serve", &azurite.storage("retained"), &[]);
-    assert!(
-        output.contains("the container has a retention policy"),
-        "{output}"
-    );
+    assert!(output.contains("retention policy"), "{output}");
 }

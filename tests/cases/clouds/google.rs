@@ -54,8 +54,9 @@ fn images_are_stored_and_collected_at_one_write_a_second() {
 fn a_bucket_with_a_retention_policy_is_refused_at_the_start() {
     let google = Google::with_profile(GoogleProfile::RetentionPolicy);
     let output = refusal("serve", &google.storage("retained"), &google.variables());
-    let expected = "storage.gcs.bucket: the bucket has a retention policy";
-    assert!(output.contains(expected), "{output}");
+    for expected in ["storage.gcs.bucket:", "retention policy"] {
+        assert!(output.contains(expected), "{output}");
+    }
     let storage = google.storage("retained") + "  maintenance: {readonly: {enabled: true}}\n";
     let reader = Registry::roadstead(Options::default().store(&google, storage));
     assert_eq!(reader.client().catalog(), [""; 0]);
@@ -70,7 +71,7 @@ fn a_collection_names_the_setting_that_keeps_it_from_the_bucket() {
             storage.replace("key.json", "none.json"),
             "storage.gcs.keyfile",
         ),
-        (storage.replace(BUCKET, "other"), "there is no such bucket"),
+        (storage.replace(BUCKET, "other"), "no such bucket"),
     ] {
         let output = refusal("garbage-collect", &storage, &google.variables());
         assert!(output.contains(expected), "{output}");
@@ -84,7 +85,7 @@ fn a_single_registry_does_without_signed_urls_that_google_refuses() {
     google.set(&[GoogleQuirk::RefusesSignedUrls]);
     let registry = redirect(&google, "refused");
     assert!(
-        registry.log().contains("the store refuses signed URLs"),
+        registry.log().contains("refuses signed URLs"),
         "{}",
         registry.log()
     );

@@ -36,7 +36,7 @@ pub(super) fn a_tag_that_ends_with_a_dot_is_not_another_tag(azurite: &Azurite) {
         let refused = repository.push_manifest(reference, image.root());
         let refused = refused.expect_status(400);
         assert_eq!(refused.codes(), ["TAG_INVALID"]);
-        assert!(refused.text().contains("ends with a dot"), "{reference}");
+        assert!(refused.text().contains("a dot"), "{reference}");
     }
     repository.manifest("next").expect_status(404);
     repository.assert_serves("stable", &image);

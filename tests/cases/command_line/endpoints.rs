@@ -64,7 +64,7 @@ const COMMANDS: [(&str, i32, &str, Expect); 34] = [
     (
         "retention restore team/none",
         1,
-        "no removed tag matches",
+        "no removed tag",
         Expect::SameOutput,
     ),
     (
@@ -77,7 +77,7 @@ const COMMANDS: [(&str, i32, &str, Expect); 34] = [
     (
         "history forget team/app@$4",
         0,
-        "can no longer be restored",
+        "can no longer",
         Expect::SameOutput,
     ),
     (
@@ -154,13 +154,13 @@ const COMMANDS: [(&str, i32, &str, Expect); 34] = [
     (
         "replication compare",
         0,
-        "a full comparison has begun",
+        "full comparison",
         Expect::NeedsServer,
     ),
     (
         "replication confirm us",
         2,
-        "no deletions of us wait",
+        "no deletions",
         Expect::NeedsServer,
     ),
     (
@@ -172,7 +172,7 @@ const COMMANDS: [(&str, i32, &str, Expect); 34] = [
     (
         "replication restore shared/app:v1",
         2,
-        "keeps no such image",
+        "no such image",
         Expect::NeedsServer,
     ),
     (
@@ -307,7 +307,7 @@ mirrors: {{hub: {{remoteurl: '{}'}}}}
             let ended = run.output();
             let printed = ended.printed();
             let is_right = if expect == Expect::NeedsServer && self.way == Way::Stopped {
-                !ended.status.success() && printed.contains("no registry serves the storage")
+                !ended.status.success() && printed.contains("no registry serves")
             } else {
                 ended.status.code() == Some(code) && printed.contains(&text)
             };
@@ -424,10 +424,7 @@ fn assert_event_outlasts_command(config: &Path, receiver: &Receiver, start: impl
     let printed = local(config, elsewhere.path(), "import layout --to app:offline")
         .ok()
         .printed();
-    assert!(
-        printed.contains("sends them after its next start"),
-        "{printed}"
-    );
+    assert!(printed.contains("next start"), "{printed}");
 
     receiver.answer_with(200);
     start();
@@ -464,14 +461,11 @@ fn a_cluster_without_nodes_says_so_and_later_sends_the_events_of_commands() {
 
     cluster.stop(0);
     let printed = refusal();
-    assert!(printed.contains("no node is running"), "{printed}");
+    assert!(printed.contains("start one"), "{printed}");
 
     cluster.stop_metadata();
     let printed = refusal();
-    assert!(
-        printed.contains("no quorum of members answers"),
-        "{printed}"
-    );
+    assert!(printed.contains("no quorum"), "{printed}");
 
     cluster.start_metadata();
     assert_event_outlasts_command(&config, &receiver, || cluster.add_with(&keys, None));

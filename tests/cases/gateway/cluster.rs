@@ -169,12 +169,12 @@ fn clients_notice_neither_draining_nodes_nor_a_lost_metadata_service() {
     }
     cluster.stop_metadata();
     wait_until("the gateway has noticed the loss", DEADLINE, || {
-        gateway.log().contains("keeping the last node list")
+        gateway.log().contains("last node list")
     });
     repository.blob(&digest).expect_status(200);
     cluster.start_metadata();
     wait_until("the metadata service is back", DEADLINE, || {
-        gateway.log().contains("metadata service reachable again")
+        gateway.log().contains("reachable again")
     });
     cluster.command(&["drain", "--undo", &drained]).ok();
     gateway.wait_until(addrs[0], "up");

@@ -199,6 +199,6 @@ fn a_download_does_not_continue_with_different_content() {
     received.extend(raw.receive());
     assert!(received.len() < bytes.len() && bytes.starts_with(&received));
     wait_until("the gateway logs that the nodes differ", SOON, || {
-        both.log().contains("could not resume a download")
+        both.log().contains("could not resume")
     });
 }

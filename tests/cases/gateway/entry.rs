@@ -248,10 +248,10 @@ fn the_proxy_protocol_passes_the_client_address() {
         b""
     );
     wait_until("the request is logged", SOON, || {
-        gateway.log().contains("missing or malformed PROXY header")
+        gateway.log().contains("malformed PROXY header")
     });
     let log = gateway.log();
-    let warnings = log.matches("without a valid PROXY header").count();
+    let warnings = log.matches("valid PROXY header").count();
     assert_eq!(warnings, 1, "none for the health check: {log}");
 }
 

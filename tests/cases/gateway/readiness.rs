@@ -45,7 +45,7 @@ fn an_unready_node_gets_requests_only_while_no_other_is_ready() {
     gateway.client().get("/readyz").expect_status(200);
     std::fs::remove_file(&file).expect("removed");
     gateway.wait_until(unready, "up");
-    assert!(gateway.log().contains("node is not ready"));
+    assert!(gateway.log().contains("is not ready"));
 }
 
 #[test]

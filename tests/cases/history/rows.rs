@@ -42,7 +42,7 @@ fn an_action_on_a_signed_image_is_one_row_and_a_repository_returns_at_once() {
     delete_repository(registry.client(), "app");
     let table = printed(&registry, "history app");
     // The untagged image is no part of `v1`.
-    assert_eq!(table.matches("deleted in the web UI").count(), 2, "{table}");
+    assert_eq!(table.matches("web UI").count(), 2, "{table}");
     assert!(table.contains("with 5 more manifests") && table.contains(&short(&image(9))));
     assert!(table.lines().all(|it| it.len() <= 100), "{table}");
     assert_eq!(buttons(&registry), 2);

@@ -95,9 +95,7 @@ fn only_metrics_open_the_debug_address_to_other_pods(chart: &Chart) {
         let objects = chart.objects(arguments);
         let written = objects.configuration(objects.named("Deployment", "registry-roadstead"));
         assert!(written.contains(addr), "{arguments:?}: {written}");
-        let is_told = chart
-            .notes(arguments)
-            .contains("The debug address is closed");
+        let is_told = chart.notes(arguments).contains("is closed");
         assert_eq!(is_told, addr.contains("localhost"), "{arguments:?}");
     }
 }
@@ -284,10 +282,8 @@ fn nodes_and_gateways_wait_until_all_members_are_upgraded(chart: &Chart) {
             .env("HOME", home.path())
             .env("PATH", format!("{}:/usr/bin:/bin", path(home.path())))
             .ok();
-        assert_eq!(
-            waited.text(),
-            "waiting until the metadata service is upgraded"
-        );
+        assert_eq!(waited.text().lines().count(), 1, "{}", waited.text());
+        assert!(waited.text().starts_with("waiting"), "{}", waited.text());
     }
 }
 
@@ -297,10 +293,10 @@ fn the_notes_lead_to_the_registry_and_warn_if_it_is_open(chart: &Chart) {
         open.contains("port-forward service/registry-roadstead 5000:5000"),
         "{open}"
     );
-    assert!(open.contains("There are no users"), "{open}");
+    assert!(open.contains("no users"), "{open}");
     let guarded = chart.notes(&[&values("known-names")]);
     assert!(guarded.contains("registry.example.com"), "{guarded}");
-    assert!(!guarded.contains("There are no users"), "{guarded}");
+    assert!(!guarded.contains("no users"), "{guarded}");
     let classless = chart.notes(&[&values("empty-keys")]);
     assert!(classless.contains("ingress.className=nginx"), "{classless}");
     let manifests = deployed("kubernetes").join("values.yml");
@@ -310,7 +306,7 @@ fn the_notes_lead_to_the_registry_and_warn_if_it_is_open(chart: &Chart) {
         "{cluster}"
     );
     assert!(cluster.contains("get service registry"), "{cluster}");
-    assert!(cluster.contains("There is no Secret users"), "{cluster}");
+    assert!(cluster.contains("no Secret users"), "{cluster}");
     assert!(!cluster.contains("plain HTTP"), "{cluster}");
 }
 

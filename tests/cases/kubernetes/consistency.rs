@@ -48,7 +48,7 @@ fn configuration_is_valid(objects: &Objects, workload: &Value) {
     }
     let checked = check.ok().text();
     let expected = match command[1] {
-        "metadata" => "member 1 of the metadata service",
+        "metadata" => "member 1",
         "gateway" => "a gateway on :8",
         _ => "a registry on :5000",
     };

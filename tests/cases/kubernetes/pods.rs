@@ -215,7 +215,7 @@ fn a_registry_keeps_its_images_when_its_pod_is_replaced() {
         "docker stop --time 75 {registry}-0; docker logs {registry}-0; docker rm {registry}-0"
     ));
     assert!(
-        stopped.printed().contains("nothing was cut off"),
+        stopped.printed().contains("stopped: nothing"),
         "{}",
         stopped.printed()
     );
@@ -271,7 +271,7 @@ fn a_rollback_that_the_cluster_cannot_take_is_refused(
         ),
         ("secrets.htpasswd=,cluster.recreateNodes=true", None),
         ("secrets.htpasswd=", Some("cluster allow-auth none")),
-        ("secrets.haSharedSecret=a", Some("the HTTP secret changes")),
+        ("secrets.haSharedSecret=a", Some("HTTP secret changes")),
         ("persistence.subPath=copy", Some("the storage changes")),
     ] {
         let message = kubelet.check(&revision(settings), CLUSTER_SECRET);

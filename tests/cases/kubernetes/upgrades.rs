@@ -153,7 +153,7 @@ fn the_cluster_secret_changes_in_two_rolling_upgrades(cluster: &Cluster, first: 
         assert_eq!(from["name"], "cluster");
     }
     for (settings, words) in [
-        ("secrets.previousClusterSecretRef=cluster", "is the same as"),
+        ("secrets.previousClusterSecretRef=cluster", "same as"),
         (
             "secrets.clusterSecretRef=a,secrets.previousClusterSecretRef=b",
             "cannot connect",

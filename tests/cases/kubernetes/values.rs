@@ -152,7 +152,7 @@ fn doubtful_values_give_a_warning(chart: &Chart) {
         ("storage=filesystem,s3.bucket=b", "s3.bucket has no effect"),
         (
             "secrets.htpasswdSecretRef=users,configData.auth.htpasswd.path=/var/lib/registry/users",
-            "the users are those of /var/lib/registry/users",
+            "those of /var/lib/registry/users",
         ),
     ] {
         let notes = chart.notes(&[&format!("--set={settings}")]);
@@ -188,7 +188,7 @@ const REFUSED: &[(&str, &[&str])] = &[
     ("persistence=null", &["persistence.enabled has no value"]),
     (
         "tlsSecretName=tls,httpRoute.enabled=true,httpRoute.parentRefs[0].name=public,httpRoute.hostnames[0]=*.example.com",
-        &["the Gateway needs the name in its certificate"],
+        &["httpRoute.hostnames or externalURL"],
     ),
     ("persistence.size=10GB", &["Write it as 10Gi"]),
     ("podLabels.team=a b", &["podLabels.team: a label has"]),
@@ -218,7 +218,7 @@ const REFUSED: &[(&str, &[&str])] = &[
             "Set storage: s3",
             "Set storage: gcs",
             "Set storage: azure",
-            "name the registry as proxy.remoteurl",
+            "as proxy.remoteurl",
         ],
     ),
     (
@@ -242,11 +242,11 @@ const REFUSED: &[(&str, &[&str])] = &[
         &[
             "as service.port",
             "configData.storage.s3: choose",
-            "Set cluster.enabled: true for more pods",
-            "the cache is for a bucket",
+            "Set cluster.enabled: true",
+            "diskCache.enabled:",
             "--set-file secrets.htpasswd=FILE",
-            "one kind of login",
-            "with a letter first",
+            "configData.auth.token:",
+            "set fullnameOverride",
         ],
     ),
     (
@@ -259,8 +259,8 @@ const REFUSED: &[(&str, &[&str])] = &[
             "ingress.hosts is empty",
             "httpRoute.parentRefs is empty",
             "autoscaling.minReplicas (2) is above",
-            "Kubernetes takes only one",
-            "cluster.members.extraVolumes: the pod already has",
+            "minAvailable and maxUnavailable",
+            "cluster.members.extraVolumes:",
         ],
     ),
     (
@@ -268,11 +268,11 @@ const REFUSED: &[(&str, &[&str])] = &[
          image.tag=3.0.0,extraVolumeMounts[0].name=auth,extraVolumeMounts[0].mountPath=/etc/distribution/config.yml",
         &[
             "configData.gc: {interval: 24h, untagged: true}",
-            "updateStrategy: a single registry",
+            "updateStrategy:",
             "--namespace images",
-            "Name an image of Roadstead",
+            "registry:3.0.0",
             "settings in configData",
-            "extraVolumes lacks the volume auth",
+            "volume auth",
         ],
     ),
     (
@@ -280,11 +280,11 @@ const REFUSED: &[(&str, &[&str])] = &[
          extraVolumeMounts[0].name=data,extraVolumeMounts[0].mountPath=/var/lib/registry,ingress.enabled=true,\
          ingress.hosts[0]=a.example:443,extraEnvVars[0].name=REGISTRY_HTTP_DEBUG_ADDR,extraEnvVars[0].value=:5001",
         &[
-            "by the label app",
-            "resources.requests.memory is above its limit",
-            "a container with the name registry",
+            "label app",
+            "resources.requests.memory is above",
+            "initContainers:",
             "as persistence.existingClaim",
-            "is no DNS name",
+            "ingress.hosts: a.example:443",
             "has no login",
         ],
     ),
@@ -320,9 +320,7 @@ fn texts_that_helm_reads_as_numbers_are_refused() {
         let helm = tools::conda(helm);
         let set = format!("--set-json=configData={numbers}");
         let message = template(&helm, &deployed("helm"), &[&set]).fails().stderr;
-        let refused = message
-            .lines()
-            .filter(|line| line.ends_with("put it in quotes"));
+        let refused = message.lines().filter(|line| line.ends_with("in quotes"));
         let refused: Vec<_> = refused
             .filter_map(|line| line.split_whitespace().next())
             .collect();

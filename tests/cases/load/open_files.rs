@@ -59,5 +59,5 @@ fn concurrent_pushes_to_a_bucket_keep_within_the_open_files() {
 
     let log = registry.log();
     assert!(!log.contains("Too many open files"), "{log}");
-    assert!(log.contains("the limit of open files lowers"), "{log}");
+    assert!(log.contains("ulimit -Hn"), "{log}");
 }

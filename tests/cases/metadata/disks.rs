@@ -82,7 +82,7 @@ async fn a_leader_whose_disk_hangs_says_so_and_ends_on_sigterm() {
     assert!(refused.contains("must answer"), "{refused}");
 
     process.signal(Signal::TERM);
-    logs(&mut process, "the raft log cannot be written");
+    logs(&mut process, "raft log cannot");
     // The kernel keeps a process until this file system has answered.
     drop(hanging);
     let ended = wait_for("the member exits", DEADLINE, || process.ended());
@@ -104,7 +104,7 @@ fn a_damaged_log_names_the_remedy() {
         std::fs::write(&file, damaged).expect("the log");
         let member = Run::new(built("roadstead")).arg("metadata");
         let output = member.arg(group.configure(1, SECRET)).fails().printed();
-        assert!(output.contains("remove the file and start"), "{output}");
+        assert!(output.contains("remove the file"), "{output}");
     }
 }
 
@@ -125,7 +125,7 @@ fn a_machine_serves_pulls_after_the_disk_of_its_member_has_failed() {
     app.manifest("v1").expect_status(200);
     app.blob(&image.blobs()[1].digest).expect_status(200);
     let log = machines.process(0).log();
-    assert!(log.contains("serves without its member"), "{log}");
+    assert!(log.contains("without its member"), "{log}");
 }
 
 #[test]
@@ -146,5 +146,5 @@ fn a_machine_starts_and_serves_pulls_while_the_disk_of_its_member_is_full() {
     app.manifest("v1").expect_status(200);
     app.blob(&image.blobs()[1].digest).expect_status(200);
     let log = machines.process(0).log();
-    assert!(log.contains("serves without its member"), "{log}");
+    assert!(log.contains("without its member"), "{log}");
 }

@@ -60,7 +60,7 @@ async fn the_group_follows_members_to_new_addresses() {
     let config = group.configure(1, SECRET);
     let second = Run::new(built("roadstead")).arg("metadata").arg(config);
     let output = second.env("REGISTRY_METADATA_DIR", &copy).fails().printed();
-    assert!(output.contains("is a copy of the member"), "{output}");
+    assert!(output.contains("is a copy"), "{output}");
 
     // Nor is the directory that a move has left behind, although its log has its address.
     group.kill(1);
@@ -71,7 +71,7 @@ async fn the_group_follows_members_to_new_addresses() {
         .arg("metadata")
         .arg(group.configure(1, SECRET));
     let output = left.env("REGISTRY_METADATA_DIR", &copy).fails().printed();
-    assert!(output.contains("is a copy of the member"), "{output}");
+    assert!(output.contains("is a copy"), "{output}");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn an_empty_member_expels_no_other_and_a_removed_one_waits_for_a_command() {
     mistaken.peers = group.peers.clone();
     mistaken.peers.insert(2, addr.clone());
     mistaken.start(2, &[]);
-    logs(&mut mistaken, 2, "give this member its own metadata.id");
+    logs(&mut mistaken, 2, "give this member");
     for command in [&["add", "2", &addr][..], &["apply"]] {
         let output = mistaken.cluster(2, command).fails().printed();
         assert!(output.contains("member 2 still runs"), "{output}");

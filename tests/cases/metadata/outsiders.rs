@@ -18,7 +18,7 @@ async fn clients_without_the_cluster_secret_are_refused() {
     drop(TcpStream::connect(&group.peers[&1]).expect("a connection"));
     present(&group.remote()).await;
     let log = group.running[&1].log();
-    assert!(!log.contains("not a process of this cluster"), "{log}");
+    assert!(!log.contains("not a process"), "{log}");
     let other = group.configure(1, "another secret, as long as it must be");
     let status = Run::new(built("roadstead"))
         .args(["cluster", "status", "--config"])
@@ -44,7 +44,7 @@ async fn clients_without_the_cluster_secret_are_refused() {
     );
     let member = group.running.get_mut(&1).expect("the member");
     member.wait_for_log("the member logs the refusal", DEADLINE, |log| {
-        log.contains("not a process of this cluster").then_some(())
+        log.contains("not a process").then_some(())
     });
     assert!(!member.log().contains(SECRET));
 }
@@ -107,5 +107,5 @@ fn members_cannot_share_a_directory() {
     std::fs::write(&config, text).expect("a configuration");
     let other = Run::new(built("roadstead")).arg("metadata").arg(&config);
     let output = other.fails().printed();
-    assert!(output.contains("it is the disk of member 1"), "{output}");
+    assert!(output.contains("metadata.id: 1"), "{output}");
 }

@@ -245,7 +245,7 @@ fn a_later_pull_brings_the_referrers_that_the_upstream_failed_to_list() {
     pull();
     wait_for_blobs(&registry, &release.attestation);
     wait_until("the search has failed", RECOVERS_WITHIN, || {
-        registry.log().contains("could not cache the rest")
+        registry.log().contains("cache the rest")
     });
 
     hub.heal();

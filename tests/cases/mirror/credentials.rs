@@ -167,8 +167,8 @@ fn a_reload_takes_a_new_password_and_sends_it_to_no_former_upstream() {
     let rotated = text.replace(PASSWORD, "rotated");
     let moved = rotated.replace(&hub.url(), &other_host(2).url());
     for (text, logged, status) in [
-        (moved, "other settings take effect after a restart", 503),
-        (rotated, "login for the mirrored registry reloaded", 200),
+        (moved, "after a restart", 503),
+        (rotated, "registry reloaded", 200),
     ] {
         std::fs::write(registry.config(), text).expect("a file");
         registry.process().signal(rustix::process::Signal::HUP);

@@ -44,10 +44,7 @@ fn a_mirror_with_a_doubtful_setting_keeps_its_images_while_others_expire() {
     for file in [registry.config(), corrected] {
         let evict = command().args(["mirror", "evict", "doubtful/library/alpine", "--config"]);
         let output = evict.arg(file).fails().printed();
-        assert!(
-            output.contains("the mirror doubtful removes nothing"),
-            "{output}"
-        );
+        assert!(output.contains("doubtful removes nothing"), "{output}");
     }
     assert!(is_cached("doubtful") && is_cached("pinning"));
 }

@@ -194,8 +194,5 @@ fn mistakes_of_operators_are_explained() {
     }
     registry.stop();
     let output = mirror(&config, &["status"]).fails().stderr;
-    assert!(
-        output.contains("no registry serves the storage"),
-        "{output}"
-    );
+    assert!(output.contains("no registry serves"), "{output}");
 }

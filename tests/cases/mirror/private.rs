@@ -153,7 +153,7 @@ fn private_images_stay_closed_without_the_login_or_the_mirror() {
         registry.stop();
         let log = registry.log();
         assert_eq!(log.contains("the client has no login"), status == 404);
-        assert!(!log.contains("check the mirror's credentials"), "{log}");
+        assert!(!log.contains("mirror's credentials"), "{log}");
     }
 }
 

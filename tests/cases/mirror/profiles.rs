@@ -255,7 +255,7 @@ fn a_registry_mirrors_each_service() {
     let registry = registry(&yaml);
     are_mirrored(&services, &[registry.client(), registry.client()]);
     let log = registry.log();
-    let warnings = log.matches("login at the mirrored registry does not work");
+    let warnings = log.matches("pulling only public");
     assert_eq!(warnings.count(), services.len(), "{log}");
     assert!(!log.contains(PASSWORD));
 }

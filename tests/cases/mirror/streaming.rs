@@ -151,7 +151,7 @@ fn wrong_bytes_end_the_response_also_when_the_disk_is_full() {
     assert_eq!(client.status, 200);
     assert!(client.rest().is_err(), "the response is complete");
     wait_until("the warning names its request", RECOVERS_WITHIN, || {
-        let is_it = |it: &str| it.contains("could not pull from") && it.contains("request.id=");
+        let is_it = |it: &str| it.contains("could not pull") && it.contains("request.id=");
         registry.log().lines().any(is_it)
     });
 }

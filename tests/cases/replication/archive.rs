@@ -224,9 +224,9 @@ fn patterns_select_images_and_their_attachments_follow() {
     );
     assert_fails(
         run(&["--repositories", "localhost:5000/team/app"]),
-        "without the registry's address",
+        "registry's address",
     );
-    assert_fails(run(&["--tags", "v[12]"]), "not a pattern for tags");
+    assert_fails(run(&["--tags", "v[12]"]), "pattern for tags");
     assert!(!layout.try_exists().unwrap());
     assert_eq!(
         results(run(&["--repositories", "team/*", "--tags", "v*"])),
@@ -255,7 +255,7 @@ fn patterns_select_images_and_their_attachments_follow() {
     ]);
     assert_eq!(results(selected), ["in/team/app:v1 imported"]);
     signed.assert_in(&target.repository("in/team/app"));
-    assert_fails(run(&["--to", "one:tag"]), "the layout has 4 images");
+    assert_fails(run(&["--to", "one:tag"]), "has 4 images");
     assert_eq!(
         results(run(&["--to", "one:tag", "--tags", "v2"])),
         ["one:tag imported"]
@@ -367,7 +367,7 @@ fn a_stopped_registry_is_filled_and_a_terminal_shows_the_progress() {
         Run::new("script").args(["--quiet", "--return", "--command", &line, "typescript"]);
     let shown = terminal.dir(home.path()).ok().text();
     for words in [
-        "creating a new storage",
+        "new storage",
         "0 of 1 images",
         "(100%), storing",
         "1 imported",

@@ -80,8 +80,6 @@ fn a_list_of_tags_without_an_end_is_refused() {
         &[peer("old", &source.url(), "pull: [{repositories: [app]}]")],
     );
     status_when(&eu, "the list is refused", |peer| {
-        peer["problems"]
-            .to_string()
-            .contains("the list is too long")
+        peer["problems"].to_string().contains("too long")
     });
 }

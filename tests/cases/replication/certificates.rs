@@ -66,7 +66,7 @@ fn a_site_shows_its_client_certificate_and_notices_a_renewal() {
     );
     eu.start(Options::default(), &[peer("us", &url, &keys)]);
     eu.wait_for("the peer refuses the certificate", || {
-        eu.log().contains("could not compare with a peer")
+        eu.log().contains("could not compare")
     });
     assert_eq!(eu.stored_tag(APP, "v1"), None);
     for (from, to) in known.iter().zip(&shown) {

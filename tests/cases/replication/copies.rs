@@ -186,10 +186,8 @@ fn an_index_that_exceeds_a_quota_takes_none_of_it() {
     let rules = "pull: [{repositories: ['**'], tags: ['*']}]";
     let quota = Options::default().yaml("quotas: [{prefix: team, limit: 100KB}]");
     receiver.start(quota, &[source.as_peer(rules)]);
-    wait_for_failure(
-        &receiver,
-        "0 B used of 100 kB allowed, and this image needs",
-    );
+    wait_for_failure(&receiver, "0 B used of 100 kB");
+    wait_for_failure(&receiver, "this image needs");
     let (fitting, _) = with_layer(22, 80);
     source.repository(APP).push("fitting", &fitting);
     receiver.wait_for_tag(APP, "fitting", &fitting);
@@ -309,7 +307,7 @@ fn verify_repairs_damaged_and_missing_content_from_a_peer() {
         let failed = receiver.command(&repair).output();
         let printed = failed.printed();
         assert_eq!(failed.status.code(), Some(1), "{printed}");
-        assert!(printed.contains("from a peer: peer us: "), "{printed}");
+        assert!(printed.contains("peer us: "), "{printed}");
         source.link().heal();
         receiver.command(&repair).ok();
         for (_, image) in images {

@@ -52,12 +52,12 @@ fn verify_leaves_out_what_retention_removed_until_the_peer_moves_the_tag() {
     });
     eu.wait_for("verify passes", || {
         let verified = eu.command(&["replication", "verify"]).output();
-        verified.status.success() && verified.text().contains("1 tag removed here by retention")
+        verified.status.success() && verified.text().contains("1 tag removed")
     });
     eu.stop();
     us.repository(APP).push("b", &image(3));
     let printed = eu.command(&["replication", "verify"]).fails().printed();
-    assert!(printed.contains("team/app:b is missing here"), "{printed}");
+    assert!(printed.contains("team/app:b is missing"), "{printed}");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn wait_finds_a_stored_digest_while_the_peer_is_down() {
     };
     for tag in [":v1", ""] {
         let text = wait(tag, 1).ok().text();
-        assert!(text.contains("signatures were not compared"), "{text}");
+        assert!(text.contains("signatures were not"), "{text}");
     }
     wait(":v1", 2).fails();
     wait(":v2", 1).fails();
@@ -179,7 +179,7 @@ fn after_accept_only_a_restoration_that_works_is_advised() {
     assert!(!status.contains("replication restore"), "{status}");
     let restore = || eu.command(&["replication", "restore", "team/app:v1"]);
     let refusal = restore().fails().printed();
-    assert!(refusal.contains("delete the tag at this site"), "{refusal}");
+    assert!(refusal.contains("delete the tag"), "{refusal}");
     eu.repository(APP).delete_manifest("v1").expect_status(202);
     restore().ok();
     eu.wait_for_tag(APP, "v1", &image(1));

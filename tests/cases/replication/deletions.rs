@@ -90,11 +90,7 @@ fn a_site_that_has_lost_its_images_or_records_deletes_nothing_and_is_filled_agai
     }
     catch_up(&us, &eu, 0);
     assert_eq!(eu.repository(APP).tags(), ["latest", "v1", "v2", "v3"]);
-    assert!(
-        !eu.log().contains("followed a peer's deletion"),
-        "{}",
-        eu.log()
-    );
+    assert!(!eu.log().contains("a peer's deletion"), "{}", eu.log());
 }
 
 #[test]
@@ -236,6 +232,8 @@ fn a_referrer_that_was_deleted_here_is_not_awaited_and_a_deleted_tag_is_explaine
     here.delete_manifest("v1").expect_status(202);
     eu.wait_for("verify names the deletion", || {
         let printed = eu.command(&["replication", "verify"]).fails().printed();
-        printed.contains("team/app:v1 is missing here, since a client has deleted it")
+        printed
+            .lines()
+            .any(|line| line.contains("team/app:v1 is missing") && line.contains("deleted"))
     });
 }

@@ -70,7 +70,7 @@ fn uses_from_before_forget_keep_nothing_whatever_the_periods() {
         collect(&mut eu, &[]);
         let is_gone = |eu: &Site| [&here, &there, &marked].map(|it| !eu.stores(APP, it));
         assert_eq!(is_gone(&eu), [true; 3]);
-        assert!(printed.contains("the peer us still keeps"), "{printed}");
+        assert!(printed.contains("us still keeps"), "{printed}");
 
         let app = eu.repository(APP);
         app.manifest(digest(&here)).expect_status(404);

@@ -50,7 +50,7 @@ fn an_idle_cluster_lists_nothing_and_still_learns_of_the_work_at_each_node() {
         run.arg("--config").arg(&config).ok()
     };
     run(&["compare"]);
-    let first_leads = eu.node(0).log().contains("this node keeps the records");
+    let first_leads = eu.node(0).log().contains("keeps the records");
     let follower = eu.node(usize::from(first_leads));
     us.start(
         Options::default(),

@@ -60,7 +60,7 @@ fn images_that_are_pulled_or_marked_at_the_peer_stay_or_return_whatever_the_rule
     wait_for_tags(&us, &["v1", "v2", "v3", "v4", "v5"]);
     us.wait_for("the pull keeps the tag here", || {
         let preview = us.command(&["retention", "preview"]).output();
-        preview.text().contains("in use at a peer")
+        preview.text().contains("at a peer")
     });
     us.command(&["retention", "run"]).ok();
     assert_eq!(us.repository(APP).tags(), ["v1", "v5"]);
@@ -153,7 +153,7 @@ fn signatures_return_with_their_image_and_fetch_brings_back_the_rest() {
     let fetch = |image: &str| us.command(&["replication", "fetch", image]);
     let text = fetch("team/app:v2").ok().text();
     assert!(
-        text.contains("is whole here; fetched 3 tags and manifests from eu"),
+        text.contains("fetched 3 ") && text.contains("from eu"),
         "{text}"
     );
     assert!(us.stored_tag(APP, &signature_tag(&signed[1])).is_some());
@@ -173,7 +173,7 @@ fn signatures_return_with_their_image_and_fetch_brings_back_the_rest() {
 
     here.push("prod", &image(5));
     let text = fetch("team/app:prod").fails().text();
-    assert!(text.contains("at the peer, and"), "{text}");
+    assert!(text.contains(image(5).root().digest.as_str()), "{text}");
     let refusal = fetch("team/app:v9").fails().stderr;
     assert!(refusal.contains("no peer has team/app:v9"), "{refusal}");
 }

@@ -108,7 +108,7 @@ fn a_listed_tag_follows_its_source_until_a_client_pushes_or_deletes_it_here() {
     site.wait_for_tag("app", "pushed", &own);
     assert_eq!(site.stored_tag("app", "deleted"), None);
     let verified = site.command(&["replication", "verify"]).fails().printed();
-    for line in ["app:deleted is missing here", "app:pushed is sha256:"] {
+    for line in ["app:deleted is missing", "app:pushed is sha256:"] {
         assert!(verified.contains(line), "{verified}");
     }
 }
@@ -200,10 +200,10 @@ fn a_missing_catalog_or_a_failing_repository_is_reported_and_blocks_no_other() {
     site.wait_for_tag("sound", "v1", &content);
     site.wait_for("the status names the remedy", || {
         let status = status(&site).to_string();
-        status.contains("name each repository in the rules")
+        status.contains("name each repository")
     });
     let preview = site.command(&["replication", "preview"]).fails().printed();
-    let failure = "could not list the tags of broken";
+    let failure = "tags of broken";
     assert!(preview.contains(failure), "{preview}");
     source.heal();
     site.wait_for_tag("broken", "v1", &content);

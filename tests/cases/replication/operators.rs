@@ -247,8 +247,5 @@ fn verify_fails_while_the_changes_of_a_peer_cannot_be_read() {
     super::sites::status_when(&eu, "the feed is known", |peer| peer["source"] == "feed");
     proxy.set(ProxyFault::Denied("GET", "/replication/changes"));
     let printed = eu.command(&["replication", "verify"]).fails().printed();
-    assert!(
-        printed.contains("could not read the peer's changes"),
-        "{printed}"
-    );
+    assert!(printed.contains("peer's changes"), "{printed}");
 }

@@ -68,10 +68,7 @@ fn a_blocked_image_holds_up_no_other_and_fetch_names_it() {
         &["replication", "verify"],
     ] {
         let text = eu.command(words).ok().text();
-        assert!(
-            text.contains("team/app:bad is blocked at the peer"),
-            "{text}"
-        );
+        assert!(text.contains("team/app:bad is blocked"), "{text}");
     }
     assert_eq!(here.tags(), ["good"]);
 

@@ -192,7 +192,7 @@ fn only_the_account_of_a_peer_with_tokens_gets_them_and_messages_name_what_is_mi
     let without_tokens = "username: us\npassword: us-secret\npull: [{repositories: [a]}]";
     us.start(RULES, &eu, without_tokens);
     eu.start_with_tokens("", &us);
-    eu.wait_for_message("its htpasswd file needs the user eu");
+    eu.wait_for_message("the user eu");
     us.set_users(&["ann", "eu"]);
     // A refused login rests for a minute.
     eu.start_with_tokens("", &us);

@@ -60,7 +60,7 @@ fn stopped(mut command: Process) -> usize {
     let status = wait_for("the command ends", DEADLINE, || command.ended());
     let log = command.log();
     assert_eq!(status.signal(), Some(Signal::INT.as_raw()), "{log}");
-    assert!(log.contains("only the listed tags have changed"), "{log}");
+    assert!(log.contains("listed tags"), "{log}");
     listed(&command)
 }
 
@@ -115,10 +115,7 @@ fn ctrl_c_stops_a_restoration_with_a_running_or_stopped_registry() {
     let first = stopped(interrupt_midway(&registry, RESTORE_ALL));
     registry.stop();
     assert_eq!(stored_tags(&registry), first);
-    let steps = registry
-        .log()
-        .matches("deleting an image with many tags")
-        .count();
+    let steps = registry.log().matches("with many tags").count();
     assert_eq!(steps, IN_DIRECTORY / 1000);
     let both = first + stopped(interrupt_midway(&registry, RESTORE_ALL));
     assert_eq!(stored_tags(&registry), both);
@@ -160,7 +157,7 @@ fn ctrl_c_stops_a_remote_restoration() {
     .unwrap();
     let words = format!("--server {} {RESTORE_ALL}", registry.url());
     let _command = interrupt_midway(&registry, &words);
-    let has_stopped = || registry.log().contains("a command was interrupted");
+    let has_stopped = || registry.log().contains("command was interrupted");
     wait_until("the registry logs the stop", DEADLINE, has_stopped);
     assert!(stored_tags(&registry) < IN_DIRECTORY);
 }

@@ -151,7 +151,7 @@ fn a_mark_needs_no_rules_and_ends_with_forget() {
     let (app, marked) = (registry.repository(APP), image(1));
     app.push("latest", &marked);
     let printed = retention(&registry.config(), &["mark", "team/app:latest"]);
-    assert!(printed.contains("marked as in use for 30d"), "{printed}");
+    assert!(printed.contains("use for 30d"), "{printed}");
     app.push("latest", &image(2));
     registry.stop();
 

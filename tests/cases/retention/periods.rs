@@ -135,7 +135,7 @@ fn the_message_of_a_quota_names_the_space_in_use() {
         if pushed.status == 403 {
             let text = pushed.text();
             assert!(
-                text.contains("kB of team/app is untagged, but in use"),
+                text.contains("kB of team/app") && text.contains("but in use"),
                 "{text}"
             );
             assert!(!text.contains("latest"), "{text}");

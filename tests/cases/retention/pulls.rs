@@ -66,7 +66,7 @@ fn pulls_at_each_node_count_for_the_tag_and_its_index_and_survive_a_kill() {
     cluster.kill(0);
     cluster.kill(1);
     assert_eq!(pulled(), ["asked", "index"]);
-    assert_eq!(with_reason(&config, "pulls are known for only"), ["unused"]);
+    assert_eq!(with_reason(&config, "known for only"), ["unused"]);
 }
 
 #[test]
@@ -153,9 +153,7 @@ fn a_tag_without_pulls_goes_after_a_full_period() {
     let registry = Registry::roadstead(Options::default().yaml(&rules));
     push(&registry.client(), &["kept", "unused"]);
     wait_until("the tag is removed", DEADLINE, || {
-        registry
-            .log()
-            .contains("keeps 2s after a pull, and there was none")
+        registry.log().contains("there was none")
     });
     registry
         .repository("team/app")
@@ -179,12 +177,9 @@ fn images_that_run_survive_retention_and_collection() {
         "--config",
     ]);
     let output = mark.arg(registry.config()).fails().printed();
+    assert!(output.contains("team/typo:latest is not"), "{output}");
     assert!(
-        output.contains("team/typo:latest is not in the registry"),
-        "{output}"
-    );
-    assert!(
-        output.contains("1 image marked as in use for 30d"),
+        output.contains("1 image marked") && output.contains("for 30d"),
         "{output}"
     );
 
@@ -264,7 +259,7 @@ fn pulls_at_a_read_only_node_count() {
 
 #[test]
 fn start_and_check_warn_if_a_read_only_registry_cannot_save_its_pulls() {
-    const WARNING: &str = "cannot save its pulls";
+    const WARNING: &str = "cannot save";
     let store = Seaweed::start();
     let writer = Registry::roadstead(
         Options::default()

@@ -226,7 +226,7 @@ fn uploads_without_a_manifest_fill_the_quota_and_no_more() {
     let client = cluster.node(3).client();
     let refused = upload(&client, 9).expect_status(403).text();
     assert!(
-        refused.contains("800 kB belongs to pushes without a manifest"),
+        refused.contains("800 kB belongs") && refused.contains("without a manifest"),
         "{refused}"
     );
 

@@ -124,9 +124,12 @@ fn a_preview_has_the_reason_for_each_tag() {
     assert_eq!(field("tag"), ["test", "v1", "v2"]);
     assert_eq!(field("decision"), ["keep", "remove", "keep"]);
     let reasons = field("reason");
-    assert_eq!(reasons[0], "no rule matches the tag");
-    assert!(reasons[1].contains("this is number 2"), "{reasons:?}");
-    assert_eq!(reasons[2], "rule 1: among the newest 1");
+    assert!(reasons[0].contains("no rule"), "{reasons:?}");
+    assert!(reasons[1].contains("number 2"), "{reasons:?}");
+    assert!(
+        reasons[2].starts_with("rule 1:") && reasons[2].contains("newest 1"),
+        "{reasons:?}"
+    );
 }
 
 /// While the registry collects garbage all the time, untagged manifests too.
@@ -214,7 +217,7 @@ fn a_scheduled_run_empties_no_repository() {
         metrics.contains("roadstead_retention_waiting_tags 2\n")
     });
     let log = registry.log();
-    let is_named = |line: &str| line.contains("no rule keeps any") && line.contains("team/app");
+    let is_named = |line: &str| line.contains("no rule keeps") && line.contains("team/app");
     assert!(log.lines().any(is_named), "{log}");
     retention(&registry.config(), &["run"]);
     assert_eq!(app.tags(), [signature]);

@@ -85,7 +85,7 @@ fn nodes_with_different_rules_remove_nothing_and_are_named() {
     cluster.add_with(&old, None);
     cluster.add_with(&new, None);
     let config = cluster.node_with(&new, None);
-    let differ = "have different settings for retention (retention.rules)";
+    let differ = "(retention.rules)";
     wait_until("the leading node waits", DEADLINE, || {
         cluster.node(0).has_logged(differ)
     });

@@ -141,7 +141,7 @@ fn retention_and_reports_keep_referrers_while_any_repository_has_their_image() {
     assert_eq!(states, ["attached"; 4]);
     wait_until("the web UI says why they stay", DEADLINE, || {
         let page = registry.client().get("/ui/signatures?show=untagged");
-        page.text().contains("attached to an image in another")
+        page.text().contains("in another repository")
     });
     signed.assert_served(&registry.client());
 

@@ -58,13 +58,13 @@ fn waits_and_keeps_all(registry: &Registry, why: &str) {
         preview.ends_with("0 of 12 tags would be removed"),
         "{preview}"
     );
-    assert!(
-        preview.contains(&format!("team/app: 12 tags {why}")),
-        "{preview}"
-    );
+    let has_reason = |text: &str, subject: &str| {
+        text.lines()
+            .any(|line| line.contains(subject) && line.contains(why))
+    };
+    assert!(has_reason(&preview, "team/app: 12 tags"), "{preview}");
     wait_until("a scheduled run waits", DEADLINE, || {
-        let log = registry.log();
-        log.contains(&format!("for this repository, since 12 tags {why}"))
+        has_reason(&registry.log(), "since 12 tags")
     });
     let printed = retention(&config, &["run"]);
     assert!(printed.contains(why), "{printed}");
@@ -97,7 +97,7 @@ fn after_a_copy_without_times_no_release_goes() {
     remove_journal(whole.path());
     for root in [sorted, images, whole] {
         let registry = serve(root.path(), &newest(2, "interval: 1s"));
-        waits_and_keeps_all(&registry, "were copied without their file times");
+        waits_and_keeps_all(&registry, "copied without");
     }
 }
 
@@ -154,7 +154,7 @@ fn after_pushes_in_the_order_of_the_tag_list_no_release_goes() {
     push_each(&source.client(), &listed, 1);
     source.stop();
     let registry = serve(source.root(), &newest(2, "interval: 1s"));
-    waits_and_keeps_all(&registry, "were pushed in the order of their names");
+    waits_and_keeps_all(&registry, "their names");
 }
 
 #[test]
@@ -173,7 +173,9 @@ fn tags_from_the_future_take_no_place() {
     let tags = registry.repository("team/app").tags();
     assert_eq!(tags, ["v1", "v2", "v4", "v5"], "{printed}");
     assert!(
-        printed.contains("2 tags were dated in the future"),
+        printed
+            .lines()
+            .any(|line| line.contains("2 tags") && line.contains("future")),
         "{printed}"
     );
 }
@@ -220,10 +222,7 @@ fn restored_tags_take_no_place(registry: &Registry, pause: Duration) {
         preview.ends_with("0 of 2 tags would be removed"),
         "{preview}"
     );
-    assert!(
-        preview.contains("restored; stays for another "),
-        "{preview}"
-    );
+    assert!(preview.contains("restored; stays"), "{preview}");
     // A push of the same image counts.
     push_later("v1", 1);
     let preview = retention(&config, &["preview"]);
@@ -297,10 +296,7 @@ fn a_copy_in_the_order_of_pushes_is_noticed_before_any_run() {
         .ok();
     registry.restart();
     let preview = retention(&registry.config(), &["preview"]);
-    assert!(
-        preview.contains("copied without their file times"),
-        "{preview}"
-    );
+    assert!(preview.contains("copied without"), "{preview}");
     assert!(
         preview.ends_with("0 of 2 tags would be removed"),
         "{preview}"

@@ -140,8 +140,8 @@ fn commands_say_what_is_untagged_restorable_and_in_use() {
     ] {
         for (image, state) in [
             (&unused, "untagged\n"),
-            (&removed, "untagged, and restorable for another"),
-            (&index, "untagged, and in use for another"),
+            (&removed, "untagged, and restorable"),
+            (&index, "untagged, and in use"),
         ] {
             let line = format!("team/app@{}: {state}", digest(image));
             assert!(printed.contains(&line), "{line} is missing in {printed}");

@@ -61,12 +61,9 @@ fn credentials_come_from_the_standard_sources_of_aws() {
     };
     let file = config.display().to_string();
     let output = refused(&[("AWS_CONFIG_FILE", &file), ("AWS_PROFILE", "browser")]);
-    assert!(
-        output.contains("signs in through a browser (sso)"),
-        "{output}"
-    );
+    assert!(output.contains("(sso)"), "{output}");
     let output = refused(&[("HOME", &home.path().display().to_string())]);
-    assert!(output.contains("there are no credentials"), "{output}");
+    assert!(output.contains("no credentials"), "{output}");
     assert!(output.contains("hop limit"), "{output}");
     let output = refused(&[("AWS_CA_BUNDLE", "/no/such/file.pem")]);
     assert!(

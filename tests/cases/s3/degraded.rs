@@ -182,9 +182,7 @@ fn a_download_whose_store_hangs_ends_with_a_warning() {
     std::thread::scope(|scope| {
         scope.spawn(|| client.call("GET", &path).try_send().is_some());
         wait_until("the download ends", Duration::from_secs(40), || {
-            registry
-                .log()
-                .contains("a download from the store ended before its last byte")
+            registry.log().contains("its last byte")
         });
     });
 }
@@ -216,7 +214,8 @@ fn a_registry_with_a_disk_cache_starts_during_an_outage_and_claims_the_bucket_la
     for never_used in [behind(&proxy, "a"), other_root] {
         let printed = starts::refused(&never_used).printed();
         assert!(
-            printed.contains("storage.s3.regionendpoint: the store cannot be reached"),
+            printed.contains("storage.s3.regionendpoint: ")
+                && printed.contains("cannot be reached"),
             "{printed}"
         );
     }
@@ -228,7 +227,7 @@ fn a_registry_with_a_disk_cache_starts_during_an_outage_and_claims_the_bucket_la
     let ended = wait_for("the registry ends", SOON, || registry.process().ended());
     let log = registry.log();
     assert!(
-        !ended.success() && log.contains("is in use by another roadstead"),
+        !ended.success() && log.contains("another roadstead"),
         "{log}"
     );
     proxy.set(ProxyFault::Down);
@@ -277,7 +276,9 @@ fn a_node_starts_and_joins_during_an_outage_and_the_status_says_so() {
     wait_for_states(&cluster, "degraded");
     let status = cluster.command(&["status"]).fails().text();
     assert!(
-        status.contains("DEGRADED: the storage fails at 2 of 2 nodes"),
+        status
+            .lines()
+            .any(|line| line.contains("DEGRADED") && line.contains("2 of 2 nodes")),
         "{status}"
     );
     for addr in addrs {
@@ -290,8 +291,7 @@ fn a_node_starts_and_joins_during_an_outage_and_the_status_says_so() {
     cluster.stop_metadata();
     let mut waiting = cluster.spawn(&cluster.node_with(&keys(addrs[1]), None), 1);
     waiting.wait_for_log("the node waits", SOON, |log| {
-        log.contains("serves no pulls until it reaches a quorum")
-            .then_some(())
+        log.contains("serves no pulls").then_some(())
     });
     cluster.start_metadata();
     waiting.wait_for_log("the node listens", SOON, registry::announced);

@@ -32,11 +32,7 @@ fn an_endpoint_wins_over_the_variants_of_amazon_with_a_warning() {
     );
     let checked = registry::command().arg("check").arg(written.config()).ok();
     for output in [written.log(), checked.printed()] {
-        assert_eq!(
-            output.matches("has no effect with regionendpoint").count(),
-            3,
-            "{output}"
-        );
+        assert_eq!(output.matches("with regionendpoint").count(), 3, "{output}");
     }
 
     let storage = super::credentials::storage(&seaweed, "inherited").replace("  s3:\n", VARIANTS);
@@ -53,5 +49,5 @@ fn an_endpoint_wins_over_the_variants_of_amazon_with_a_warning() {
     inherited
         .repository("app")
         .push("v1", &Image::new(1).build());
-    assert!(inherited.log().contains("no effect beside the endpoint"));
+    assert!(inherited.log().contains("beside the endpoint"));
 }

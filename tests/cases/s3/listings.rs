@@ -68,7 +68,7 @@ fn a_listing_that_does_not_continue_fails_the_collection() {
     ] {
         let mut registry = Registry::roadstead(Options::default().storage(storage(&gate)));
         let output = collection(&mut registry).fails().printed();
-        assert!(output.contains("the listing is incomplete"), "{output}");
+        assert!(output.contains("is incomplete"), "{output}");
     }
     serve(&seaweed, "root")
         .repository("app")

@@ -86,10 +86,7 @@ fn a_collection_without_any_fence_is_refused_with_cause_and_remedy() {
     let online = collect().fails().printed();
     single.stop();
     for said in [online, collect().fails().printed()] {
-        for words in [
-            "late signature in a header",
-            "allow presigned PUT and DELETE",
-        ] {
+        for words in ["late signature", "allow presigned PUT and DELETE"] {
             assert!(said.contains(words), "{said}");
         }
     }

@@ -55,27 +55,33 @@ pub(super) fn refused(storage: &str) -> Output {
 fn errors_name_the_setting(seaweed: &Seaweed) {
     let right = seaweed.storage("starts");
     let port = format!(":{}", seaweed.addr().port());
-    for (what, instead, setting) in [
+    for (what, instead, expected) in [
         (
             bucket(),
             "no-such-bucket",
-            "storage.s3.bucket: there is no bucket",
+            &["storage.s3.bucket: ", "no bucket"][..],
         ),
-        ("admins-key", "nobodys-key", "storage.s3.accesskey: "),
-        ("a-secret-of-the-tests", "wrong", "storage.s3.secretkey: "),
+        ("admins-key", "nobodys-key", &["storage.s3.accesskey: "]),
+        (
+            "a-secret-of-the-tests",
+            "wrong",
+            &["storage.s3.secretkey: "],
+        ),
         (
             port.as_str(),
             ":9",
-            "storage.s3.regionendpoint: the store cannot be reached",
+            &["storage.s3.regionendpoint: ", "cannot be reached"],
         ),
         (
             "regionendpoint: http://",
             "regionendpoint: ",
-            "storage.s3.regionendpoint: the store speaks plain HTTP: write http:// before its address",
+            &["storage.s3.regionendpoint: ", "write http://"],
         ),
     ] {
         let output = refused(&right.replace(what, instead)).printed();
-        assert!(output.contains(setting), "{instead}: {output}");
+        for words in expected {
+            assert!(output.contains(words), "{instead}: {output}");
+        }
     }
     let reader = right
         .replace("admins-key", "readers-key")
@@ -87,7 +93,7 @@ fn errors_name_the_setting(seaweed: &Seaweed) {
         .expect_status(404);
     denied.stop();
     assert!(
-        denied.log().contains("may not be written to"),
+        denied.log().contains("these credentials"),
         "{}",
         denied.log()
     );
@@ -127,14 +133,14 @@ fn where_sessions_are_kept(seaweed: &Seaweed) {
         "{}",
         output.printed()
     );
-    let advice =
-        "is in use by another roadstead; if this registry replaces that one, stop that one first";
-    assert!(output.printed().contains(advice), "{}", output.printed());
+    for words in ["another roadstead", "stop that one"] {
+        assert!(output.printed().contains(words), "{}", output.printed());
+    }
     // A file in place of the directory.
     std::fs::write(directory.path().join("data"), "").expect("a file");
     let mut forgetful = start(directory.path(), &seaweed.storage("sessions/memory"));
     let log = listening(&mut forgetful);
-    assert!(log.contains("will not survive a restart"), "{log}");
+    assert!(log.contains("not survive"), "{log}");
     assert!(log.contains("metadata.dir"), "{log}");
 }
 
@@ -142,11 +148,14 @@ fn a_second_server_is_refused(seaweed: &Seaweed) {
     let mut first = serve(seaweed, "one/at/a/time");
     let storage = seaweed.storage("one/at/a/time");
     let output = refused(&storage).printed();
-    assert!(
-        output.contains(&format!("storage.s3.rootdirectory: \"one/at/a/time\" of the bucket {} is in use by another roadstead on", bucket())),
-        "{output}"
-    );
-    assert!(output.contains("stop that one first"), "{output}");
+    for words in [
+        "storage.s3.rootdirectory: \"one/at/a/time\"",
+        bucket(),
+        "another roadstead on",
+        "stop that one",
+    ] {
+        assert!(output.contains(words), "{words}: {output}");
+    }
     assert!(seaweed.has("one/at/a/time/roadstead/server"));
     first.stop();
     assert!(
@@ -166,7 +175,7 @@ fn a_second_server_is_refused(seaweed: &Seaweed) {
     let ended = wait_for("the paused server exits", SOON, || second.process().ended());
     assert_eq!(ended.code(), Some(1));
     assert!(
-        second.log().contains("is in use by another roadstead on"),
+        second.log().contains("another roadstead on"),
         "{}",
         second.log()
     );

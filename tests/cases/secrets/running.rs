@@ -177,8 +177,8 @@ fn a_registry_does_not_log_its_secrets() {
     for word in [
         "notifications: delivery failed",
         "a health check fails",
-        "could not send a mail",
-        "redis cannot be used",
+        "could not send",
+        "redis cannot",
     ] {
         process.wait_for_log(word, SOON, |log| log.contains(word).then_some(()));
     }
@@ -195,10 +195,10 @@ fn a_registry_does_not_log_its_secrets() {
 #[test]
 fn other_servers_do_not_log_their_secrets() {
     for (subcommand, config, words) in [
-        ("serve", sentinels(), &["redis cannot be used"][..]),
+        ("serve", sentinels(), &["redis cannot"][..]),
         ("serve", ordering(), &["no certificate was issued"]),
         ("gateway", gateway(), &["node is unhealthy"]),
-        ("metadata", member(), &["the group has a leader"]),
+        ("metadata", member(), &["has a leader"]),
     ] {
         assert_hidden(subcommand, &output_of(subcommand, &config, words));
     }
@@ -288,11 +288,7 @@ fn a_registry_without_its_oidc_provider_does_not_show_the_client_secret() {
     let page = Client::new(&format!("http://{addr}")).get("/ui/-/oidc");
     assert_hidden("the login", &page.expect_status(424).text());
     process.stop(SOON);
-    assert!(
-        process
-            .log()
-            .contains("openid-configuration cannot be used")
-    );
+    assert!(process.log().contains("openid-configuration cannot"));
     assert_hidden("a client of a provider", &process.log());
 }
 

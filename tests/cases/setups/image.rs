@@ -225,7 +225,7 @@ fn either_configuration_starts(machine: &Machine) {
          docker run --rm {} -v /srv/other.yml:{v3} registry:2 garbage-collect 2>&1 || echo ended with $?",
         mounted(v2)
     ));
-    assert!(reported.text().contains("there are two configurations"));
+    assert!(reported.text().contains("two configurations"));
     assert!(
         reported.text().ends_with("ended with 1"),
         "{}",

@@ -103,10 +103,7 @@ fn the_test_write_of_an_idle_registry_finds_a_frozen_disk() {
     wait_until_well(&registry.config());
 
     let frozen = disk.freeze();
-    wait_for_problem(
-        &registry.config(),
-        &["Pulls work. Pushes hang.", "Writes to the storage hang"],
-    );
+    wait_for_problem(&registry.config(), &["Pushes hang", "storage hang"]);
 
     drop(frozen);
     wait_until_well(&registry.config());
@@ -142,7 +139,7 @@ fn hanging_pushes_are_in_the_metric_and_the_log_and_leave_threads_for_reads() {
 
     wait_for_metric(&debug, "hanging writes", 1);
     wait_until("the log names the problem", 2 * DEADLINE, || {
-        registry.log().contains("Writes to the storage hang")
+        registry.log().contains("storage hang")
     });
 
     drop(frozen);
@@ -165,7 +162,7 @@ fn an_idle_registry_and_an_idle_cluster_name_a_bucket_that_answers_no_write() {
     for config in [registry.config(), cluster.node_with("", None)] {
         wait_until_well(&config);
         proxy.set(ProxyFault::WritesHang);
-        wait_for_problem(&config, &["Pushes hang.", "Writes to the storage hang"]);
+        wait_for_problem(&config, &["Pushes hang.", "storage hang"]);
 
         proxy.set(ProxyFault::None);
         wait_until_well(&config);

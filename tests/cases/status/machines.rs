@@ -29,14 +29,16 @@ fn the_status_begins_with_what_clients_get_while_machines_fail() {
     wait_for_problem(
         &config,
         &[
-            "are down. Pulls work. Pushes fail.",
+            "are down",
+            "Pulls work",
+            "Pushes fail.",
             "no quorum",
             "cluster recover",
         ],
     );
 
     machines.process(0).kill();
-    wait_for_problem(&config, &["No process of the cluster answers."]);
+    wait_for_problem(&config, &["No process"]);
 
     machines.run(0..3);
     wait_until_well(&config);

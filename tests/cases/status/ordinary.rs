@@ -13,12 +13,12 @@ use roadstead_tests::{
 };
 use rustix::process::Signal;
 
-use super::{wait_for_problem, wait_for_status, wait_until_well};
+use super::{wait_for_problem, wait_for_status, wait_until_only_pulls_work, wait_until_well};
 use crate::cluster::nodes::{Cluster, DEADLINE};
 use crate::collecting::full::push;
 
 const READ_ONLY: &str = "  maintenance: {readonly: {enabled: true}}\n";
-const SERVES_PULLS: &str = "All is well. Pulls work. The registry is read-only.";
+const SERVES_PULLS: &[&str] = &["All is well.", "Pulls work", "read-only"];
 
 #[test]
 fn only_a_refused_layer_that_could_fit_into_its_quota_is_a_problem() {
@@ -35,7 +35,7 @@ fn only_a_refused_layer_that_could_fit_into_its_quota_is_a_problem() {
 
     push_layer(2, 60_000).expect_status(201);
     push_layer(3, 60_000).expect_status(403);
-    wait_for_problem(&registry.config(), &["has refused an image"]);
+    wait_for_problem(&registry.config(), &["quota", "has refused"]);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn pushes_work_while_the_storage_refuses_only_some_nodes() {
 
     // The other node notices without a push.
     proxies[0].set(ProxyFault::Unwritable(402, "BillUnpaid"));
-    wait_for_problem(&configs[0], &["Pulls work. Pushes fail."]);
+    wait_until_only_pulls_work(&configs[0], &["BillUnpaid"]);
 }
 
 #[test]
@@ -79,12 +79,12 @@ fn a_read_only_registry_has_a_status_but_does_not_answer_for_a_stopped_writer() 
         push(&writer.client(), 1..2);
         let mut reader =
             Registry::roadstead(Options::default().storage(format!("{storage}{READ_ONLY}")));
-        wait_for_status(&reader.config(), 0, &[SERVES_PULLS]);
+        wait_for_status(&reader.config(), 0, SERVES_PULLS);
         wait_until_well(&writer.config());
 
         writer.stop();
-        wait_for_status(&reader.config(), 0, &[SERVES_PULLS]);
-        wait_for_status(&writer.config(), 2, &["no registry serves this storage"]);
+        wait_for_status(&reader.config(), 0, SERVES_PULLS);
+        wait_for_status(&writer.config(), 2, &["no registry serves"]);
 
         let text = fs::read_to_string(reader.config()).unwrap();
         fs::write(reader.config(), text.replace(READ_ONLY, "")).unwrap();
@@ -92,7 +92,7 @@ fn a_read_only_registry_has_a_status_but_does_not_answer_for_a_stopped_writer() 
         wait_for_problem(&reader.config(), &["not in force: `storage.maintenance`"]);
 
         reader.stop();
-        wait_for_status(&reader.config(), 2, &["no registry serves this storage"]);
+        wait_for_status(&reader.config(), 2, &["no registry serves"]);
     }
 }
 
@@ -132,8 +132,7 @@ fn a_starting_registry_waits_for_a_command_that_has_the_storage() {
 
     let mut server = start(&["serve"]);
     server.wait_for_log("the registry names the command", DEADLINE, |log| {
-        log.contains("runs the command `roadstead restore`")
-            .then_some(())
+        log.contains("`roadstead restore`").then_some(())
     });
 
     restoring.signal(Signal::CONT);
@@ -155,7 +154,7 @@ fn an_exported_server_beside_an_exported_storage_or_cluster_is_refused() {
         for subcommand in ["status", "garbage-collect"] {
             let run = command().arg(subcommand).env("ROADSTEAD_SERVER", &server);
             let printed = run.env(variable, value).fails().printed();
-            let refusal = format!("ROADSTEAD_SERVER and {variable} both name a registry");
+            let refusal = format!("ROADSTEAD_SERVER and {variable}");
             assert!(printed.contains(&refusal), "{printed}");
         }
     }

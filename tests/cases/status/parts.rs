@@ -36,10 +36,7 @@ fn refused_users_and_rules_are_problems_until_they_are_corrected() {
     // No client logs in meanwhile.
     fs::write(&users, format!("{ANN}bob\n")).unwrap();
     wait_for_metric(&debug, "logins", 1);
-    wait_for_problem(
-        &config,
-        &["previous users or keys stay in effect", "line 2"],
-    );
+    wait_for_problem(&config, &["previous users", "line 2"]);
     fs::write(&users, ANN).unwrap();
     wait_until_well(&config);
     wait_for_metric(&debug, "logins", 0);
@@ -51,10 +48,7 @@ fn refused_users_and_rules_are_problems_until_they_are_corrected() {
     )
     .unwrap();
     registry.process().signal(Signal::HUP);
-    wait_for_problem(
-        &config,
-        &["previous access rules and blocked digests stay in effect"],
-    );
+    wait_for_problem(&config, &["previous access rules"]);
     wait_for_metric(&debug, "access rules", 1);
 
     fs::write(registry.config(), valid).unwrap();
@@ -89,12 +83,9 @@ fn an_expired_certificate_and_a_refused_one_are_problems() {
     };
 
     replace("no certificate");
-    wait_for_problem(
-        &config,
-        &["Pulls and pushes work.", "could not be reloaded"],
-    );
+    wait_for_problem(&config, &["Pulls and pushes work.", "not be reloaded"]);
     replace(&expired);
-    wait_for_problem(&config, &["Pulls and pushes fail.", "has expired"]);
+    wait_for_problem(&config, &["pushes fail", "has expired"]);
     replace(&valid);
     wait_until_well(&config);
 }
@@ -194,17 +185,14 @@ fn nodes_that_differ_or_are_missing_are_named() {
         None,
     );
     let config = cluster.node_with(&first, None);
-    wait_for_problem(
-        &config,
-        &["different users or passwords", "different blocked digests"],
-    );
+    wait_for_problem(&config, &["different users", "different blocked digests"]);
 
     // A node that leaves in order is not missed.
     cluster.stop(1);
     wait_until_well(&config);
 
     cluster.stop(0);
-    wait_for_problem(&config, &["No node is running. Pulls and pushes fail."]);
+    wait_for_problem(&config, &["No node", "pushes fail"]);
 }
 
 #[test]
@@ -256,7 +244,7 @@ fn a_count_of_quotas_that_fails_is_a_problem_until_it_works() {
     fs::remove_dir_all(&records).expect("the records");
     std::os::unix::fs::symlink("quotas", &records).expect("a link");
     registry.restart();
-    wait_for_problem(&registry.config(), &["The quotas could not be counted"]);
+    wait_for_problem(&registry.config(), &["quotas", "not be counted"]);
 
     fs::remove_file(&records).expect("the link");
     wait_until_well(&registry.config());

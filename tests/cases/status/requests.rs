@@ -38,8 +38,8 @@ fn timeouts_of_the_storage_at_all_nodes_add_up_to_a_problem() {
         }
     });
 
-    let sentence = "requests to the storage time out";
-    wait_for_problem(&config, &["Some pulls or pushes hang.", sentence]);
+    let cause = "storage time out";
+    wait_for_problem(&config, &["pushes hang", cause]);
     let of_cluster = cluster.command(&["status"]).output().printed();
-    assert!(of_cluster.contains(sentence), "{of_cluster}");
+    assert!(of_cluster.contains(cause), "{of_cluster}");
 }

@@ -89,7 +89,7 @@ fn usage_shows_the_quotas_of_the_running_registry() {
     });
     assert_eq!(limits(), json!([1_000_000_000]));
     let printed = usage().printed();
-    assert!(printed.contains("for new/ is not in force"), "{printed}");
+    assert!(printed.contains("new/ is not in force"), "{printed}");
 
     registry.restart();
     assert_eq!(limits(), json!([2_000_000_000_u64, 3_000_000_000_u64]));

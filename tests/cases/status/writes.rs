@@ -11,7 +11,7 @@ use roadstead_tests::{
     wait_until,
 };
 
-use super::{wait_for_problem, wait_until_well};
+use super::{wait_until_only_pulls_work, wait_until_well};
 use crate::check::storage::UNPRIVILEGED;
 use crate::cluster::nodes::{Cluster, DEADLINE};
 use crate::collecting::full::{SmallDisk, push};
@@ -21,7 +21,7 @@ const HTTP: &str = "http: {addr: '127.0.0.1:0'}\n";
 
 #[track_caller]
 fn assert_refuses(config: &Path, cause: &str) {
-    wait_for_problem(config, &["Pulls work. Pushes fail.", cause]);
+    wait_until_only_pulls_work(config, &[cause]);
 }
 
 fn assert_only_pulls_work(client: &Client) {

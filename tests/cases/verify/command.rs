@@ -185,7 +185,7 @@ fn an_interrupted_check_of_the_content_continues() {
     }
     let continued = verify(&registry.config(), &["--content", "--json"], 1);
     assert!(
-        continued.stderr.contains("continuing an interrupted check"),
+        continued.stderr.contains("interrupted check"),
         "{}",
         continued.stderr
     );

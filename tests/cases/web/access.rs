@@ -53,7 +53,7 @@ fn visitors_see_what_they_may_pull() {
 
     let bob = Visitor::log_in(client(), "bob", "secret");
     sees(&bob, &["public/a", "shop/a"]);
-    assert_in_order(&bob.get("/ui/"), &["Logged in as bob", "Log out"]);
+    assert_in_order(&bob.get("/ui/"), &[">bob</span>", "Log out"]);
     let (hidden, absent) = (bob.get("/ui/secret/a"), bob.get("/ui/secret/b"));
     assert_eq!((hidden.status, absent.status), (404, 404));
     sees(

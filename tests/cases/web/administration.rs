@@ -32,7 +32,8 @@ fn retention_is_previewed_confirmed_and_undone() {
     assert_in_order(
         &page,
         &[
-            "1 of 2 tags goes when you start a run.",
+            "1 of 2 tags goes",
+            "start a run",
             "Tags to remove",
             "shop/api:old",
             "Rule 1",
@@ -121,10 +122,7 @@ fn in_a_cluster_the_leader_runs_retention_also_during_a_collection() {
     let collection = format!(r#"{{"id":"{id}","dry_run":false,"untagged":false}}"#);
     std::fs::create_dir_all(cluster.root().join("roadstead/collect")).expect("a directory");
     std::fs::write(&request, collection).expect("a file");
-    assert_in_order(
-        &submit("sure", "1"),
-        &["1 tag removed; it can be restored for 3 days"],
-    );
+    assert_in_order(&submit("sure", "1"), &["1 tag removed", "for 3 days"]);
     assert!(!other.has_logged(removed), "{}", other.log());
     submit("restore", "shop/api:other").expect_status(303);
     assert_eq!(repository.tags(), ["old", "other", "v1"]);

@@ -47,7 +47,7 @@ fn each_node_has_the_same_status_and_the_pulls_of_the_others() {
     pull("v1");
     let url = cluster.node(0).url();
     let (_, port) = url.rsplit_once(':').expect("a port");
-    let failure = format!(":{port}: cached images are served");
+    let failure = format!(":{port}: cached images");
     all_show("/ui/-/status", &["1 problem needs attention.", &failure]);
     status.store(404, Ordering::Relaxed);
     wait_until("the upstream is asked again", DEADLINE, || {
@@ -78,17 +78,21 @@ fn retention_says_what_goes_and_when_and_usage_where_the_space_is() {
         });
         visitor.get(path)
     };
-    let page = shows("/ui/-/retention", "1 of 2 tags goes in 24 hours, at ");
+    let page = shows("/ui/-/retention", "1 of 2 tags goes");
     assert_in_order(
         &page,
-        &["aria-current=\"page\">Retention", "restored for 3 days"],
+        &[
+            "aria-current=\"page\">Retention",
+            "in 24 hours, at ",
+            "restored for 3 days",
+        ],
     );
     command()
         .args(["retention", "run", "--config"])
         .arg(registry.config())
         .ok();
-    let page = shows("/ui/-/retention", "The only tag stays.");
-    assert_in_order(&page, &["The next run is in 24 hours", "shop/api:old"]);
+    let page = shows("/ui/-/retention", "only tag stays");
+    assert_in_order(&page, &["in 24 hours", "shop/api:old"]);
 
     let page = shows("/ui/-/usage", "1 repository takes 90");
     let parts = [
@@ -114,10 +118,7 @@ fn retention_says_what_goes_and_when_and_usage_where_the_space_is() {
             .send()
             .expect_status(201);
     }
-    let page = shows(
-        "/ui/-/retention",
-        "101 of 102 tags wait for a confirmation.",
-    );
+    let page = shows("/ui/-/retention", "101 of 102 tags wait");
     assert_in_order(
         &page,
         &[

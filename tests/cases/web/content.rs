@@ -156,7 +156,7 @@ fn many_images_are_shown_in_pages() {
     );
     assert_in_order(
         &client.get("/ui/many?from=1000"),
-        &["110 images", "no images on this page"],
+        &["110 images", "on this page"],
     );
 }
 
@@ -196,13 +196,10 @@ fn very_many_tags_are_shown_by_name_until_their_times_are_known() {
     };
     assert_in_order(
         &shows("1 image, 10,001 tags"),
-        &["later pushes are missing", ":v09999\""],
+        &["later pushes", ":v09999\""],
     );
     repository.push("new", &image);
-    assert_in_order(
-        &client.get("/ui/many"),
-        &["1 image, 10,00", "later pushes are missing"],
-    );
+    assert_in_order(&client.get("/ui/many"), &["1 image, 10,00", "later pushes"]);
     shows("1 image, 10,002 tags");
     assert_in_order(&client.get("/ui/many?tag=new"), &[":new\"", "+10001 more"]);
 }

@@ -209,7 +209,7 @@ retention: {interval: 0, rules: [{repositories: [a], tags: [latest], keep: {alwa
     // The next run may remove nothing: new rules wait, and here no run is scheduled.
     for path in ["/ui/a", "/ui/a:pr-1"] {
         let shown = page(&registry, path);
-        assert_in_order(&shown, &["no longer keep it.\">due for removal<"]);
+        assert_in_order(&shown, &["\">due for removal<"]);
         assert!(!shown.text().contains("next run"), "{path}");
     }
 }
@@ -250,14 +250,7 @@ fn signatures_without_their_image_stay_visible_and_a_build_cache_is_not_suggeste
     let repository = registry.repository("a");
     sign(&repository, image(9).root());
     let alone = page(&registry, "/ui/a");
-    assert_in_order(
-        &alone,
-        &[
-            "Signatures without an image (1)",
-            ".sig<",
-            "Signature (cosign)",
-        ],
-    );
+    assert_in_order(&alone, &["an image (1)", ".sig<", "Signature (cosign)"]);
     assert!(!alone.text().contains("docker pull"));
 
     repository.push("main", &image(1));

@@ -78,7 +78,7 @@ fn groups_give_rights_to_a_login_and_its_tokens_at_every_node() {
         .expect_status(200);
     let mut bob = log_in(&provider, clients(), "bob");
     bob.client = cluster.node(0).client();
-    assert_in_order(&bob.get("/ui/"), &["Logged in as oidc:bob@example.com"]);
+    assert_in_order(&bob.get("/ui/"), &[">oidc:bob@example.com</span>"]);
     bob.get("/ui/-/status").expect_status(404);
 
     for days in ["", "31"] {
@@ -137,10 +137,7 @@ fn a_failed_login_opens_no_session_and_logs_no_secret() {
     provider.set_user("bob", &["shop"]);
     provider.set_user("eve", &["choir"]);
     let back = |user| returning(&provider, registry.client(), user);
-    for (user, reason) in [
-        ("", "access_denied"),
-        ("eve", "no access rule names oidc:eve"),
-    ] {
+    for (user, reason) in [("", "access_denied"), ("eve", "rule names oidc:eve")] {
         let (visitor, path) = back(user);
         assert_refused(visitor.get(&path), 403, reason);
     }
@@ -158,7 +155,7 @@ fn a_failed_login_opens_no_session_and_logs_no_secret() {
         assert_refused(
             bob.get(&path.replace("&iss=", issuer)),
             403,
-            "not from the provider",
+            "ui.oidc.issuer",
         );
     }
     // PKCE binds a code to the browser that asked for it.
@@ -169,9 +166,9 @@ fn a_failed_login_opens_no_session_and_logs_no_secret() {
 
     provider.register(&registry.url(), "another secret");
     let (visitor, last) = back("bob");
-    assert_refused(visitor.get(&last), 424, "does not work now");
+    assert_refused(visitor.get(&last), 424, "does not work");
     drop(provider);
-    assert_refused(visitor.get(&last), 424, "does not work now");
+    assert_refused(visitor.get(&last), 424, "does not work");
 
     registry.stop();
     let log = registry.log();

@@ -52,11 +52,8 @@ fn a_refused_write_shows_with_its_cause_until_a_push_succeeds_or_space_is_free()
             client.get("/readyz").expect_status(200).json()["cause"],
             cause
         );
-        shows(
-            &client,
-            STATUS,
-            &format!("refuses writes: the storage is {cause}"),
-        );
+        shows(&client, STATUS, "refuses writes");
+        shows(&client, STATUS, &format!("storage is {cause}"));
         shows(
             &debug,
             "/metrics",
@@ -74,7 +71,8 @@ fn a_refused_write_shows_with_its_cause_until_a_push_succeeds_or_space_is_free()
     // Less than the disk holds, so it stays full when the server removes a temporary file.
     disk.power().set_capacity(Some(1 << 20));
     shows(&client, STATUS, "little free space");
-    shows(&client, STATUS, "Pulls work. Pushes fail.");
+    shows(&client, STATUS, "Pulls work");
+    shows(&client, STATUS, "Pushes fail");
     push(&repository, &noise(3, 3_000_000), 503);
     shows(&debug, "/metrics", "\nroadstead_storage_refuses_pushes 1");
     wait_until("the free space is measured", DEADLINE, || {
@@ -145,7 +143,7 @@ fn a_waiting_retention_shows_after_a_restart_and_until_it_is_confirmed() {
     first.stop();
     let start =
         |rules: &str| Registry::roadstead(Options::default().root(first.root()).yaml(rules));
-    let (mut registry, waits) = (start(rules), "Retention waits for a confirmation");
+    let (mut registry, waits) = (start(rules), "Retention waits");
     shows(&registry.client(), STATUS, waits);
     registry.stop();
     let registry = start(&rules.replace("1s", "24h"));

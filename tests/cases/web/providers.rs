@@ -151,7 +151,7 @@ fn the_whole_feature_works(profile: ProviderProfile) {
     site.provider.set_groups("bob", &["shop"]);
     site.provider.set_groups("eve", &["choir"]);
     for stranger in ["eve", "without-groups"] {
-        assert_refused(site.attempt(stranger), 403, "no access rule names");
+        assert_refused(site.attempt(stranger), 403, "no access rule");
     }
     assert_eq!(
         site.rights(&site.log_in("ann").create_token(&[])),

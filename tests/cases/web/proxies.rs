@@ -59,7 +59,7 @@ fn a_session_counts_before_the_credentials_of_a_proxy() {
     };
     assert_in_order(
         &get("/ui/", &ann.cookie).expect_status(200),
-        &["Logged in as ann"],
+        &[">ann</span>"],
     );
     get("/ui/-/login", "").expect_status(200);
     assert!(!guarded.registry.log().contains("login-refused"));
@@ -96,10 +96,7 @@ fn behind_nginx_with_the_lines_of_the_manual_a_visitor_logs_in_and_browses() {
     let origin = format!("Origin: {}", proxy.url());
     let page = visit("/registry/ui/-/login", &["-H", &origin, "-d", &form]);
     let pull = format!("docker pull {}/shop/a:v1<", proxy.addr());
-    assert_in_order(
-        &page,
-        &["Logged in as ann", &pull, "\"/registry/ui/shop/a:v1\""],
-    );
+    assert_in_order(&page, &[">ann</span>", &pull, "\"/registry/ui/shop/a:v1\""]);
     assert!(!page.text().contains("\"/ui/"), "{}", page.text());
     visit("/registry/ui/-/style.css", &[]);
 }

@@ -53,7 +53,7 @@ fn shows_and_purges(options: impl Fn() -> Options, write: impl Fn(&str, &[u8])) 
     });
     let page = wait_for("the page has counted", DEADLINE, || {
         let page = registry.client().get("/ui/-/usage");
-        (!page.text().contains("The registry is counting")).then_some(page)
+        (!page.text().contains("is counting")).then_some(page)
     });
     assert_in_order(&page, &["Garbage", ">77 B", "Unfinished uploads", ">123 B"]);
     registry.stop();

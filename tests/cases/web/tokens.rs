@@ -66,7 +66,7 @@ fn users_manage_their_own_tokens_and_administrators_all() {
         &ann.get(TOKENS),
         &[
             "builder",
-            "robot, created by ann",
+            "created by ann",
             "pull, push and delete in all of ci/ and base",
             "never expires",
         ],
@@ -84,10 +84,7 @@ fn users_manage_their_own_tokens_and_administrators_all() {
     };
     let ask =
         |visitor: &Visitor| visitor.submit(&visitor.get(TOKENS), TOKENS, &[("revoke", &robots_id)]);
-    assert_in_order(
-        &ask(&ann),
-        &["Revoke the token builder?", "cannot be undone"],
-    );
+    assert_in_order(&ask(&ann), &["token builder?", "cannot be undone"]);
     assert!(!ask(&bob).expect_status(400).text().contains("builder"));
     assert_eq!(revoke(&bob, &robots_id), 400);
     assert_eq!(revoke(&bob, &first_id(&bob)), 303);
@@ -109,14 +106,11 @@ fn a_token_near_its_end_is_renewed_and_the_old_one_goes_on() {
         ["ann", "bob"].map(|user| Visitor::log_in(guarded.registry.client(), user, "secret"));
     let old = bob.create_token(&[("repositories", "shop/a"), ("days", "3")]);
     let list = bob.get(TOKENS);
-    assert_in_order(
-        &list,
-        &["The token laptop expires in 3 days.", "state warn"],
-    );
+    assert_in_order(&list, &["laptop expires in", "3 days", "state warn"]);
     let id = between(&list, "name=\"renew\" value=\"", '"');
     assert_in_order(
         &bob.submit(&list, TOKENS, &[("renew", &id)]),
-        &["Renew the token laptop?", "value=\"3\""],
+        &["token laptop?", "value=\"3\""],
     );
     let renew = |visitor: &Visitor, id: &str, days| {
         visitor.submit(
@@ -136,18 +130,14 @@ fn a_token_near_its_end_is_renewed_and_the_old_one_goes_on() {
     let list = bob.get(TOKENS);
     assert_in_order(
         &list,
-        &[
-            "laptop~2",
-            "expires in 90 days",
-            "renewed; expires in 3 days",
-        ],
+        &["laptop~2", "expires in 90 days", "renewed;", "in 3 days"],
     );
     assert!(!list.text().contains(" warn"), "{}", list.text());
 
     bob.submit(&list, TOKENS, &[("revoke", &id), ("sure", "yes")])
         .expect_status(303);
     renew(&bob, &id, "90").expect_status(400);
-    assert_in_order(&bob.ask_for_token(&[]), &["renew it, revoke it first"]);
+    assert_in_order(&bob.ask_for_token(&[]), &["renew it, revoke"]);
     assert_eq!(pull_and_push(&url, &new, "shop/a"), [404, 403]);
 }
 
@@ -160,9 +150,9 @@ fn the_command_line_renews_a_robot_under_its_name() {
     let new = run("renew ci --expires 90d").ok().text();
     assert_eq!(pull_and_push(&url, new.trim(), "ci/a"), [404, 202]);
     let robot = Visitor::log_in(guarded.registry.client(), "ci", new.trim());
-    assert_in_order(&robot.get("/ui/"), &["Logged in as robot:ci\""]);
+    assert_in_order(&robot.get("/ui/"), &[">robot:ci</span>"]);
     let both = run("revoke ci").fails().printed();
-    assert!(both.contains("or it was renewed"), "{both}");
+    assert!(both.contains("was renewed"), "{both}");
     run("renew other --expires 1d").fails();
 }
 
@@ -180,11 +170,11 @@ fn a_token_that_cannot_do_what_was_asked_comes_with_a_warning() {
     for (line, warning) in [
         (
             "a --repositories team/** --actions push",
-            Some("needs the action pull"),
+            Some("action pull"),
         ),
         (
             "b --owner bob --repositories team/**",
-            Some("no access rule lets bob"),
+            Some("rule lets bob"),
         ),
         ("c --owner bob", None),
     ] {
@@ -208,17 +198,17 @@ fn no_token_is_created_beyond_the_rights_of_the_visitor() {
     let bob = Visitor::log_in(client(), "bob", "secret");
     let narrow = bob.create_token(&[("repositories", "shop/a")]);
     for (field, reason) in [
-        (("robot", "yes"), "only users who may do everything"),
+        (("robot", "yes"), "do everything"),
         (("days", "0"), "choose 1 to"),
         (("name", "<b>"), "&#60;b&#62;"),
         (("name", "laptop"), "revoke it first"),
-        (("repositories", "Shop"), "no repository name matches"),
+        (("repositories", "Shop"), "no repository name"),
     ] {
         let refused = bob.ask_for_token(&[field]).expect_status(400);
         assert_in_order(&refused, &["role=\"alert\"", reason]);
     }
     let without_actions = bob.submit(&bob.get(TOKENS), TOKENS, &[("name", "a")]);
-    assert_in_order(&without_actions, &["at least one action"]);
+    assert_in_order(&without_actions, &["one action"]);
     let forged = [("name", "a"), ("action", "pull")];
     bob.post(TOKENS, &forged, &[]).expect_status(403);
 

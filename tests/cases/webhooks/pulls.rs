@@ -80,7 +80,7 @@ fn pulls_leave_the_reserve_of_a_full_disk_and_the_status_names_their_loss() {
     wait_until("the status names the loss", DEADLINE, || {
         status(&registry).contains("test (queue of pulls) were lost")
     });
-    assert!(!status(&registry).contains("endpoint test were lost"));
+    assert!(!status(&registry).contains("test were lost"));
 }
 
 #[test]
@@ -94,7 +94,8 @@ fn the_status_names_late_events_until_they_are_delivered() {
 
     wait_until("the status names the backlog", DEADLINE, || {
         crate::failures::session::pause(Duration::from_secs(1));
-        status(&registry).contains("test are late: it has a backlog of 1 event")
+        let status = status(&registry);
+        status.contains("test are late") && status.contains("of 1 event")
     });
     receiver.answer_with(200);
     wait_until("the problem ends", DEADLINE, || {

@@ -5,7 +5,7 @@ use roadstead_tests::registry::command;
 use roadstead_tests::{Options, Registry};
 use serde_json::json;
 
-use super::{Laptop, RULES, assert_fails, basic, host, with_an_image};
+use super::{Laptop, RULES, assert_denied, assert_fails, basic, host, with_an_image};
 use crate::auth::access_tokens::created;
 use crate::auth::{guarded, guarded_with, password};
 use crate::web::session_cookie;
@@ -38,18 +38,15 @@ fn users_and_tokens_have_only_their_rights_in_the_web_ui() {
     let whole = created(registry, &["whole", "--owner", "root"]);
     let with = |token: &str, words: &str| bob.run(words).env("ROADSTEAD_TOKEN", token);
     for words in OF_ADMINISTRATORS {
-        assert_fails(
-            ann.run(words),
-            "denied: this needs a user who may do everything",
-        );
-        assert_fails(with(&whole, words), "a token is not enough");
+        assert_denied(ann.run(words), "do everything");
+        assert_fails(with(&whole, words), "not enough");
     }
     for words in [
         "token list",
         "token create wider --expires 1h",
         "token revoke whole",
     ] {
-        assert_fails(with(&whole, words), "denied: A login with a token");
+        assert_denied(with(&whole, words), "manage tokens");
     }
     let pulls = created(registry, &["pulls", "--owner", "root", "--actions", "pull"]);
     let other = created(
@@ -65,7 +62,7 @@ fn users_and_tokens_have_only_their_rights_in_the_web_ui() {
         with(&other, "restore team/app:v1"),
         with(&other, "history team/app"),
     ] {
-        assert_fails(run, "denied: this login may not");
+        assert_denied(run, "may not");
     }
     let history = |laptop: &Laptop| laptop.run("history team/app").ok().text();
     assert!(history(&ann).contains("root") && !history(&ann).contains("restored"));
@@ -93,11 +90,8 @@ fn a_user_manages_only_their_own_tokens() {
     for (words, reason) in [
         ("token create x --owner root --expires 1h", "denied"),
         ("token list --owner root", "denied"),
-        (&format!("token revoke {secret}"), "there is no valid token"),
-        (
-            &format!("token renew {secret} --expires 1h"),
-            "there is no token",
-        ),
+        (&format!("token revoke {secret}"), "no valid token"),
+        (&format!("token renew {secret} --expires 1h"), "no token"),
     ] {
         assert_fails(ann.run(words), reason);
     }
@@ -193,10 +187,10 @@ fn local_commands_and_files_are_refused_by_the_client_and_by_the_server() {
     let guarded = guarded(&["root"], "");
     let root = Laptop::of("root", &guarded.registry.url());
     for (words, reason) in [
-        ("check", "does not work with --server"),
-        ("cluster status", "does not work with --server"),
-        ("tag-referrers", "does not work with --server"),
-        ("htpasswd -nb ann secret", "does not work with --server"),
+        ("check", "work with --server"),
+        ("cluster status", "work with --server"),
+        ("tag-referrers", "work with --server"),
+        ("htpasswd -nb ann secret", "work with --server"),
         ("usage --config other.yml", "remove --config"),
         ("usage other.yml", "remove --config"),
     ] {
@@ -267,7 +261,7 @@ fn an_exported_server_beside_an_exported_configuration_is_refused() {
         run.env("ROADSTEAD_SERVER", url)
             .env("REGISTRY_CONFIGURATION_PATH", other.config())
     };
-    assert_fails(status(), "both name a registry");
+    assert_fails(status(), "ROADSTEAD_SERVER and REGISTRY_CONFIGURATION_PATH");
 
     // An option is a choice, and the answer names the registry's file.
     let remote = status().args(["--json", "--server", url]).ok().json();

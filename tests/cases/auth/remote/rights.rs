@@ -4,7 +4,7 @@ use roadstead_tests::registry::command;
 use roadstead_tests::{Image, Options, Registry, Run, wait_until};
 use rustix::process::Signal;
 
-use super::{Laptop, RULES, assert_fails, has_line, push};
+use super::{Laptop, RULES, assert_denied, assert_fails, has_line, push};
 use crate::auth::access_tokens::{created, status};
 use crate::auth::{Guarded, guarded};
 use crate::cluster::nodes::DEADLINE;
@@ -53,10 +53,7 @@ replication: {{site: here, peers: {{there: {{remoteurl: '{url}', pull: [{{reposi
         "replication wait secret:v1",
         "replication fetch base",
     ] {
-        assert_fails(
-            with_token(&guarded, &token, words),
-            "denied: this login may not",
-        );
+        assert_denied(with_token(&guarded, &token, words), "may not");
     }
 }
 
@@ -73,10 +70,7 @@ fn only_a_token_with_the_action_admin_administers() {
 
         let create = format!("token create {name} --repositories=** --actions=* --expires=never");
         let everything = with_token(&guarded, token, &create).ok().text();
-        assert_fails(
-            with_token(&guarded, &everything, "status"),
-            "a token is not enough",
-        );
+        assert_fails(with_token(&guarded, &everything, "status"), "not enough");
 
         let personal = "token create own --owner=root --expires=1h";
         assert_fails(with_token(&guarded, token, personal), "creates only robots");

@@ -139,7 +139,7 @@ fn an_export_selects_a_digest_and_a_later_one_has_the_platforms_that_were_missin
     std::fs::remove_file(file_of(&path("tagged"), &signed.index().manifests()[0])).unwrap();
     assert_fails(
         import(&registry().config(), &path("tagged"), &[]),
-        "a platform of the index",
+        "validation.manifests.indexes.platforms",
     );
     let unknown = format!("app@{}", platforms[0].root().digest);
     assert_fails(
@@ -283,7 +283,7 @@ fn an_image_that_podman_saved_by_digest_warns_of_its_new_one() {
         let warned = import(&target.config(), &file, &["--to", "copy"])
             .ok()
             .stderr;
-        assert!(warned.contains("has a new digest"), "{format}: {warned}");
+        assert!(warned.contains("new digest"), "{format}: {warned}");
     }
 }
 

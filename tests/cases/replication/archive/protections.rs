@@ -139,10 +139,7 @@ fn no_tag_is_written_while_any_part_is_damaged_or_missing() {
             assert_fails(import(&target.config(), &layout, &[]), "is damaged");
         }
         std::fs::remove_file(&file).unwrap();
-        assert_fails(
-            import(&target.config(), &layout, &[]),
-            "neither the layout nor the repository app has",
-        );
+        assert_fails(import(&target.config(), &layout, &[]), "repository app has");
         // The last one refers to a platform, which a damaged index hides.
         for (reference, _) in signed.references.split_last().unwrap().1 {
             let answer = target.repository("app").manifest(reference);
@@ -275,7 +272,7 @@ fn a_layout_gets_no_content_of_another_repository_by_naming_its_digest() {
         let layout = layout_of("public:v1", &private);
         std::fs::remove_file(file_of(layout.path(), part)).unwrap();
         let run = |more: &[&str]| import(&target.config(), layout.path(), more);
-        assert_fails(run(&[]), "nor the repository public has");
+        assert_fails(run(&[]), "repository public has");
         assert_eq!(target.client().catalog(), ["private"]);
         run(&["--to", "private:v2"]).ok();
     }

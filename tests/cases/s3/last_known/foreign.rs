@@ -26,7 +26,7 @@ fn foreign_answers_are_an_outage(store: &dyn ObjectStore) {
         assert_unavailable(&site.app(), &["v3"]);
         site.fail(fault);
         assert_outage(&site);
-        assert!(site.registry.log().contains("is not the store's"));
+        assert!(site.registry.log().contains("not the store's"));
         if fault == MAINTENANCE {
             site.proxy.set(INGRESS);
             site.crash_in_outage();

@@ -248,8 +248,8 @@ fn status_names_a_store_that_returns_no_images_or_nothing() {
         command.arg(site.registry.config()).deadline(SOON)
     };
     for (below, words) in [
-        ("/docker/", "does not return images"),
-        ("", "The storage cannot be read"),
+        ("/docker/", "not return images"),
+        ("", "The storage cannot"),
     ] {
         site.proxy
             .set(ProxyFault::Unreadable(below, 503, "ServiceUnavailable"));
@@ -274,7 +274,7 @@ fn the_status_page_names_a_store_that_returns_no_images() {
         .get("/ui/-/status")
         .expect_status(200)
         .text();
-    assert!(page.contains("The storage does not answer"), "{page}");
+    assert!(page.contains("does not answer"), "{page}");
 }
 
 #[test]

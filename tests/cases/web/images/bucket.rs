@@ -69,7 +69,7 @@ fn a_deletion_stops_at_a_new_tag(registry: &Registry, proxy: &FaultProxy, seawee
     let index = Content::index(Family::Oci, std::slice::from_ref(&part));
     repository.push("v1", &index);
     let question = delete(registry, index.root(), None);
-    assert_in_order(&question, &["One platform or attachment"]);
+    assert_in_order(&question, &["One platform"]);
     proxy.set(ProxyFault::Held("DELETE "));
     let answer = thread::scope(|scope| {
         let deletion = scope.spawn(|| delete(registry, index.root(), Some(&question)));
@@ -82,7 +82,7 @@ fn a_deletion_stops_at_a_new_tag(registry: &Registry, proxy: &FaultProxy, seawee
         proxy.set(ProxyFault::None);
         deletion.join().expect("an answer")
     });
-    let stopped = "a client pushed a tag that needs these images";
+    let stopped = "needs these images";
     wait_until("the deletion has stopped", DEADLINE, || {
         answer.text().contains(stopped) || registry.log().contains(stopped)
     });

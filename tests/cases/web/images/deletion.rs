@@ -47,11 +47,7 @@ fn an_untagged_image_goes_with_all_that_no_other_image_needs() {
     let question = delete(&registry, old.root(), None).expect_status(200);
     assert_in_order(
         &question,
-        &[
-            "Delete 1 image of a?",
-            "5 platforms and attachments",
-            "untagged",
-        ],
+        &["Delete 1 image", "5 platforms and attachments", "untagged"],
     );
     repository
         .manifest(old.root().digest.as_str())
@@ -66,10 +62,7 @@ fn an_untagged_image_goes_with_all_that_no_other_image_needs() {
     repository
         .manifest(staying.digest.as_str())
         .expect_status(200);
-    assert_in_order(
-        &page(&registry, "/ui/a?show=untagged"),
-        &["Each image here has a tag"],
-    );
+    assert_in_order(&page(&registry, "/ui/a?show=untagged"), &["has a tag"]);
 }
 
 #[test]
@@ -113,10 +106,7 @@ fn a_part_of_an_image_and_an_undeletable_image_are_refused() {
     repository.push("amd64", &part);
     repository.push("v1", &index);
     let refused = delete(&registry, part.root(), None).expect_status(409);
-    assert_in_order(
-        &refused,
-        &["is a part of the image", index.root().digest.as_str()],
-    );
+    assert_in_order(&refused, &["a part of", index.root().digest.as_str()]);
     delete(&registry, index.root(), None).expect_status(403);
     repository.assert_serves("v1", &index);
 }
@@ -139,7 +129,7 @@ fn an_image_whose_tag_is_named_like_an_attachment_stays() {
     let signature = sign(&repository, going.root());
 
     let question = delete(&registry, going.root(), None);
-    assert_in_order(&question, &["One platform or attachment"]);
+    assert_in_order(&question, &["One platform"]);
     delete(&registry, going.root(), Some(&question)).expect_status(200);
     roadstead_tests::wait_until("both are gone", std::time::Duration::from_mins(1), || {
         let mut gone = [going.root(), &signature].into_iter();

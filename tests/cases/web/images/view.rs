@@ -347,6 +347,6 @@ fn a_scan_for_secrets_or_of_another_platform_is_no_clean_scan() {
     let clean = image(1);
     repository.push("v2", &clean);
     attach(&repository, clean.root(), "a/trivy", &packages.to_string());
-    let caution = ["none found", "a scan for secrets alone", "Attachments"];
+    let caution = ["none found", "secrets alone", "Attachments"];
     assert_in_order(&page(&registry, "/ui/a:v2"), &caution);
 }

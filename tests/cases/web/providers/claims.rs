@@ -35,8 +35,8 @@ fn a_failing_userinfo_endpoint_gives_no_groups_and_takes_none() {
     let earlier = site.log_in("bob");
     let secret = earlier.create_token(&[]);
     site.provider.change(|it| it.user_info_status = Some(503));
-    assert_refused(site.attempt("bob"), 424, "does not work now");
-    site.assert_logged("The ID token is not enough: the provider sent no email_verified");
+    assert_refused(site.attempt("bob"), 424, "does not work");
+    site.assert_logged("no email_verified");
 
     site.provider
         .change(|it| it.claims = vec![("email_verified", json!(true))]);
@@ -45,7 +45,7 @@ fn a_failing_userinfo_endpoint_gives_no_groups_and_takes_none() {
             .change(|it| it.user_info_status = Some(status));
         let without = site.log_in("bob").create_token(&[("name", name)]);
         assert_eq!(site.rights(&without), AS_USER);
-        assert_refused(site.attempt("ann"), 424, "does not work now");
+        assert_refused(site.attempt("ann"), 424, "does not work");
     }
     assert!(earlier.is_logged_in());
     assert_eq!(site.rights(&secret), AS_BOTH);
@@ -71,7 +71,7 @@ fn withheld_groups_are_named_and_revoke_nothing() {
     assert!(ann.is_logged_in());
     assert_eq!(site.rights(&secret), AS_MEMBER);
     assert_eq!(site.rights(&site.log_in("bob").create_token(&[])), AS_USER);
-    site.assert_logged("this login has no groups");
+    site.assert_logged("has no groups");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn an_address_counts_only_if_the_provider_vouches_for_it() {
 fn an_address_is_one_user_whatever_its_capitals() {
     let site = Site::with(Keycloak, &rules("oidc:Kim@example.com", "oidc:/shop"), "");
     // The Kelvin sign.
-    assert_refused(site.attempt("\u{212a}im"), 403, "no access rule names");
+    assert_refused(site.attempt("\u{212a}im"), 403, "no access rule");
     site.provider.set_groups("KIM", &["shop"]);
     let member = site.log_in("KIM");
     let secret = member.create_token(&[]);
@@ -158,10 +158,10 @@ fn other_names_are_exact_and_the_log_says_what_differs() {
     );
     let refused = site.attempt("Bob@example.com");
     assert!(!refused.text().contains(BOB), "the page shows a rule");
-    assert_refused(refused, 403, "no access rule names");
+    assert_refused(refused, 403, "no access rule");
     site.assert_logged(r#"a rule has "oidc:bob@example.com", which differs only"#);
     site.provider.set_groups("ann", &["/shop", "choir"]);
-    assert_refused(site.attempt("ann"), 403, "no access rule names");
+    assert_refused(site.attempt("ann"), 403, "no access rule");
     site.assert_logged(r#"sent the groups: "oidc:/shop", "oidc:choir""#);
     site.assert_logged(r#"a rule has "oidc:shop""#);
 }

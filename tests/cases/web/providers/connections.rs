@@ -18,7 +18,7 @@ fn everyone() -> Value {
 #[track_caller]
 fn assert_cannot_begin(site: &Site, logged: &str) {
     let begun = site.registry.client().get("/ui/-/oidc");
-    assert_refused(begun, 424, "does not work now");
+    assert_refused(begun, 424, "does not work");
     site.assert_logged(logged);
 }
 
@@ -39,7 +39,7 @@ fn a_private_authority_is_trusted_by_cacert() {
 fn a_client_may_be_registered_for_a_secret_in_the_form() {
     let site = Site::with(Okta, &everyone(), "");
     site.provider.change(|it| it.takes_secret_in_form = true);
-    assert_refused(site.attempt("bob"), 424, "does not work now");
+    assert_refused(site.attempt("bob"), 424, "does not work");
     site.assert_logged("client_secret_post needs that in ui.oidc.clientauth");
     let site = Site::with(Okta, &everyone(), "clientauth: client_secret_post");
     site.provider.change(|it| it.takes_secret_in_form = true);
@@ -67,7 +67,7 @@ fn an_issuer_for_all_tenants_admits_no_user() {
     let site = Site::documented(Entra);
     site.provider
         .change(|it| it.issuer_path = Some("/{tenantid}/v2.0"));
-    assert_cannot_begin(&site, "write the ID of your tenant");
+    assert_cannot_begin(&site, "your tenant");
 
     let site = Site::documented(Entra);
     site.log_in("bob");
@@ -112,7 +112,7 @@ fn a_node_that_starts_without_a_quorum_takes_logins_and_identity_tokens() {
     assert!(bob.copy_at(cold.client()).is_logged_in());
     assert!(!gone.copy_at(cold.client()).is_logged_in());
     let (eve, path) = returning(&provider, cold.client(), "eve");
-    assert_refused(eve.get(&path), 403, "no access rule names");
+    assert_refused(eve.get(&path), 403, "no access rule");
     let new = log_in(&provider, cold.client(), "bob");
     assert!(new.is_logged_in() && new.copy_at(cluster.node(0).client()).is_logged_in());
     new.ask_for_token(&[("name", "new")]).expect_status(503);
